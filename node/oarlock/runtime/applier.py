@@ -1,13 +1,15 @@
 """Applies committed entries to the state machine in short time slices, so that the event loop is never blocked.
 
-A job is one write transaction, which may take several slices. A swap replaces the state with a snapshot. See safety
-rules 24 (non-blocking apply) and 27 (follower apply batching).
+A job applies a batch of entries in one write transaction, and may take several slices. A swap replaces the state with a
+snapshot. The environment is the open LMDB database that holds the state. See safety rules 24 (non-blocking apply) and
+27 (follower apply batching).
 
 Invariants:
-* Each entry is applied once, in log order. An installed snapshot takes its position in the same order.
+* Each entry is applied once, in log order. A swap runs after the entries queued before it, and before later entries.
 * Nothing else writes to the environment while a job's transaction is open or a swap is in progress.
 * When there is a backlog, at most one slice runs per event loop iteration, however often `run` is called.
-* A job ends at every checkpoint, so that members can compare their states. See safety rule 26 (state hash comparison).
+* A job ends at every checkpoint, which is a log index at which all members record a state hash for comparison. See
+  safety rule 26 (state hash comparison).
 """
 
 from __future__ import annotations
@@ -28,7 +30,8 @@ from oarlock.runtime.replica.state_hash_comparison import job_length
 SLICE_SECONDS = 0.01
 PATIENCE_SECONDS = 0.1  # the apply delay on a member whose clients are not reading or waiting for results
 WATCHED_SECONDS = 0.002  # the apply delay on a member that has watchers
-# Delayed slices are short, because followers start them together and a commit waits for the first follower to finish.
+# A slice that runs after one of these delays is short. All followers start such a slice at about the same time, and the
+# leader cannot commit until a follower has finished its slice and responds again.
 PATIENT_SLICE_SECONDS = 0.002
 JOB_BYTES = 256 << 10
 """A transaction takes no further entries once it has this many bytes.
@@ -75,7 +78,7 @@ class Applier:
         self._entries: list[Entry] = []
         self._began = 0.0
         self._swapping: asyncio.Task[None] | None = None
-        self._durable_markers = 0  # how many of the queued swaps, counted from the front, have a durable marker
+        self._durable_markers = 0  # how many queued swaps, from the front, have a durable marker; see `add_swap`
         self._next: asyncio.Handle | None = None  # the scheduled call of `_run`
         self._patient = False  # whether that call is a delayed call that `run` may bring forward
         self._slice_seconds = SLICE_SECONDS
@@ -89,9 +92,9 @@ class Applier:
     def add_swap(self, meta: SnapshotMeta, *, has_marker: bool = True) -> None:
         """Queues a swap to the snapshot `meta`.
 
-        With a marker, the log restarts at `meta`, and entries that are added later follow the snapshot. The swap starts
-        once the marker is durable. Without a marker, the log is kept, and `swap` must bring the new state up to the
-        current applied index.
+        A marker is a record in the log that states that the log restarts at a snapshot. With a marker, entries that are
+        added later follow the snapshot, and the swap starts once the marker is durable. Without a marker, the log is
+        kept, and the `swap` callback must bring the new state up to the current applied index.
         """
         self._queue.append(StateSwap(meta, has_marker))
 
@@ -197,8 +200,8 @@ class Applier:
             self.out_of_space = ""
             entries, self._entries, self._job = self._entries, [], None
             done = len(results)
-            # Entries remain if this version cannot apply the next entry. The next job stops at that entry, as safety
-            # rule 34 (mixed versions) requires.
+            # A job ends early before an entry that this version cannot apply. That entry then comes first in the next
+            # job, which fails and stops the member, as safety rule 34 (mixed versions) requires.
             if rest := entries[done:]:
                 self._queue.appendleft(rest)
             self._on_applied(entries[:done], results, self._work_clock() - self._began)

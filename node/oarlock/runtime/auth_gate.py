@@ -1,8 +1,8 @@
 """Tracks whether this member knows the authentication state well enough to serve clients.
 
-A member serves no client until it has applied the latest entry that it knows to have enabled or disabled
-authentication. A restarted or new member therefore never allows unauthenticated access while it replays the log. See
-safety rule 36 (replicated permissions).
+A member remembers the index of the latest known log entry that enabled or disabled authentication. It serves no client
+until it has applied that entry. A restarted or new member therefore never allows unauthenticated access while it
+replays the log. See safety rule 36 (replicated permissions).
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ class AuthGate:
 
     @contextmanager
     def joining(self) -> Iterator[None]:
-        """Rejects clients during a join, because the member may belong to a cluster before it knows the permissions."""
+        """Rejects clients while the member joins a cluster, because it may not know that cluster's permissions yet."""
         self._joins += 1
         self.refresh()
         try:

@@ -1,7 +1,8 @@
 """Detects at startup that a data directory is a copy, before the member contacts or accepts a peer.
 
-A copy gets no driver, so it has no peers and cannot vote. It leaves that state through a quorum recovery. See safety
-rules 37 (quorum recovery), 38 (copy isolation) and 39 (duplicate processes).
+A member that runs on a copy enters the state Copied. It starts no driver, so it has no peers and cannot vote. It leaves
+that state through a quorum recovery. See safety rules 37 (quorum recovery), 38 (copy isolation) and 39 (duplicate
+processes).
 """
 
 from __future__ import annotations
@@ -19,16 +20,17 @@ from oarlock.runtime.startup.data_origin import foreign_origin, previous_url, wi
 from oarlock.runtime.startup.log_summary import LogSummary, peek_log_summary
 
 DETACH = (
-    "To turn the copy into an independent cluster, run `kubectl raft detach`. Without Kubernetes, give it its own"
+    "To turn the copy into an independent cluster, run `kubectl raft detach`. Without Kubernetes, give the copy its own"
     " scope and cluster token, and run `oarlock cluster recover` with the peer URLs of the copy"
 )
 
 
 async def check_before_opening(node: NodeState) -> LogSummary | None:
-    """Returns the log summary of a copied directory without modifying it, or None if it is not known to be a copy.
+    """Returns a summary of the log if the data directory is known to be a copy, and None otherwise. Modifies no file.
 
-    This reads the log an additional time, so it is skipped for a directory that is bound to this scope, and for a
-    member without any scope. `detect_copy` checks those when their log is open.
+    The check reads the log an additional time. It is therefore skipped if the directory is bound to this member's
+    scope, or if neither the directory nor the member has a scope. `detect_copy` covers those two cases later, once the
+    log is open.
     """
     identity = node.directory.identity
     needs_binding = identity.cluster_id is not None and not identity.scope and node.settings.effective_scope
@@ -44,8 +46,8 @@ async def check_before_opening(node: NodeState) -> LogSummary | None:
 async def detect_copy(node: NodeState, configurations: Sequence[PlacedConfiguration]) -> None:
     """Sets `node.participation.copied_from` if the configurations show that the data is a copy.
 
-    A member that runs at a new address has either moved or been copied. It is a copy if a different process responds
-    under its node ID at the previous address.
+    If a member runs at a new address, either it has moved or its data was copied. The data is a copy if a different
+    process responds under the member's node ID at the previous address.
     """
     node.participation.copied_from = node.participation.copied_from or foreign_origin(
         node.directory.identity, node.settings, configurations
@@ -58,14 +60,14 @@ async def detect_copy(node: NodeState, configurations: Sequence[PlacedConfigurat
 def unbound_scope(node: NodeState, configurations: Sequence[PlacedConfiguration]) -> str | None:
     """Returns the scope to store in a directory that is not a copy, or None if there is nothing to store.
 
-    A member without a configuration has no evidence of its origin, so it is bound at a later start.
+    A directory without a configuration holds no evidence of its origin, so its scope is stored at a later start.
     """
     identity, scope = node.directory.identity, node.settings.effective_scope
     return scope if scope and scope != identity.scope and identity.cluster_id and configurations else None
 
 
 def as_reported(node: NodeState, held: LogSummary) -> LogSummary:
-    """Returns the log summary as the member reports it. A copy replaces the original's URLs with its own."""
+    """Returns the log summary as the member reports it. In a copy, the copy's URLs replace those of the original."""
     if node.participation.copied_from is None:
         return held
     configurations = tuple(without_original_urls(one, node.node_id, node.settings) for one in held.configurations)

@@ -4,9 +4,9 @@ The functions are pure. They implement safety rules 5 (disk failures and full di
 (snapshot scheduling).
 
 Invariants:
-* A disk with more free space than the threshold is never reported as low, regardless of the other figures.
-* The older snapshot and the log before the newest snapshot are the reserve that cleanup depends on. They are deleted
-  only if that leads to a smaller snapshot, or leaves enough space for the next snapshot.
+* A disk with more free space than the threshold `bound_bytes` is never reported as low, whatever the other figures are.
+* A member keeps an older snapshot and the log before the newest snapshot. Their space is the reserve from which a full
+  disk recovers. They are deleted only if that leads to a smaller snapshot, or leaves enough space for the next one.
 """
 
 from __future__ import annotations
@@ -21,8 +21,8 @@ def is_low(free_bytes: int, spare_bytes: int, needed_bytes: int, bound_bytes: in
     """Returns whether the disk is low on space.
 
     The disk becomes low below `bound_bytes`, and recovers only above 1.5 times that value, so that the result does not
-    flap. `spare_bytes` is the free space inside the state file. It counts as free space as long as the file system has
-    the `needed_bytes` that the log and the snapshots will need.
+    flap. `spare_bytes` is the unused space inside the state file. It is added to `free_bytes` as long as `free_bytes`
+    alone covers `needed_bytes`, which is the space that the log and the snapshots will need.
     """
 
     def enough(have: int, least: int) -> bool:

@@ -1,7 +1,7 @@
 """Connects a `Replica` to the event loop, the WAL thread, the state machine and the peer streams.
 
 The driver works in iterations ("turns" in the code). Each iteration collects all input since the previous iteration,
-and carries out the resulting sends, log writes and applies.
+and then sends messages, writes to the log and applies entries as that input requires.
 
 Invariants:
 * The member's clock is `Host.monotonic`, because the event loop's clock has only millisecond resolution.
@@ -61,8 +61,10 @@ NOT_DETERMINISTIC = (
 
 _ANSWERS = frozenset({AppendReply, HeartbeatReply})
 _AWAITED = _ANSWERS | {Append, Heartbeat}
-"""Messages that clients are waiting for. Each is already a complete batch, so it triggers an iteration immediately,
-unless there are queued writes that could still be batched with later writes."""
+"""The types of peer message that delay a client's request until they are handled.
+
+Each such message is already a complete batch, so it triggers an iteration immediately. The exception is when writes are
+queued, because they could still be batched with later writes."""
 
 
 class Driver:
@@ -195,7 +197,7 @@ class Driver:
             self._failed(e)
             return
         if self._turn_due or (message.__class__ in _ANSWERS and not self.replica.has_work()):
-            return  # Most acknowledgments commit nothing, because the previous one did or the next one will.
+            return  # Most acknowledgments commit nothing, because only the one that completes a majority does.
         if message.__class__ in _AWAITED and not self.replica.writes.queue:
             self._turn()
         else:
@@ -300,11 +302,11 @@ class Driver:
             return
         try:
             self._take_turn()
-        except Exception as e:  # A partial iteration may have lost writes that the core relies on, so it must stop.
+        except Exception as e:  # A partial iteration may have lost log writes that the Raft core expects, so halt.
             self._failed(e)
 
     def _take_turn(self) -> None:
-        """Turns all input since the last iteration into one set of effects. See safety rule 32 (entry batching)."""
+        """Handles all input since the last iteration as one batch. See safety rule 32 (entry batching)."""
         replica = self.replica
         now = self.now()
         turn = replica.turn(now, self.host.wall_ms)
@@ -329,7 +331,7 @@ class Driver:
                 if ready.committed:
                     self._observe_commits(ready.committed, now)
                 self._applier.run()
-            elif changes_access(ready.committed):  # Every request is checked against the applied permissions.
+            elif changes_access(ready.committed):  # Requests are checked against applied permissions, so do not delay.
                 self._applier.run()
             else:
                 self._applier.run_later(watched=bool(self._events.applied))
@@ -476,7 +478,7 @@ class Driver:
                 raise stopping()
 
     async def _clear(self) -> None:
-        """Deletes all state files except the newest, which is in use. An open file lasts until its reader closes it."""
+        """Deletes all state files except the newest, which is in use. Readers keep a file that they have open."""
         try:
             await asyncio.to_thread(lambda: drop_states(self.directory, but=newest_state(self.directory)))
         except OSError as e:
@@ -592,7 +594,7 @@ class Driver:
         """Halts the driver after an error.
 
         After a violated Raft invariant, a diverged state or data from a newer version, the member is disabled and keeps
-        running to report the problem. Any other error leaves it in an unknown condition, so the process exits.
+        running to report the problem. After any other error, the member's condition is unknown, so the process exits.
         """
         if isinstance(error, (InvariantViolated, StateDiverged, *OUTDATED)):
             self.halt()

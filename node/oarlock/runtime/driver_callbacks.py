@@ -54,7 +54,7 @@ class ChangeNotifier:
             self._configuration_changed(core.placed)
         if before is None or outline[2:5] != before[2:5]:
             participants = core.participants()  # This includes removed members until they have been notified.
-            if participants:  # Until it knows a configuration, an Idle member treats its first leader as a guest.
+            if participants:  # Without a configuration there are none. The transport then keeps the leader as a guest.
                 self._transport.set_peers(participants.values())
         if core.removed:
             self._events.removed()

@@ -1,6 +1,6 @@
 """Defines the errors of the runtime.
 
-Every request error states whether its write may have been applied, as safety rule 8 (write outcomes) requires.
+Every `RequestError` states whether the request may have taken effect, as safety rule 8 (write outcomes) requires.
 """
 
 from __future__ import annotations
@@ -72,14 +72,15 @@ class WriteInterrupted(RequestError):
 class AdminConflict(RequestError):
     """The member's state does not allow an admin request.
 
-    On the client port, the same error code tells a client to use another member.
+    The same error codes also occur on the client port, where they have the status 503 and tell a client to use another
+    member. This class gives them the status 409.
     """
 
     variant = "conflict"
 
 
 OUTDATED = (UnknownEntry, NewerState, NewerFormat, CannotApply)
-"""The errors that a program raises when its data was written by a newer version or by a different state machine.
+"""The errors that indicate that the data was written by a newer version or by a different state machine.
 
 The data is intact and must not be discarded. See safety rule 34 (mixed versions).
 """
@@ -144,7 +145,8 @@ def unknown_outcome(code: str, why: str) -> RequestError:
 def out_of_space(outgrown: NodeId = NOBODY) -> RequestError:
     """Returns the error for a write that needs more space than the cluster has.
 
-    `outgrown` names the member that is out of address space. Without it, too many voters are low on disk space.
+    `outgrown` names a member whose host has no virtual address space left to map a larger state file. If no member is
+    named, the error reports that too many voters are low on disk space.
     """
     why = "too many voters are low on disk space; delete keys or expand the volumes (reads and deletes still work)"
     if outgrown:

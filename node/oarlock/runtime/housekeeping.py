@@ -26,7 +26,7 @@ from oarlock.storage.wal import Wal
 async def housekeep(node: NodeState) -> None:
     """Runs one round of maintenance, and never raises.
 
-    A failure is logged once, and again only after the task has succeeded or failed with a different error.
+    A task's failure is logged once. It is logged again only if the task has succeeded in between, or the error differs.
     """
     failures: dict[str, str] = {}
 
@@ -55,7 +55,10 @@ async def housekeep(node: NodeState) -> None:
 
 
 async def _save_auth_switch(node: NodeState) -> None:
-    """Stores the index of the last authentication switch, which the next start needs before it has read the log."""
+    """Stores the index of the last entry that enabled or disabled authentication.
+
+    The next start needs that index before it has read the log.
+    """
     if node.auth.switched_at > node.directory.identity.access_at:
         await node.identity_writer.update(access_at=node.auth.switched_at)
 
@@ -69,7 +72,7 @@ async def _free_bytes(node: NodeState) -> int:
     """Returns the free disk space, minus the space that was saved by compressing a snapshot.
 
     The saved space is reserved for the next snapshot, under safety rule 19 (snapshot retention). The result is negative
-    if something else has used part of it.
+    if other files have used part of the reserved space.
     """
     free = await asyncio.to_thread(node.directory.free_bytes)
     return free if node.driver is None else free - node.driver.snapshots.compressor.saved_bytes
@@ -112,7 +115,8 @@ async def discard_quarantines(node: NodeState, wanted_bytes: int) -> None:
 
 async def _keep_space(node: NodeState, driver: Driver) -> None:
     _judge_space(driver, node.disk.free_bytes, driver.environment.free_bytes)
-    if driver.applying_blocked or driver.maintenance_blocked:  # Applying deletes and sweeping revisions need space.
+    # Even applying a delete or deleting compacted revisions needs space before it frees any.
+    if driver.applying_blocked or driver.maintenance_blocked:
         await asyncio.to_thread(node.directory.ballast.release)
     elif not driver.replica.reports.low_on_space:
         await asyncio.to_thread(node.directory.ballast.reserve, node.settings.ballast_bytes)
@@ -142,9 +146,10 @@ async def _look_after_machine(node: NodeState, driver: Driver) -> None:
 
 
 async def _rehearse_migration(reported: ReportedProblems, driver: Driver) -> None:
-    """Tries the migration to a new state machine version before that version is proposed.
+    """Runs a trial of the migration to a new state machine version before that version is proposed.
 
-    A failing migration must never enter the log, because a corrected class would interpret that entry differently.
+    The log entry that activates the version must never be written if the migration fails. Once the class was fixed, a
+    member that replayed that entry would reach a different state than the members that applied it earlier.
     """
     replica, due = driver.replica, driver.replica.class_due
     if not due or not replica.class_in_force or due in (replica.class_rehearsed, reported.failed_migration):
@@ -196,7 +201,7 @@ def _judge_space(driver: Driver, disk_bytes: int, address_bytes: int) -> None:
 def _report_divergence(reported: ReportedProblems, driver: Driver) -> None:
     """Logs each change in the set of members whose state differs from the leader's or is known to be wrong.
 
-    A member whose state is known to be wrong also reports that itself. See safety rule 26 (state hash comparison).
+    A member whose state is known to be wrong also logs an error of its own. See safety rule 26 (state hash comparison).
     """
     found = driver.replica.reports.finding if driver.core.role is Role.LEADER else DivergenceFinding()
     alarm = frozenset((peer, peer in found.odd) for peer in (*found.differing, *found.odd))

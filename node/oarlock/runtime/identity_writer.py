@@ -46,18 +46,19 @@ class IdentityWriter:
             return True
 
     def save_divergence(self, disabled: Disabled | None) -> None:
-        """Records in the background that the state has diverged, because the next start could not detect it.
+        """Records in the background that the state has diverged, because a restart would otherwise forget that.
 
-        Housekeeping calls this again until it has succeeded. See safety rule 26 (state hash comparison).
+        Housekeeping calls this again until the write has succeeded. See safety rule 26 (state hash comparison).
         """
         saved = self._directory.identity.diverged is not None
         if disabled is not None and disabled.lasting and not saved and _is_idle(self._saving_divergence):
             self._saving_divergence = asyncio.create_task(self._save_divergence(disabled.why))
 
     def save_states_alike(self, alike: bool | None) -> None:
-        """Records in the background whether all state hashes matched, which decides if a quarantine may be deleted.
+        """Records in the background whether the state hashes of all members matched.
 
-        Housekeeping calls this again until it has succeeded. See safety rule 26 (state hash comparison).
+        If this member's data is quarantined later, it may be deleted automatically only if they did. Housekeeping calls
+        this again until the write has succeeded. See safety rule 26 (state hash comparison).
         """
         if self._directory.identity.states_alike is not alike and _is_idle(self._saving_alike):
             self._saving_alike = asyncio.create_task(self._save_states_alike(alike))
@@ -74,7 +75,7 @@ class IdentityWriter:
 
     async def _save_divergence(self, why: str) -> None:
         with contextlib.suppress(OSError):  # If the disk is still full, the update below reports it.
-            await asyncio.to_thread(self._directory.ballast.release)  # The member will write nothing else.
+            await asyncio.to_thread(self._directory.ballast.release)  # A disabled member needs no reserved space.
         try:
             await self.update(diverged=why)
         except RequestError as error:

@@ -52,8 +52,8 @@ class Host:
         return self.rng.randbytes(NONCE_BYTES)
 
     def token(self) -> str:
-        """Returns 16 random hex digits, for an incarnation or for the suffix of a cluster ID.
+        """Returns 16 random hex digits, for the suffix of a node ID (its incarnation) or of a cluster ID.
 
-        The suffix distinguishes two clusters with the same name. See safety rule 16 (cluster ID binding).
+        The suffix of a cluster ID distinguishes clusters with the same name. See safety rule 16 (cluster ID binding).
         """
         return self.rng.randbytes(8).hex()

@@ -1,14 +1,15 @@
 """Serves leader-only requests, such as lease keepalives, from the state machine's in-memory `LeaderState`.
 
-This module also proposes the commands that the `LeaderState` generates, such as lease expirations. The code calls the
-`LeaderState` the keeper, and a leader-only request a question.
+This module also proposes the commands that the `LeaderState` generates, such as lease expirations. In the code,
+`keeper` is the `LeaderState`, and `question` is a leader-only request. A read round is the exchange in which a quorum
+confirms that this member is still the leader (ReadIndex).
 
 Invariants:
 * A request is served only after a read round that started after the request arrived, and only in the term that the
   keeper was initialized for. A deposed leader therefore serves nothing, even if it does not know that it was deposed.
   See safety rule 9 (linearizable reads).
 * A request does not wait until all committed entries are applied, because that can take longer than a lease's TTL.
-  Instead, the keeper previews those entries and decides whether the request depends on them.
+  Instead, the keeper inspects ("previews") the unapplied entries, and decides whether the request depends on them.
 * A request that cannot be served yet is retried at every tick, and whenever more entries have been applied.
 """
 
@@ -78,9 +79,10 @@ class LeaderRequests:
         self._driver, self._keeper = driver, keeper
         self._term = 0  # the term that the keeper was initialized for
         self._shown = 0  # The keeper knows every entry up to this index, from the state or from `_preview`.
-        self._barrier = 0  # Until this index is applied, no request is served from a state that is behind.
+        self._barrier = 0  # Requests wait until this index is applied, because the keeper cannot preview its entry.
         self._retry_due = False
-        self.held: list[tuple[int, PendingWrite]] = []  # each with the commit index at the end of its read round
+        # The requests that cannot be served yet, each with the commit index at the end of its read round.
+        self.held: list[tuple[int, PendingWrite]] = []
 
     def tick(self, now: float) -> None:
         keeper, driver = self._keeper, self._driver
@@ -112,7 +114,7 @@ class LeaderRequests:
         return leads
 
     def answer(self, questions: Sequence[PendingWrite | Forward]) -> None:
-        """Serves requests whose read round has finished. Entries committed by then may not be applied yet."""
+        """Serves requests whose read round has finished, even if some committed entries are not applied yet."""
         keeper, driver = self._keeper, self._driver
         now, index = driver.now(), driver.core.commit_index
         if keeper is None or not self._leads(keeper, now):
@@ -156,7 +158,8 @@ class LeaderRequests:
         keeper.applied(applied)
         self._shown = max(self._shown, applied)
         room = PREVIEW_BYTES
-        while core.first_index <= self._shown + 1 <= core.commit_index:  # A pending snapshot has no entries to preview.
+        # While a snapshot waits to be applied, the entries that it covers are not in the log and cannot be previewed.
+        while core.first_index <= self._shown + 1 <= core.commit_index:
             if room <= 0:
                 if not self._retry_due:
                     self._retry_due = True

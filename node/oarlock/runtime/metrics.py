@@ -3,7 +3,7 @@
 * Recording a value needs no allocation, lock or metrics library. It is only `x.count += 1` or `h.observe(seconds)`.
 * Only the event loop writes metrics. `wal_fsync` and the snapshot figures describe work in other threads, but the
   event loop records them when it receives the results.
-* The number of buckets and counters is fixed, so no client can make it grow. See safety rule 33 (bounded resources).
+* The number of buckets and counters is fixed, so no client can increase it. See safety rule 33 (bounded resources).
 """
 
 from __future__ import annotations

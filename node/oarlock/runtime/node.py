@@ -1,4 +1,4 @@
-"""Runs a member from startup to clean shutdown, and is the interface through which the API layer uses it.
+"""Runs a member from startup to clean shutdown. The API layer accesses the member through the class `Node`.
 
 A `Node` owns the data directory, the peer transport and the driver. It responds to probes and status requests as soon
 as it starts, and it participates in the cluster once the driver exists. A request that cannot be served raises
@@ -51,7 +51,7 @@ T = TypeVar("T")
 
 HOUSEKEEPING_SECONDS = 1.0
 HANDOVER_SECONDS = 2.0
-HOLD_SECONDS = 30.0  # a startup delay, so that a user can read in the status what may stop this member again
+HOLD_SECONDS = 30.0  # the delay before replaying a command that hung, so that a user can read the remedy in the status
 NO_SPACE_SECONDS = 1.0  # the interval between startup attempts while the host is out of disk space or other resources
 
 
@@ -105,8 +105,8 @@ class Node(NodeState):
 
         Raises a storage error with an explanation if this member cannot use the directory.
 
-        `on_fatal` is called when the process must exit, and must not let the member resume. See safety rule 5 (disk
-        failures and full disks).
+        `on_fatal` is called when the process must exit. The callback must not let the member resume. See safety rule 5
+        (disk failures and full disks).
         """
         host = host or Host()
         open_directory = functools.partial(DataDirectory.open, new_incarnation=host.token)
@@ -136,7 +136,7 @@ class Node(NodeState):
         if self.directory.identity.frozen is not None:
             await start_frozen(self, self._with_space)
             return
-        if self.participation.disabled is not None:  # a divergence that is not stored yet, kept across a failed reset
+        if self.participation.disabled is not None:  # A reset failed, and the member's divergence is not stored yet.
             return
         if copy is not None:
             copy_detection.disable_copy(self, copy)
@@ -204,8 +204,8 @@ class Node(NodeState):
     async def _with_space(self, work: Callable[[], Awaitable[T]]) -> T:
         """Runs `work`, and retries it while the host is out of disk space or other resources.
 
-        If this task is canceled, it waits for `work` and closes the files that `work` opened. No thread can therefore
-        still use the data directory when it passes to its next owner. See rule 5 (disk failures and full disks).
+        If this task is canceled, it waits for `work` and closes the files that `work` opened. That way, no thread still
+        uses the data directory when a reset or another process takes over. See rule 5 (disk failures and full disks).
         """
         while True:
             begun = asyncio.ensure_future(work())
@@ -485,7 +485,7 @@ class Node(NodeState):
             self.announce()
 
     def _found_double(self, handshake: Handshake) -> None:
-        if self.participation.copied_from is not None:  # The rejected member is the original, which must keep running.
+        if self.participation.copied_from is not None:  # This is the copy, so the rejected process is the original.
             return
         log.error(
             "member_duplicated",

@@ -1,6 +1,7 @@
-"""Holds the state of a member, grouped by the code that owns it, and the read operations that need only that state.
+"""Holds a member's in-memory state, and defines the read operations that need only that state.
 
-`Node` extends this class with the member's lifecycle. A function that needs only one part receives only that part.
+The state is split into parts according to the code that changes them, so that a function can receive only the part that
+it needs. `Node` extends the class `NodeState` with the member's lifecycle.
 """
 
 from __future__ import annotations
@@ -72,7 +73,10 @@ class AdminOperations:
 
 
 class NodeState:
-    """The state of a member. `Node` creates `transport`, and `driver` exists only while the member participates."""
+    """The in-memory state of a member.
+
+    The subclass `Node` creates `transport`. `driver` exists only while the member participates.
+    """
 
     transport: Transport
 
@@ -121,7 +125,7 @@ class NodeState:
 
     @property
     def position(self) -> tuple[int, tuple[int, NodeId], NodeId]:
-        """The revision, the term with its leader, and the node ID, which every response reports."""
+        """The revision, the pair of term and leader, and this member's node ID. Every response reports these."""
         driver, member = self.driver, self.directory.identity.node_id
         if driver is None:
             return 0, (0, NOBODY), member

@@ -1,8 +1,8 @@
 """Decides which peers a member accepts, and makes an Idle member join a cluster.
 
-An Idle member joins the first cluster that contacts it, and stores the cluster ID durably before it responds. It writes
-a log frame before it stores the ID, so a member that has a cluster ID but no frame is known to have lost its log. See
-safety rules 10 (membership never blocks votes) and 16 (cluster ID binding).
+An Idle member joins the first cluster that contacts it, and stores the cluster ID durably before it responds. Before it
+stores the ID, it writes a first record (a frame) to its log. A member that has a cluster ID but no frame is therefore
+known to have lost its log. See safety rules 10 (membership never blocks votes) and 16 (cluster ID binding).
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ async def admit_peer(node: NodeState, handshake: Handshake) -> HandshakeResult:
     if node.cluster_id not in (None, handshake.cluster_id):
         return HandshakeResult.WRONG_CLUSTER
     if node.cluster_id is not None:
-        node.auth.learn_of_switch(handshake.access_at)  # This must precede applying any entry of that cluster.
+        node.auth.learn_of_switch(handshake.access_at)  # This must happen before any entry of that cluster is applied.
     return HandshakeResult.OK
 
 

@@ -13,7 +13,7 @@ from oarlock.cluster_scope import scope_of
 
 @dataclass(frozen=True, slots=True)
 class NodeSettings:
-    name: str  # a stable name, such as the Pod name; the node ID is this name plus the data directory's incarnation
+    name: str  # a stable name, such as the Pod name; the node ID adds the data directory's random suffix (incarnation)
     data_dir: Path
     peer_url: str  # the URL at which other members reach this member's peer port
     client_url: str  # the URL at which clients reach this member's client port
@@ -26,7 +26,7 @@ class NodeSettings:
     snapshot_entries: int = 100_000
     snapshot_wal_bytes: int = 64 << 20
     segment_bytes: int = 16 << 20
-    trailing_bytes: int = 16 << 20  # how much log before a snapshot stays in memory for peers that lag slightly
+    trailing_bytes: int = 16 << 20  # the size of the entries before a snapshot that stay in memory for lagging peers
     # The next two settings implement safety rule 5 (disk failures and full disks).
     low_space_bytes: int = 64 << 20  # the free space below which puts are rejected
     ballast_bytes: int = 8 << 20  # reserved space that is released on a full disk, so that deletes can still be written

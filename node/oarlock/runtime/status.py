@@ -39,7 +39,7 @@ class PeerReplicationStatus:
     match_index: int
     contact_age_seconds: float | None
     progress: str
-    diverged: bool  # Its state differs from the leader's at the same index. See rule 26 (state hash comparison).
+    diverged: bool  # The peer's state differs from the leader's at the same index. See rule 26 (state hash comparison).
 
 
 @dataclass(frozen=True, slots=True)
@@ -145,7 +145,7 @@ def status_of(node: NodeState) -> NodeStatus:
         snapshot=snapshots.newest if snapshots is not None else None,
         snapshot_failure=snapshots.failure if snapshots is not None else None,
         pod_uid=(node.settings.pod_uid if node.participation.copied_from else None)
-        or identity.pod_uid,  # A copy does not store its Pod UID.
+        or identity.pod_uid,  # A copy does not write its Pod UID to the identity file, so the setting is used.
         volume_uid=identity.volume_uid,
         access_rights=node.auth.state.on and 0 < node.auth.state.switched_at <= identity.access_at,
         frozen_by=identity.frozen.request_id if identity.frozen is not None else None,
@@ -247,7 +247,8 @@ def is_ready(node: NodeState) -> bool:
 def contact_age(node: NodeState, now: float) -> float | None:
     """Returns the seconds since the last contact with a leader, which is 0 on the leader.
 
-    Before the first contact, this returns the time since startup for two election timeouts, and None after that.
+    Before the first contact, this returns the time since startup. Once two election timeouts have passed without any
+    contact, it returns None.
     """
     driver = node.driver
     if driver is None or driver.halted:

@@ -1,4 +1,7 @@
-"""Writes the log in a dedicated thread. Frames that are queued during a write share the next write (group commit).
+"""Writes the log in a dedicated thread.
+
+A frame is one record of the log on disk. Frames that are queued during a write share the next write (group commit).
+Each frame carries a watermark, which is the position up to which the log was already durable.
 
 Invariants:
 * Completions are reported on the event loop, in the order of submission.
@@ -26,12 +29,14 @@ from oarlock.storage.errors import OutOfSpace, WalFailed
 from oarlock.storage.frame import Frame
 from oarlock.storage.wal import Wal
 
-SETTLE_SECONDS = 0.01  # the idle time before the last group commit gets its watermark; rule 3 (no silent truncation)
+# After this idle time, an empty frame records that the last write is durable. See safety rule 3 (no silent truncation).
+SETTLE_SECONDS = 0.01
 NO_SPACE_SECONDS = 0.5  # the interval between retries while the disk is full
-# The size limit of one write, except for a single larger frame. It lets a disk that is merely slow report progress.
+# The size limit of one write, except for a single larger frame. With this limit, even a slow disk completes writes
+# regularly, so the member can report progress.
 WRITE_BYTES = 2 << 20
 PREPARE_BYTES = 256 << 10
-"""One step preallocates this much of the next segment, or twice the size of the last write if that is more.
+"""One step preallocates this much of the next log segment, or twice the size of the last write if that is more.
 
 Steps run after each write and while the thread is idle. Preallocating a whole segment in one step would delay the next
 write by a tenth of a second, on all members at the same time.
@@ -57,7 +62,7 @@ T = TypeVar("T")
 class WalThread:
     """The thread that owns `wal` from `start()` to `close()`. `call` runs a function on the thread, between writes.
 
-    `step` does all the work and never waits. Only `put`, `start`, `close` and `_run` depend on there being a thread.
+    `step` does all the work and never waits. Only `put`, `start`, `close` and `_run` need a real thread.
     """
 
     def __init__(
@@ -123,7 +128,7 @@ class WalThread:
         await asyncio.to_thread(self._thread.join)
 
     def put(self, item: Item) -> None:
-        """Queues `item` for the next step. None makes that step the last."""
+        """Queues `item` for the next step. If `item` is None, that step closes the log and is the last."""
         self._queue.put(item)
 
     def step(self, items: Sequence[Item]) -> float | None:
@@ -146,7 +151,7 @@ class WalThread:
 
     @property
     def waits_for_space(self) -> bool:
-        """Whether a write is waiting for disk space. It is retried by a step without items, after the retry delay."""
+        """Whether a write is waiting for disk space. After the retry delay, a step without items retries the write."""
         return bool(self._batch)
 
     def _run(self) -> None:
@@ -186,10 +191,10 @@ class WalThread:
             self._idle()
             self._wal.close()
             self.ended = True
-        return SETTLE_SECONDS  # also after a call, because the call may have written and `_idle` checks the disk
+        return SETTLE_SECONDS  # `_idle` must also follow a call, which may have written or may have come from `look`.
 
     def _write(self) -> bool:
-        """Writes the first frames of the batch. Returns False, and keeps them queued, if the disk is full."""
+        """Writes as many queued frames as fit in one write. If the disk is full, keeps them and returns False."""
         began = self._clock()
         count = _fitting(self._batch)
         first, rest = self._batch[:count], self._batch[count:]
@@ -218,8 +223,9 @@ class WalThread:
     def _prepare(self, most_bytes: int) -> bool:
         """Preallocates part of the next segment. Returns True if the segment needs another step.
 
-        Only this method reports that the disk has space again. If successful writes did so, the status would flap many
-        times a second while writes still fit in the current segment and the next segment does not fit on the disk.
+        Only this method reports that the disk has space again. Writes can still fit in the current segment when the
+        next segment does not fit on the disk. If successful writes also reported free space, the status would then flap
+        many times a second.
         """
         try:
             whole = self._wal.prepare(most_bytes)

@@ -30,8 +30,8 @@ async def bootstrap(node: NodeState, request_id: str, cluster_id: str, min_voter
     Repeating a request returns the same result. The effective ID includes a nonce that is generated here, so that two
     accidentally bootstrapped clusters can never merge. See safety rule 16 (cluster ID binding).
 
-    The request is durable before the first log entry is written, so the next start can finish the bootstrap after a
-    crash between the two steps.
+    The request is stored durably before the first log entry is written. If the member crashes between these two steps,
+    its next start finishes the bootstrap.
     """
     if node.participation.disabled is not None:
         raise node.participation.disabled.rejection
@@ -66,7 +66,8 @@ async def bootstrap(node: NodeState, request_id: str, cluster_id: str, min_voter
 async def finish_bootstrap(node: NodeState) -> None:
     """Writes the first log entry, a configuration with only this member. Does nothing if no bootstrap is pending.
 
-    Raises RequestError. The bootstrap then stays pending until a repeated request or housekeeping finishes it.
+    Raises RequestError if the disk fails or is full. The bootstrap then stays pending until a repeated request or the
+    periodic housekeeping finishes it.
     """
     async with node.admin.bootstrapping:
         try:
@@ -191,7 +192,7 @@ def _leading(node: NodeState) -> Core:
 
 
 async def _dial(node: NodeState, newcomer: Member) -> None:
-    """Checks that a new member responds under its node ID before it is written to the log.
+    """Checks that a new member responds under its node ID, before the configuration that adds the member is proposed.
 
     This has the same purpose as safety rule 13 (unique peer URLs and promotion): it keeps members that do not exist
     out of the configuration.
@@ -208,18 +209,21 @@ async def _dial(node: NodeState, newcomer: Member) -> None:
 
 
 def _certificate_hint(node: NodeState, newcomer: Member, error: PeerUnreachable) -> str:
-    """Returns a hint about TLS, because a member that rejects a client certificate disconnects without a reason."""
+    """Returns a hint about TLS, because a member that rejects a client certificate disconnects without saying why."""
     if not newcomer.peer_url.startswith("https:") or not isinstance(error, PeerDisconnected):
         return ""
     period = "" if str(error).endswith(".") else "."
-    hint = f"{period} It may have rejected the certificate of the leader {node.node_id}"
+    hint = f"{period} The new member may have rejected the certificate of the leader {node.node_id}"
     if node.credentials is not None and node.credentials.problems:
         return f"{hint}: {'. Also, '.join(node.credentials.problems)}"
-    return f"{hint}: check that its --tls-ca contains the leader's CA, and look for handshake_failed in its log"
+    return (
+        f"{hint}: check that the new member's --tls-ca contains the leader's CA, and look for handshake_failed in the"
+        " new member's log"
+    )
 
 
 async def _until(node: NodeState, true: Callable[[], bool], timeout_seconds: float, poll_seconds: float = 0.25) -> bool:
-    """Waits until `true()` holds, checking after each announced change and every `poll_seconds`."""
+    """Waits until `true()` holds, checking whenever `node.changed` is set and every `poll_seconds`."""
     end = node.host.monotonic() + timeout_seconds
     while not true():
         left = end - node.host.monotonic()

@@ -45,8 +45,8 @@ async def recover_cluster(
 ) -> NewCluster:
     """Creates a new cluster from this member's data. Repeating a request returns the same result.
 
-    The request is rejected unless it is the request that froze the member, and all of the data is readable.
-    `oarlock.wire.recovery_decision` decides whether this member is the correct and only survivor.
+    The request is rejected if it is not the request that froze the member, or if any of the data is unreadable.
+    The survivor is the one member whose data the new cluster starts from. `oarlock.wire.recovery_decision` chooses it.
     """
     async with node.admin.lifecycle:
         identity = node.directory.identity
@@ -55,7 +55,7 @@ async def recover_cluster(
         if node.stopping:
             raise stopping()
         if identity.frozen is None or identity.frozen.request_id != request_id:
-            why = f"this member is not frozen by the request {request_id}; a later request may have replaced it"
+            why = f"this member is not frozen by the request {request_id}; a later request may have changed the freeze"
             raise RequestError("not_frozen", why, retryable=False)
         if identity.frozen.survivor != identity.node_id:
             why = "this member was not chosen as the survivor; freeze it again, and name it as the survivor"
@@ -125,9 +125,8 @@ def prepare(
 ) -> int:
     """Durably writes the first snapshot and the log of a new cluster to `directory.successor`. This function blocks.
 
-    Returns the index of the last entry that enabled or disabled authentication. Raises the same errors as
-    `crash_recovery.recover`, CannotRestore, and UnknownEntry or CannotApply for an entry that this version cannot
-    apply.
+    Returns the index of the last entry that enabled or disabled authentication. Raises CannotRestore, or any error that
+    `crash_recovery.recover` raises. Raises UnknownEntry or CannotApply for an entry that this version cannot apply.
     """
     files, home = directory.files, directory.successor
     opened = open_log(directory, settings.segment_bytes, host.nonce)
@@ -159,10 +158,10 @@ def prepare(
 
 
 def _apply_all(environment: Environment, opened: OpenedLog) -> None:
-    """Applies all entries, including those not known to be committed, which a lost leader may have acknowledged."""
+    """Applies all entries, even those not known to be committed, because a lost leader may have acknowledged them."""
     entries = opened.entries
     while (index := environment.applied.index) < opened.last_index:
         at = index + 1 - entries[0].index
         job = environment.begin(entries[at : at + job_length(index + 1)])
-        job.run(1.0, lambda: 0.0)  # A stopped clock runs the whole job, which is fine outside the event loop.
+        job.run(1.0, lambda: 0.0)  # This clock never advances, so the whole job runs in one call, off the event loop.
         job.commit()

@@ -2,7 +2,7 @@
 
 Invariants, from safety rule 37 (quorum recovery):
 * The freeze record is durable before the member reports that it is frozen, and it survives restarts.
-* The log summary that the member reports is read after all of its work has stopped.
+* The member stops all of its work before it reads the log summary that it reports.
 * Only the request that holds the freeze can unfreeze the member.
 """
 
@@ -27,16 +27,18 @@ from oarlock.storage.identity import FreezeRecord
 
 class FreezeResult(NamedTuple):
     before: bool  # whether the same request had already frozen the member
-    survivor: NodeId  # the member whose data any request has chosen for the new cluster, or "" if there is none
+    survivor: NodeId  # the member that this or an earlier request chose as the source of the new cluster, or ""
     held: LogSummary
 
 
 async def freeze(node: NodeState, life: Lifecycle, request_id: str, cluster_id: str, survivor: NodeId | None) -> bool:
     """Stops all of this member's work until it is unfrozen or its cluster is recovered.
 
-    A request with a different ID takes over the freeze. Returns whether this request already held it. `survivor` is
-    recorded only in that case, and no later freeze request clears it. Raises RequestError, in particular if the member
-    belongs to a different cluster.
+    If a request with a different ID holds the freeze, this request takes the freeze over. Returns whether this request
+    already held the freeze. Only in that case is `survivor` recorded, which names the member whose data the new cluster
+    will start from. No later freeze request clears a recorded survivor.
+
+    Raises RequestError, in particular if the member belongs to a different cluster.
     """
     async with node.admin.lifecycle:
         if node.stopping:
@@ -80,7 +82,7 @@ async def frozen_by(node: NodeState, request_id: str, *, before: bool) -> Freeze
 async def _latch(node: NodeState, record: FreezeRecord) -> None:
     try:
         await node.identity_writer.update(frozen=record)
-    except RequestError:  # Full disks may be the reason why the cluster lost its quorum.
+    except RequestError:  # Full disks may have caused the loss of quorum, so release the reserved space and retry.
         with contextlib.suppress(OSError):
             await asyncio.to_thread(node.directory.ballast.release)
         await node.identity_writer.update(frozen=record)

@@ -28,7 +28,7 @@ class Lifecycle(Protocol):
 async def reset(
     node: NodeState, life: Lifecycle, request_id: str, node_id: NodeId, recovered_as: str | None = None
 ) -> tuple[NodeId, str]:
-    """Quarantines this member's data and restarts it as a new, Idle incarnation.
+    """Quarantines this member's data, and restarts the member as Idle with a new node ID.
 
     Returns the new node ID and the name of the quarantine. Repeating a request returns the same result.
 
@@ -36,7 +36,8 @@ async def reset(
     * `node_id` is not this member's ID.
     * The member is in the latest configuration that it knows, or is a voter in the committed configuration. This does
       not apply to a member that is Corrupt, Stale or Removed.
-    * The member is frozen, and `recovered_as` does not name the cluster that replaced its own.
+    * The member is frozen, and `recovered_as` is missing or is the member's own cluster ID. It must name the new
+      cluster that the quorum recovery created.
     """
     async with node.admin.lifecycle:
         for done in node.directory.identity.reset_requests:
@@ -80,7 +81,7 @@ def _why_unneeded(node: NodeState, recovered_as: str | None) -> tuple[Quarantine
             "this member was removed from its cluster, and a newer version wrote its data",
         )
     if node.driver is None:  # Without a driver, the member's configuration is not known.
-        # An Outdated member's data is intact, and only a newer version can decide that it is not needed.
+        # An Outdated member's data is intact, and only a newer version can read it to decide whether it is needed.
         if node.participation.disabled is not None:
             raise node.participation.disabled.rejection
         raise RequestError("replaying", "this member is still reading its log; try again shortly")
@@ -136,7 +137,7 @@ async def stop_participating(node: NodeState, life: Lifecycle) -> None:
 def restart_participating(node: NodeState, life: Lifecycle, broken: Disabled | None = None) -> None:
     """Restarts the member from the current contents of its data directory."""
     node.participation.log_summary, node.participation.stale, node.admin.received_digest = None, None, ""
-    if node.participation.examined_id != node.node_id:  # The copied data has been quarantined.
+    if node.participation.examined_id != node.node_id:  # A new node ID means that any copied data was quarantined.
         node.participation.copied_from, node.participation.examined_id = None, node.node_id
     node.participation.disabled = broken if node.directory.identity.frozen is None else FROZEN
     node.auth.switched_at = node.directory.identity.access_at

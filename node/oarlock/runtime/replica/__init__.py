@@ -1,1 +1,1 @@
-"""Implements the part of a member that does no I/O. It tracks proposals, reads and reports around the Raft core."""
+"""Implements the part of a member that does no I/O. It wraps the Raft core, and tracks writes, reads and reports."""

@@ -1,9 +1,12 @@
 """Tracks the writes that a follower forwards to the leader, on both the sending and the receiving side.
 
+A forward is one message that carries a batch of such writes.
+
 Invariants:
-* A forward takes one hop. A member that is not the leader returns it to the sender. See safety rule 8 (write outcomes).
-* A write that may have been sent is never sent again, unless the receiver returned it.
-* The leader sends one reply per forward, once the outcomes of all its writes are known.
+* A forward takes one hop. A receiver that is not the leader rejects the forward instead of passing it on. See safety
+  rule 8 (write outcomes).
+* A write that may have been sent is never sent again, unless the receiver reports that it did not propose the write.
+* The leader sends one reply per forward, once the outcomes of all writes in the forward are known.
 """
 
 from __future__ import annotations
@@ -42,7 +45,7 @@ class ProposedBatch(Struct):
     pending: list[PendingWrite]
     size: int
     at: float
-    older: ProposedBatch | None = None  # an earlier local proposal at the same index, truncated but not yet decided
+    older: ProposedBatch | None = None  # an earlier, overwritten proposal at the same index whose outcome is still open
 
 
 class Forwards:
@@ -153,7 +156,7 @@ def leader_requests_of(message: Forward) -> list[PendingWrite]:
 
 
 def to_wire(error: RequestError) -> ForwardResult:
-    """Encodes an error for a reply. It includes the HTTP status, which members of earlier releases rely on."""
+    """Encodes an error for a reply. The result includes the HTTP status, which members of earlier releases rely on."""
     status = http_status(error.code, error.variant)
     return ForwardResult(ERROR, status, 0, b"", error.code, error.outcome, error.message, error.retryable)
 

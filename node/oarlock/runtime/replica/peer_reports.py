@@ -1,4 +1,4 @@
-"""Sends and evaluates the reports in which followers give the leader their disk space status and state hashes.
+"""Sends and evaluates the reports that tell the leader about each follower's disk space and state hashes.
 
 Each follower reports once a second. Only the leader compares states, and it notifies the affected members of the
 result. Reports are kept only for the `PEERS_REMEMBERED` peers that reported most recently. See safety rules 26 (state
@@ -34,8 +34,9 @@ class PeerReports:
         self.low_on_space = False  # whether this member's disk is low on space
         self.outgrown = False  # whether this member's host lacks the address space for a larger state
         self.states = StateHashes()  # this member's state hashes
-        self.origin = (0, "")  # the origin of this member's state; see `Report`
-        self.states_alike: bool | None = None  # permanently False after an alarm; None if no leader reports a result
+        self.origin = (0, "")  # the active state machine version, and the state hash when that version became active
+        # Whether the states of all members match. It stays False after a mismatch, and is None if no leader reports it.
+        self.states_alike: bool | None = None
         self._core, self._outputs, self._report_seconds = core, outputs, report_seconds
         self._space: dict[NodeId, bool] = {}
         self._outgrown: dict[NodeId, bool] = {}
@@ -56,7 +57,7 @@ class PeerReports:
         mine = (self.low_on_space, states.told(), states.since, self.outgrown)
         self._outputs.send(Report(core.node_id, core.leader, *mine, asks=True, origin=self.origin))
         if self.states_alike and now - self._compared_at > WITNESS_SECONDS:
-            self.states_alike = None  # The leader runs an older version, which would not report an alarm either.
+            self.states_alike = None  # An older leader sends no results, so a mismatch would go unnoticed here.
 
     def reported(self, report: Report, now: float) -> None:
         """Records a peer's report. Raises StateDiverged if this member is the leader and its own state is wrong."""
@@ -87,7 +88,7 @@ class PeerReports:
         return bool(low) and len(voters) - len(low) < majority(len(voters))
 
     def first_outgrown(self) -> NodeId:
-        """Returns a participating voter that lacks the address space for a larger state, or NOBODY.
+        """Returns a recently active voter whose host lacks the address space to map a larger state file, or NOBODY.
 
         One such voter is enough to block puts. It must apply every entry that the others apply, and an address space
         cannot be expanded as a disk can. See safety rule 5 (disk failures and full disks).
@@ -118,7 +119,10 @@ class PeerReports:
 
     @property
     def of_other_origin(self) -> list[NodeId]:
-        """On the leader, the members whose state differs and already differed when the class version was activated."""
+        """On the leader, the members whose state differs from the leader's and needs a repair.
+
+        Their state already differed when the current version of the state machine class became active.
+        """
         version, state_hash = self.origin
         told = {peer: self._origins.get(peer, (0, "")) for peer in self.finding.differing}
         return [peer for peer, (theirs, found) in told.items() if theirs == version and found != state_hash]
@@ -141,7 +145,8 @@ class PeerReports:
     def _tell_compared(self, report: Report, now: float) -> None:
         """Replies to a report with the result of the comparison.
 
-        An alarm is always reported. A match is reported only to a member whose state this leader could compare.
+        A mismatch between any members is always reported. A match is reported only if this leader could compare the
+        state of the report's sender.
         """
         core = self._core
         if core.role is not Role.LEADER:
@@ -152,7 +157,7 @@ class PeerReports:
             return
         self._note_compared(alike, now)
         if report.asks:
-            known = self.states_alike is True  # This stays False after an alarm has ended.
+            known = self.states_alike is True  # This stays False even after a mismatch has been resolved.
             self._outputs.send(Compared(core.node_id, report.sender, core.term, known))
 
     def compared(self, message: Compared, now: float) -> None:

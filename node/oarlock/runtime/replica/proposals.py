@@ -1,6 +1,8 @@
-"""Tracks each write from the client's request, through the log or a forward to the leader, to its result.
+"""Tracks each write from the client's request to its result.
 
-Leader-only requests (`questions`), such as keepalives, take the same path but are never written to the log.
+On the leader, a batch of writes becomes a log entry. On a follower, it becomes a forward, which is a message that
+passes the batch to the leader. Leader-only requests (`questions`), such as keepalives, are queued and forwarded in the
+same way, but are never written to the log.
 
 Invariants:
 * In each iteration, the queued writes become one log entry or one forward. See safety rule 32 (entry batching).
@@ -72,8 +74,8 @@ class Proposals:
     def submit(self, command: Command, waiter: Waiter, now: float, *, grows: bool = True, asks: bool = False) -> None:
         """Queues a command for the next iteration.
 
-        `grows` means that the command may need disk space, so a full cluster rejects it. Raises RequestError
-        (`stopping` or `overloaded`) without queuing anything. Every other outcome is delivered to the waiter.
+        `grows` means that the command may need disk space, so a cluster that is low on space rejects it. Raises
+        RequestError (`stopping` or `overloaded`) without queuing anything. Every other outcome goes to the waiter.
         """
         if self.draining:
             raise stopping()
@@ -109,7 +111,7 @@ class Proposals:
 
     @property
     def has_leader(self) -> bool:
-        """Whether a leader can take the queued commands now. It is either this member or a reachable peer."""
+        """Whether a leader can take the queued commands now. The leader is either this member or a reachable peer."""
         core = self._core
         if core.role is Role.LEADER:
             return not core.transferring
@@ -152,7 +154,7 @@ class Proposals:
         return self._forwards.commands
 
     def proposal(self, index: int, term: int) -> tuple[int, float] | None:
-        """Returns the command count and proposal time of an unapplied entry that this member proposed, for metrics."""
+        """For metrics, returns the command count and proposal time of an unapplied entry that this member proposed."""
         handed = self._proposed.get(index)
         return (len(handed.pending), handed.at) if handed is not None and handed.term == term else None
 
@@ -175,7 +177,7 @@ class Proposals:
         return few and self._core.role is Role.LEADER and not self._core.transferring
 
     def _next_batch(self, queue: deque[PendingWrite]) -> list[PendingWrite]:
-        """Takes at most 512 commands and 1 MiB from the queue. A larger command forms a batch of its own."""
+        """Takes at most 512 commands and 1 MiB from the queue. A command above 1 MiB forms a batch of its own."""
         limits = self._limits
         # `in_flight_bytes` includes the queued commands, so it is an upper bound for their size.
         if len(queue) <= limits.batch_commands and self.in_flight_bytes <= limits.batch_bytes:
@@ -238,7 +240,7 @@ class Proposals:
         self._outputs.send(self._forwards.send(core.node_id, handed))
 
     def _given_back(self, pending: PendingWrite) -> bool:
-        """Rejects a write that was forwarded to this member while it was the leader, and returns whether it did so.
+        """Rejects the write and returns True if it was forwarded to this member, which has since lost leadership.
 
         A forward takes only one hop, so the member that received the write from the client tries the next leader. See
         safety rule 8 (write outcomes).
@@ -290,7 +292,7 @@ class Proposals:
             self._outputs.reject(pending.waiter, unknown_outcome("forward_broken", why))
 
     def not_sent(self, message: Forward) -> None:
-        """Requeues a forward that the transport had no buffer space or stream for. It is safe to send later."""
+        """Requeues a forward that the transport could not send, for lack of buffer space or of an open stream."""
         handed = self._forwards.not_sent(message)
         if handed is not None:
             self._put_back(handed.pending, message.to)
@@ -307,7 +309,7 @@ class Proposals:
             self._unreached = NOBODY
 
     def unheard(self, peer: NodeId) -> None:
-        """Fails the writes that were forwarded to `peer`, because the stream that carries its replies broke.
+        """Fails the writes that were forwarded to `peer`, because the stream that carries the peer's replies broke.
 
         Their outcome is unknown, and they are never sent again. See safety rule 8 (write outcomes).
         """
@@ -343,7 +345,7 @@ class Proposals:
             for queue in (self.queue, self.questions):
                 while queue and now - queue[0].at > self._limits.leaderless_seconds:
                     self._refuse(queue.popleft(), no_leader())
-        self._unreached = NOBODY  # Try again, because the send window or a stream may have opened in the meantime.
+        self._unreached = NOBODY  # Try again, because the transport may have buffer space or an open stream by now.
         why = "the leader did not respond in time; the write may have been applied"
         for handed in self._forwards.overdue(now - self._limits.undecided_seconds):
             self._refuse_all(handed, unknown_outcome("timeout", why))
@@ -365,7 +367,7 @@ class Proposals:
             self._refuse_chain(first, unknown_outcome("leadership_lost", why))
 
     def stop(self) -> None:
-        """Fails every waiter. Queued commands were never proposed, and the outcome of all others is unknown."""
+        """Fails every waiter. Queued commands get the outcome `not_applied`, and all other commands get `unknown`."""
         self.draining = True
         for queue in (self.queue, self.questions):
             while queue:

@@ -1,6 +1,7 @@
 """Tracks linearizable reads. See safety rule 9 (linearizable reads).
 
-A read is queued, then waits for the Raft core to confirm a read index, and then waits until that index is applied.
+A read is queued, then waits for the Raft core to confirm a read index, and then waits until that index is applied. The
+exchange with a quorum that confirms a read index is called a read round.
 
 Invariants:
 * All reads of one iteration share one read index request.
@@ -24,7 +25,8 @@ from oarlock.runtime.replica.forwarding import PendingWrite
 
 Group = list[tuple[Any, float]]  # (waiter, arrival time)
 NO_ONE_YET = "\0"  # No member has this ID.
-RESERVED_QUESTIONS = 8192  # an extra allowance, so that reads waiting for entries to be applied cannot block keepalives
+# Leader-only requests may exceed the limit on waiting reads by this many, so that reads cannot block keepalives.
+RESERVED_QUESTIONS = 8192
 
 
 class PendingLeaderRequest:
@@ -96,7 +98,7 @@ class Reads:
     def confirmed(self, context: int, index: int, applied_index: int) -> list[Any]:
         """Handles a read index from the Raft core, and returns the waiters that may read now.
 
-        The other reads wait until `index` is applied. If `index` is -1, the request was rejected and they are requeued.
+        The other reads wait until `index` is applied. An `index` of -1 is a rejection, so all the reads are requeued.
         """
         asked, _, leader = self._asked.pop(context, ([], 0.0, NO_ONE_YET))
         if index < 0:

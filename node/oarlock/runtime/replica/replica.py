@@ -1,8 +1,9 @@
 """Implements the logic of a member without any I/O.
 
 A `Replica` takes commands, reads and peer messages, and returns the data to write, send and apply. It never waits,
-reads a clock or accesses a file, so the driver and the test clusters can use the same class. A waiter is an opaque
-object that is returned exactly once, in `IterationWork.results`, `rejections` or `readable`.
+reads a clock or accesses a file, so the driver and the test clusters can use the same class. With each command or read,
+the caller passes a waiter, which is an opaque object that identifies the request. Each waiter is returned exactly once,
+in `IterationWork.results`, `rejections` or `readable`.
 """
 
 from __future__ import annotations
@@ -41,7 +42,7 @@ class Replica:
         self.applied_index = core.applied_index
         self.cluster_version = 0
         self.speaks_version = 1
-        # The versions of a user-defined state machine class that this member runs and that is active in the cluster.
+        # The version of a user-defined state machine class that this member runs, and the cluster's active version.
         self.class_version = self.class_in_force = 0
         self.class_due = 0  # on the leader, the class version that every member runs but that is not active yet
         self.class_rehearsed = 0  # the class version whose trial migration succeeded on this member
@@ -73,7 +74,7 @@ class Replica:
     def receive(self, message: PeerMessage, now: float) -> None:
         """Handles a peer message. Raises StateDiverged if the other members show that this member's state is wrong."""
         if message.__class__ not in _OURS:  # Raft messages are the most common, so they are checked first.
-            self.core.step(message, now)  # type: ignore[arg-type]  # Every other message is a Raft message.
+            self.core.step(message, now)  # type: ignore[arg-type]  # A message that is not in _OURS is a Raft message.
         elif isinstance(message, Forward):
             self.writes.forwarded(message, now)
         elif isinstance(message, ForwardReply):
@@ -87,7 +88,7 @@ class Replica:
         # The driver handles TakeState. See snapshots/state_repair.py.
 
     def not_sent(self, message: PeerMessage) -> None:
-        """Handles a message that the transport had no buffer space or stream for. Raft retries its own messages."""
+        """Handles a message that the transport could not send. Requeues only forwards, because Raft has retries."""
         if isinstance(message, Forward):
             self.writes.not_sent(message)
 
@@ -107,7 +108,7 @@ class Replica:
         self.writes.reachable(peer)
 
     def connected(self, peer: NodeId, now: float) -> None:
-        """Records that both streams to `peer` are open."""
+        """Records that the streams to and from `peer` are both open."""
         self.writes.reachable(peer)
         self.core.peer_connected(peer, now)
 
@@ -119,8 +120,8 @@ class Replica:
     def tick(self, now: float) -> bool:
         """Runs the timers. The driver calls this at `deadline`.
 
-        Returns False if the periodic checks were skipped because they ran recently. Such ticks are frequent, because
-        the Raft core uses its timer to notify idle followers of each commit.
+        Returns False if the periodic checks were skipped because they ran recently. That happens often, because the
+        Raft core also requests a tick to notify idle followers of each commit.
         """
         self.core.tick(now)
         if self.writes.queue or self.writes.questions:
@@ -222,7 +223,8 @@ class Replica:
         mine = (self.speaks_version, self.class_version)
         versions = [mine if m == core.node_id else self.peer_versions.get(m, (0, 0)) for m in everyone]
         lowest, lowest_class = (min(column) for column in zip(*versions, strict=True)) if versions else (0, 0)
-        # A leader with a newer class cannot declare the older class. It waits for an upgrade or a leader change.
+        # A leader can activate only the class version that it runs. If some member runs an older version, nothing is
+        # activated until that member is upgraded or a member with the older version becomes the leader.
         self.class_due = lowest_class if self.class_in_force < lowest_class == self.class_version else 0
         if lowest > self.cluster_version:
             self._raise(EntryKind.VERSION, lowest, msgspec.msgpack.encode, now)

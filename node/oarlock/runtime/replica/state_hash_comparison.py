@@ -3,13 +3,14 @@
 This module implements safety rule 26 (state hash comparison) with pure functions and small tables. Followers report
 their state hashes to the leader, and only the leader compares them.
 
-* A copied state is not independent evidence, because a member that installs a snapshot inherits any error in it. A
-  voter therefore counts as a witness against another member only if it has applied the log itself, either from the
-  first entry or since an index at which both reported the same hash.
+* A witness is a voter whose hash counts as evidence that another member's state is wrong. A member that installs a
+  snapshot inherits any error in it, so a witness must have applied the log itself. It must have done so either from the
+  first entry, or since an index at which it and the other member reported the same hash.
 * A member's state is declared wrong only if a majority of the voters, and at least two, are witnesses that agree with
   each other and have reported recently. Without such a majority, a mismatch only raises an alarm.
-* Each member batches entries into apply jobs independently, so few indices have a hash on every member. The multiples
-  of CHECKPOINT_ENTRIES do, because the applier always ends a job there, and so does the last index of an idle cluster.
+* A member records a hash after each apply job, which is a batch of entries that it applies in one transaction. Members
+  form their jobs independently, so few indices have a hash on every member. Checkpoints, the multiples of
+  CHECKPOINT_ENTRIES, do have one, because a job always ends there. So does the last index of an idle cluster.
 """
 
 from __future__ import annotations
@@ -24,12 +25,12 @@ from oarlock.raft.types import Configuration, NodeId
 
 CHECKPOINT_ENTRIES = 256
 CHECKPOINTS_KEPT = 64  # A follower that lags by more than this many checkpoints cannot be compared yet.
-CHECKPOINTS_TOLD = 32  # per report; one report a second covers up to 8192 entries a second without a gap
-RECENT_KEPT = 64  # hashes at the ends of jobs, needed because checkpoints are minutes apart at low write rates
+CHECKPOINTS_TOLD = 32  # checkpoints per report; at one report a second, this covers 8192 entries a second without a gap
+RECENT_KEPT = 64  # hashes between checkpoints, needed because checkpoints are minutes apart at low write rates
 RECENT_TOLD = 16
 STATES_TAKEN = 64  # the most hashes that are accepted from one report; see safety rule 33 (bounded resources)
-# A member that has not reported for this long may be down. It is not a witness, because a quorum must remain after the
-# outlier is disabled.
+# A member that has not reported for this long may be down. It does not count as a witness, because a quorum must remain
+# after the member with the wrong state is disabled.
 WITNESS_SECONDS = 10.0
 
 
@@ -41,8 +42,8 @@ def job_length(first: int) -> int:
 class StateHashes:
     """A member's state hashes since it started, or since it last installed a snapshot.
 
-    The table keeps the hashes at the latest checkpoints and at the ends of the latest jobs. The leader also builds such
-    a table for each peer from the peer's reports.
+    The table keeps the hashes at the latest checkpoints, and the latest hashes that were recorded between checkpoints.
+    The leader also builds such a table for each peer from the peer's reports.
     """
 
     def __init__(self, since: int | None = None) -> None:
@@ -68,11 +69,11 @@ class StateHashes:
 
     @property
     def known(self) -> dict[int, str]:
-        """All hashes by index, with the recent hashes before the checkpoints."""
+        """All hashes by index. The hashes between checkpoints come first, followed by the hashes at checkpoints."""
         return self._recent | self._checkpoints
 
     def told(self) -> tuple[tuple[int, str], ...]:
-        """Returns the hashes for a report: the latest checkpoints and then the latest jobs, each oldest first."""
+        """Returns the latest hashes for a report, oldest first: those at checkpoints, then those in between."""
         checkpoints, recent = [*self._checkpoints.items()], [*self._recent.items()]
         return (*checkpoints[-CHECKPOINTS_TOLD:], *recent[-RECENT_TOLD:])
 
@@ -85,7 +86,7 @@ def heard(before: StateHashes | None, since: int | None, told: Sequence[tuple[in
     """
     same = before is not None and before.since == since
     if before is None or not same or any(before.at(index) not in (None, state_hash) for index, state_hash in told):
-        before = StateHashes(since)  # A changed hash reveals a restart, even if it started from the same index.
+        before = StateHashes(since)  # A changed hash reveals a restart, even if `since` is unchanged.
     for index, state_hash in told[-STATES_TAKEN:]:
         before.note(index, state_hash)
     return before
@@ -99,7 +100,7 @@ class Outlier(NamedTuple):
 
 
 class DivergenceFinding(NamedTuple):
-    differing: Mapping[NodeId, int] = {}  # members whose state differs from the leader's, with the last such index
+    differing: Mapping[NodeId, int] = {}  # members whose state differs from the leader's, with the last index compared
     odd: Mapping[NodeId, Outlier] = {}  # members that a majority of the voters contradicts, possibly the leader
 
 
@@ -114,8 +115,9 @@ def compare(
     """Compares the state hashes of the members of `configuration`.
 
     Only members that are `present`, meaning that they reported recently, can be witnesses. No member is declared wrong
-    in a joint configuration, which is short-lived. `before` is the previous value of `differing`. Such a mismatch is
-    kept until another index can be compared, or until the table of either member is reset.
+    in a joint configuration, which is short-lived. `before` is the field `differing` of the previous result. A mismatch
+    in `before` is kept until the member and the leader have hashes for a common index again, or until the table of
+    either of them is reset.
     """
     mine = own.known
     members = (m.id for m in (*configuration.voters, *configuration.learners) if m.id in reports and m.id != leader)
@@ -147,7 +149,7 @@ def compare(
 def _contradicted(table: Mapping[int, str], witnesses: Iterable[StateHashes], needed: int) -> Outlier | None:
     """Returns the hash on which `needed` witnesses agree against `table`, or None if there is no such hash.
 
-    The latest such checkpoint is preferred. If there is none, the latest such index is used.
+    If they do so at several indices, the latest checkpoint among those is used, or else the latest of those indices.
     """
     seen = [(states.known, _alike_at(states, table)) for states in witnesses]
     for index in sorted(table, key=lambda i: (i % CHECKPOINT_ENTRIES == 0, i), reverse=True):

@@ -37,10 +37,10 @@ class ReplicaLimits:
     """The limits of one member. See safety rules 32 (entry batching) and 33 (bounded resources)."""
 
     batch_commands: int = 512
-    # With no entry in flight, this many commands start an iteration immediately, while more are still being read.
+    # If no entry is in flight, an iteration starts as soon as this many commands are queued, even during a burst.
     first_batch_commands: int = 16
     # While an entry is in flight, a batch of fewer than `gather_commands` waits up to `gather_seconds` for more
-    # commands. On three hosts and their disks, the overhead of one entry equals the cost of ten puts.
+    # commands. Measured on three hosts with separate disks, the overhead of one entry equals the cost of ten puts.
     gather_commands: int = 32
     gather_seconds: float = 0.002
     # Leader-only requests are sent when `gather_questions` are queued, or `question_seconds` after the previous batch,
@@ -49,11 +49,11 @@ class ReplicaLimits:
     question_seconds: float = 0.05
     batch_bytes: int = 1 << 20
     in_flight_bytes: int = 64 << 20
-    question_bytes: int = 4 << 20  # an extra allowance, so that writes waiting to be applied cannot block keepalives
+    question_bytes: int = 4 << 20  # added to `in_flight_bytes` for leader-only requests, so writes cannot block them
     waiting_reads: int = 65_536
     chores_seconds: float = 0.05  # the minimum interval between checks for requests that have timed out
     report_seconds: float = 1.0  # how often a follower reports its disk space and state hashes to the leader
-    leaderless_seconds: float = 3.0  # how long a request waits for a leader, which hides most elections from clients
+    leaderless_seconds: float = 3.0  # how long a request waits for a leader; the wait hides most elections from clients
     undecided_seconds: float = 30.0  # how long a read or write waits for its outcome
 
 

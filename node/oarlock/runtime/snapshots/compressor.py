@@ -1,8 +1,10 @@
-"""Compresses the older snapshot in the background. That snapshot is read only if the newest snapshot is damaged.
+"""Compresses the older of a member's two snapshots in the background.
+
+The older snapshot is needed only if the newer snapshot is damaged.
 
 Compression yields to all other snapshot work, and a failure only means that no space is saved. The saved space does not
-count as free, because a full disk needs it for the next snapshot. See safety rules 5 (disk failures and full disks) and
-19 (snapshot retention).
+count as free, because it is reserved for the next snapshot in case the disk fills up. See safety rules 5 (disk failures
+and full disks) and 19 (snapshot retention).
 """
 
 from __future__ import annotations
@@ -44,7 +46,7 @@ class Compressor:
         self._saved: dict[str, int] = {}  # the bytes saved, by the digest of each compressed snapshot
 
     def look(self, metas: list[SnapshotMeta]) -> None:
-        """Recomputes the savings. Called at startup, and in the snapshot thread when snapshots are added or deleted."""
+        """Recomputes the saved bytes. Called at startup, and in the snapshot thread when the snapshots change."""
         self._saved = self._savings(metas)
 
     def _savings(self, metas: list[SnapshotMeta]) -> dict[str, int]:
@@ -56,7 +58,7 @@ class Compressor:
         return sum(self._saved.values())
 
     def has(self, meta: SnapshotMeta) -> bool:
-        """Returns whether the snapshot is compressed. If so, it can rebuild the local state, but it is never served."""
+        """Returns whether the snapshot is compressed. Such a snapshot serves only to rebuild the local state."""
         return meta.digest in self._saved
 
     def begin(self, meta: SnapshotMeta) -> None:
@@ -79,7 +81,7 @@ class Compressor:
                 await self._in_thread(work.finish)
                 log.info("snapshot_compressed", index=meta.index)
         except Corrupt:
-            self._doubt(meta)  # If this check is skipped because of its rate limit, the next attempt requests it again.
+            self._doubt(meta)  # Verification is rate-limited. If it is skipped, the next compression requests it again.
         except Exception as e:
             if self._is_spare(meta):  # Otherwise the snapshot was deleted in the meantime.
                 self._failed = meta

@@ -1,4 +1,4 @@
-"""Writes a state file that was just copied from a snapshot to disk at a limited rate.
+"""Flushes a state file to disk at a limited rate, right after the file has been copied from a snapshot.
 
 Otherwise the kernel would write the whole file in one burst about 30 seconds later, and every sync of the log would
 wait behind it. This module does not make the file durable, and correctness does not depend on it. See safety rule 21
@@ -18,7 +18,7 @@ STEP_BYTES = 4 << 20
 
 
 async def write_back(path: Path, size_bytes: int, files: FileSystem) -> None:
-    """Writes the file to disk in steps. Stops early, without raising, if the file is replaced or no thread starts."""
+    """Flushes the file in steps. Stops early, without raising, if the file is replaced or a thread cannot start."""
     with suppress(OSError, RuntimeError):
         for step in range(size_bytes // STEP_BYTES):
             await asyncio.sleep(STEP_BYTES / BYTES_PER_SECOND)

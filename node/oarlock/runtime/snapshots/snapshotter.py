@@ -3,7 +3,8 @@
 See safety rules 6 (segment deletion), 18 (snapshot installation), 19 (snapshot retention) and 20 (snapshot scheduling).
 
 Invariants:
-* A snapshot is published only when every entry that it covers is durable in this member's log.
+* A snapshot is published, meaning moved into the snapshot store, only when every entry that it covers is durable in
+  this member's log.
 * A snapshot that is being sent to a peer is pinned, together with the log after it, until the transfer has made no
   progress for a minute.
 * The event loop never blocks on file I/O.
@@ -36,12 +37,14 @@ from oarlock.storage.snapshots import SETTLING_BYTES, IncrementalSync, SnapshotS
 from oarlock.storage.wal import Wal
 
 PIN_SECONDS = 60.0  # A pin expires after this long without progress. See safety rule 19 (snapshot retention).
-PIN_CAP_BYTES = 1 << 30  # the most log that is kept for slow peers; beyond it, they restart from a newer snapshot
+PIN_CAP_BYTES = 1 << 30  # the log size above which all pins expire; slow peers then restart from a newer snapshot
 MAX_READERS = 4  # the limit on concurrent client downloads, each of which can keep a deleted file on the disk
 SETTLING_SECONDS = SETTLING_BYTES / BYTES_PER_SECOND  # the minimum duration of one step of an incremental sync
-DURABLE_SECONDS = 30.0  # how long a finished copy waits for the log to become durable up to the copy's index
+DURABLE_SECONDS = 30.0  # how long a new snapshot waits for the log to become durable up to the snapshot's index
 RETRY_SECONDS = 10.0  # the delay after a failure
-BALLAST_ROUNDS = 2  # If a sweep lacks space for more housekeeping rounds than this, the ballast was not enough.
+# The sweep deletes compacted revisions. If it lacks space for more housekeeping rounds than this, releasing the ballast
+# (the reserved disk space) was not enough, so the older snapshots are deleted too.
+BALLAST_ROUNDS = 2
 TRAILING_STEP_ENTRIES = 64
 ENTRY_OVERHEAD_BYTES = 64  # the memory that an entry uses in addition to its data
 
@@ -99,7 +102,7 @@ class Snapshotter:
         self._owner = owner
         self._store = store
         self.newest = newest
-        self._metas = store.metas()  # the published snapshots; the event loop reads this list, and changes replace it
+        self._metas = store.metas()  # the published snapshots; replaced, never modified, as the event loop reads it
         self.failure: str | None = None  # why the last attempt failed
         self.held = False  # No snapshot is taken while this is set, because the state is about to be replaced.
         self.readers = 0
@@ -133,7 +136,7 @@ class Snapshotter:
         if pages.sweeping and not accepts_puts:
             if self._blocked_rounds > BALLAST_ROUNDS and len(self._metas) > 1 and not self._pins:
                 self._checking = asyncio.get_running_loop().create_task(self._keep_newest_alone(and_take=False))
-            return  # A snapshot will be smaller after the sweep, and only one snapshot can be taken per index.
+            return  # Wait for the sweep to shrink the state, because only one snapshot can be taken per index.
         entries = owner.environment.applied.index - (newest.index if newest is not None else 0)
         is_due = due(log.since, entries, newest, settings.snapshot_wal_bytes, settings.snapshot_entries)
         if entries > 0 and newest is not None and self.compressor.has(newest):
@@ -191,7 +194,7 @@ class Snapshotter:
         self._hurried += 1
         try:
             meta = await self._taken()
-            # If the snapshot was already in progress, it may be of an older state. A second snapshot cannot be.
+            # A snapshot that was already in progress may lack the latest entries. The next snapshot will include them.
             return meta if meta.index >= applied else await self._taken()
         finally:
             self._hurried -= 1
@@ -271,14 +274,14 @@ class Snapshotter:
         return meta
 
     async def _check_room(self, path: Path) -> None:
-        """Rejects a copy that cannot fit, which would use up the space of the log and the state before it failed."""
+        """Raises RequestError if a snapshot cannot fit, because the attempt would fill the disk before it failed."""
         need = self._owner.environment.pages().copy
         free = await self._in_thread(self._owner.host.files.free_bytes, path.parent)
         if free < need:
             raise RequestError("out_of_space", f"a snapshot needs {need} bytes, but only {free} bytes are free")
 
     async def _copy_state(self, path: Path) -> StateContent:
-        """Copies the current state. Retries if a snapshot installation replaces it before the thread starts to copy."""
+        """Copies the current state. Retries if an installed snapshot replaces the state before the copy has started."""
         while True:
             environment = self._owner.environment
             try:
@@ -288,7 +291,7 @@ class Snapshotter:
                     raise
 
     async def _settle(self, path: Path) -> tuple[str, int]:
-        """Writes a new copy to disk at a limited rate, and returns its digest and size.
+        """Flushes a new copy of the state to disk at a limited rate, and returns its digest and size.
 
         The rate is doubled while a caller is waiting for the snapshot.
         """
@@ -303,8 +306,8 @@ class Snapshotter:
     async def _until_durable(self, index: int) -> None:
         """Waits until the local log is durable up to `index`.
 
-        A leader can apply an entry that a quorum of followers has stored before its own write is durable. See safety
-        rules 6 (segment deletion) and 21 (state file reuse).
+        A leader can apply an entry that a quorum of followers has stored, before the entry is durable on the leader's
+        own disk. See safety rules 6 (segment deletion) and 21 (state file reuse).
         """
         end = self._owner.host.monotonic() + DURABLE_SECONDS
         while self._owner.core.durable_index < index:
@@ -332,7 +335,7 @@ class Snapshotter:
             self._check_not_before = self._owner.host.monotonic() + RETRY_SECONDS
 
     async def _holds(self, meta: SnapshotMeta) -> bool:
-        """Returns whether the snapshot is published here and intact. Reads the whole file, and marks it if damaged."""
+        """Returns whether the snapshot is published here and intact. Reads all of it, and marks a damaged snapshot."""
         async with self._files_lock:
             if not any(_same(m, meta) for m in self._metas):
                 return False
@@ -373,7 +376,10 @@ class Snapshotter:
         owner.snapshot_fetched(meta)
 
     async def copy_to(self, meta: SnapshotMeta, path: Path) -> None:
-        """Creates a state file from the snapshot and makes it the newest. Nothing is published during the copy."""
+        """Copies the snapshot to a new state file, and records the snapshot as `newest` if it has a higher index.
+
+        No snapshot is published during the copy.
+        """
         async with self._files_lock:
             await self._in_thread(copy_snapshot, self._store, meta, path)
             self.write_back(path, meta)
@@ -429,7 +435,8 @@ class Snapshotter:
         Nothing is pinned, because an open file stays readable after it is deleted, and the reader does not need the
         log. `inspect` is called in a thread with the file's path, at a time when the file cannot be deleted.
 
-        Also raises RequestError if there are already MAX_READERS readers. See safety rule 33 (bounded resources).
+        Raises RequestError if `finished` does, or if there are already MAX_READERS readers. See safety rule 33 (bounded
+        resources).
         """
         if self.readers >= MAX_READERS:
             raise overloaded(
@@ -456,7 +463,10 @@ class Snapshotter:
             self.readers -= 1
 
     def expire_pins(self, wal_bytes: int) -> None:
-        """Unpins transfers that have stalled or retain too much log. They must restart from a newer snapshot."""
+        """Releases the pins of transfers that have stalled, or all pins if the log is too large.
+
+        The affected peers must restart from a newer snapshot.
+        """
         now = self._owner.host.monotonic()
         for key, pin in list(self._pins.items()):
             if now - pin.at > PIN_SECONDS or wal_bytes > PIN_CAP_BYTES:
@@ -551,7 +561,7 @@ class Snapshotter:
 def trailing_index(core: Core, index: int, trailing_bytes: int) -> int:
     """Returns the index up to which the in-memory log may be compacted.
 
-    The `trailing_bytes` of entries up to `index` are kept for peers that lag slightly.
+    The last entries up to `index`, with a total size of `trailing_bytes`, are kept for peers that lag slightly.
     """
     left, at = trailing_bytes, index
     while at >= core.first_index and left > 0:

@@ -1,10 +1,10 @@
 """Repairs a member whose state diverged because of a bug in a user-defined state machine.
 
-Once a new version of the state machine class is active, a member that started that version with a different state than
-the leader replaces its state with the leader's.
+When a new version of the state machine class becomes active, each member records its state hash. If a member's hash at
+that point differs from the leader's, the member replaces its state with the leader's state.
 
     leader                                     member
-      | <-- Report(hash of the initial state) -- |
+      | <-- Report(hash at the activation) ----- |
       | --- TakeState(snapshot) ---------------> |  fetches the snapshot as usual, and rebuilds
       |                                          |  its state from it and the later log entries
 
@@ -27,7 +27,7 @@ from oarlock.runtime.injected_dependencies import Host
 from oarlock.runtime.replica.replica import Replica
 from oarlock.runtime.snapshots.snapshotter import Snapshotter
 
-PAUSE_SECONDS = 10.0  # the delay between two offers, because a member may be too busy to accept the first
+PAUSE_SECONDS = 10.0  # the delay before the leader offers a snapshot again, in case a member was too busy to accept it
 
 
 class StateRepairOwner(Protocol):
@@ -60,7 +60,7 @@ class StateRepair:
         now, newest = owner.host.monotonic(), owner.snapshots.newest
         if not peers or now < self._not_before:
             self._offered_from = None
-        elif self._offered_from is None:  # Without a new entry, an idle cluster could not produce a newer snapshot.
+        elif self._offered_from is None:  # Propose a no-op, so that even an idle cluster can take a newer snapshot.
             with suppress(Busy):
                 self._offered_from, _ = core.propose(core.node_id.encode(), now, EntryKind.NOOP)
                 owner.wake()
@@ -73,7 +73,11 @@ class StateRepair:
             owner.snapshots.begin()
 
     def offered(self, message: TakeState) -> None:
-        """Handles an offer. Only a snapshot newer than the local ones is accepted, because startup uses the newest."""
+        """Handles the leader's offer of a snapshot.
+
+        The snapshot is accepted only if it is newer than all local snapshots. Startup uses the newest snapshot, so it
+        would otherwise bring back the wrong state.
+        """
         owner, snapshots, core = self._owner, self._owner.snapshots, self._owner.replica.core
         newest, meta = snapshots.newest, message.meta
         is_later = newest is None or newest.index < meta.index
@@ -94,7 +98,7 @@ class StateRepair:
         return True
 
     def applied(self) -> None:
-        """Replaces the state once its applied index has reached the index of the fetched snapshot."""
+        """Replaces the state once this member has applied the log up to the index of the fetched snapshot."""
         owner, meta = self._owner, self._wanted
         if not self._is_here or meta is None or owner.environment.applied.index < meta.index:
             return

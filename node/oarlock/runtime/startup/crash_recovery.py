@@ -2,7 +2,7 @@
 
 Only the snapshot and the log are authoritative. The state file is a cache, which is reused after a clean stop and
 rebuilt otherwise. The recovered log and snapshot are durable. All functions block, so they run in a thread while the
-event loop responds to probes.
+event loop responds to probes. A marker is a record in the log that states that the log restarts at a snapshot.
 
 See safety rules 2 (torn tail or corruption), 3 (no silent truncation), 4 (rewrite after recovery), 18 (snapshot
 installation) and 21 (state file reuse).
@@ -115,7 +115,7 @@ def recover(
         unless_whole.callback(environment.close)
         commit = min(max(log.hard_state.commit, base_index, environment.applied.index), last_index)
         term, vote = log.hard_state.term, log.hard_state.vote
-        if snapshot is not None and snapshot.term > term:  # The snapshot arrived before its leader's term was written.
+        if snapshot is not None and snapshot.term > term:  # The snapshot was stored before its term was written.
             term, vote = snapshot.term, NOBODY
         hard_state = HardState(term, vote, commit)
         if snapshot is not None and (opened.begins_restored or not _connected(snapshot, log)):
@@ -127,7 +127,7 @@ def recover(
 
 
 def _base(store: SnapshotStore, marker: SnapshotMeta | None, entries: tuple[Entry, ...]) -> SnapshotMeta | None:
-    """Returns the newest intact snapshot that the log continues from. Two are kept, in case the newest is damaged."""
+    """Returns the newest intact snapshot that the log continues from. Damaged snapshots are marked and skipped."""
     for meta in reversed(store.metas()):
         if not store.verify(meta):
             log.error("snapshot_damaged", index=meta.index, term=meta.term, effect="the snapshot will not be used")
@@ -146,7 +146,7 @@ def _base(store: SnapshotStore, marker: SnapshotMeta | None, entries: tuple[Entr
 
 
 def entries_after(snapshot: SnapshotMeta | None, entries: tuple[Entry, ...]) -> tuple[Entry, ...]:
-    """Returns the entries after the snapshot, or none if the log has a different term at the snapshot's index."""
+    """Returns the entries after the snapshot. The result is empty if the log conflicts with the snapshot."""
     if snapshot is None:
         return entries
     for entry in entries:
@@ -211,7 +211,7 @@ def sync_state(directory: DataDirectory) -> None:
     """Syncs the newest state file before a clean stop, so that the next start can reuse it.
 
     The directory is synced too, because a power loss could otherwise bring back a state file that was replaced. Raises
-    OSError, after which the sync must not be retried.
+    OSError if a sync fails, and the caller must then not retry.
     """
     path, files = newest_state(directory), directory.files
     assert path is not None, "a state is in use"

@@ -18,12 +18,13 @@ from oarlock.storage.identity import Identity
 def foreign_origin(
     identity: Identity, settings: NodeSettings, configurations: Sequence[PlacedConfiguration] = ()
 ) -> str | None:
-    """Returns the origin of the data if it is not this member's scope, and None otherwise.
+    """Returns where the data comes from if it belongs to a different scope than this member, and None otherwise.
+
+    The result is the data's scope. If the data had no scope, the result is the member's previous address.
 
     `configurations` are the configurations that may be active, oldest first. They only matter for a directory without
-    a stored scope. That is the case if an earlier release wrote the directory or rewrote its identity file during a
-    rollback, or if its cluster had no scope. The origin of a directory that had no scope is its member's previous
-    address.
+    a stored scope. The scope is missing if an earlier release wrote the directory, if such a release rewrote the
+    identity file after a rollback, or if the cluster had no scope.
     """
     if identity.cluster_id is None:
         return None
@@ -62,8 +63,8 @@ def previous_url(node_id: NodeId, settings: NodeSettings, configurations: Sequen
 def without_original_urls(placed: PlacedConfiguration, node_id: NodeId, settings: NodeSettings) -> PlacedConfiguration:
     """Returns the configuration with the URLs that its members have in the copy.
 
-    Commands, clients and the operator follow the URLs that a member reports, and so do their older releases. A copy
-    that never reports the original's URLs cannot direct any of them to the original.
+    The command-line tools, the clients and the operator of every release contact the URLs that a member reports. A copy
+    never reports the original's URLs, so that it cannot direct any of them to the original.
     """
 
     def moved(member: Member) -> Member:

@@ -1,7 +1,7 @@
 """Summarizes the log of a frozen or copied member, while the member is not running its driver.
 
-`read_log_summary` describes data that is durable and does not change afterward. `peek_log_summary` writes nothing. See
-safety rules 37 (quorum recovery) and 38 (copy isolation).
+`read_log_summary` runs crash recovery first, so the data that it describes is durable and does not change afterward.
+`peek_log_summary` writes nothing. See safety rules 37 (quorum recovery) and 38 (copy isolation).
 """
 
 from __future__ import annotations

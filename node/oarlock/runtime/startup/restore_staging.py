@@ -5,10 +5,10 @@
     restore/ready/state.mdb       the initial state of the new cluster
     restore/meta                  the snapshot metadata of that state
 
-The identity file decides whether the restore has happened. While it has no cluster ID, the next start deletes all of
-these files and the member stays Idle. `ready` is durable before the cluster ID is stored, and the next start publishes
-it as the member's first snapshot. A restored cluster always begins with such a start, so recovering from a crash takes
-the same code path as a normal restore.
+The restore takes effect when the new cluster ID is stored in the identity file. If the member starts without a cluster
+ID, it deletes all of these files and stays Idle. `ready` is made durable before the cluster ID is stored, and the next
+start publishes `ready` as the member's first snapshot. Even without a crash, a restore ends by running that startup
+code, so recovering from a crash takes the same code path as a normal restore.
 """
 
 from __future__ import annotations
@@ -78,7 +78,10 @@ def prepare(
 
 
 def pending_meta(directory: DataDirectory) -> SnapshotMeta | None:
-    """Describes the restored state that the next start will publish, if there is a readable one. Raises OSError."""
+    """Returns the metadata of the restored state that the next start will publish. Raises OSError.
+
+    Returns None if no restore is pending, or if the metadata is missing or damaged.
+    """
     plan = directory.identity.bootstrap
     if plan is None or plan.restored is None or plan.done:
         return None
