@@ -1,8 +1,8 @@
 """Finds the cluster of an embedded member, and joins or bootstraps it.
 
-A member with an empty data directory joins any cluster that it finds at the URLs in its `join` list. It bootstraps a
-new cluster only if no other member can: either the list is empty, or the member is first in the list and every other
-member has reported that it does not belong to a cluster.
+A member with an empty data directory joins any cluster that it finds at the URLs in its `join` list. To keep two
+members from each bootstrapping a cluster, a member bootstraps only if the list is empty, or if it is first in the list
+and every other member has reported that it does not belong to a cluster.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ def admin_of(urls: Sequence[str], client: httpx.Client, over: Event | None = Non
 
 
 def administer(urls: Sequence[str], token: str, call: Callable[[AdminClient], object]) -> None:
-    """Runs `call` with an admin client. It blocks until the change is complete, so run it in a thread."""
+    """Runs `call` with an admin client. This function blocks until `call` returns, so run it in a thread."""
     with http_client(token, CHANGE_SECONDS) as client:
         call(admin_of(urls, client))
 

@@ -61,7 +61,7 @@ class Peer(NamedTuple):
     * `id`: the node ID.
     * `url`: the peer URL, at which the other members reach it.
     * `voter`: True for a voter, and False for a learner.
-    * `leader`: True if the local member considers it to be the leader.
+    * `leader`: True if the local member considers this peer to be the leader.
     """
 
     id: str
@@ -97,8 +97,8 @@ class Member(Generic[M]):
     * `timeout`: the time limit in seconds for each `do` and `read`.
     * `scope`: names this installation of the cluster, like `oarlock serve --scope`.
 
-    It raises `ValueError` for an invalid scope or a missing or invalid token, and `OSError` if `token_file` cannot be
-    read.
+    The constructor raises `ValueError` for an invalid scope or a missing or invalid token, and `OSError` if
+    `token_file` cannot be read.
     """
 
     def __init__(
@@ -371,7 +371,7 @@ class Member(Generic[M]):
 
     @property
     def members(self) -> list[Peer]:
-        """The voters and learners in this member's latest configuration. The list is empty until it joins a cluster."""
+        """The voters and learners in this member's latest configuration. Empty until the member joins a cluster."""
         status = self._working().status()
         if status.placed is None:
             return []

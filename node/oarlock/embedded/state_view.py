@@ -2,7 +2,7 @@
 
 The view is backed by an LMDB read transaction, and the state file keeps every page that an open transaction could see.
 To uphold safety rule 25 (short read transactions), the view closes automatically in the next iteration of the event
-loop. A read after an `await` raises an error that explains this.
+loop. A read after an `await` raises an error, which explains that the view is closed.
 """
 
 from __future__ import annotations
