@@ -52,15 +52,19 @@ def signs(pair: KeyPair) -> bool:
 
 
 def is_signed_by_any(certificate: bytes, authorities: bytes) -> bool:
-    """Returns True if the first certificate chains to one of `authorities`, using the others as intermediates."""
+    """Returns True if the first certificate in `certificate` chains to one of the CAs in `authorities`.
+
+    Any further certificates in `certificate` serve as intermediates.
+    """
     return chain_expiry(certificate, authorities) is not None
 
 
 @lru_cache(maxsize=4096)
 def chain_expiry(certificate: bytes, authorities: bytes) -> datetime.datetime | None:
-    """Returns when the longest-lived chain from the first certificate to a CA expires, or None if there is no chain.
+    """Returns when the longest-lived chain from a certificate to one of `authorities` expires, or None without a chain.
 
-    A chain expires as soon as any of its certificates does, including a CA or an intermediate. Raises ValueError.
+    `certificate` contains the leaf certificate, followed by any intermediates. A chain expires as soon as any of its
+    certificates does, including a CA or an intermediate. Raises ValueError if a certificate cannot be parsed.
     """
     first, *intermediates = loaded(certificate)
     trusted = loaded(authorities) if authorities else []
@@ -143,7 +147,7 @@ def _signed(
 
 
 def _named(name: str) -> x509.Name:
-    """Truncates a name that is too long. That is harmless, because key identifiers distinguish two CAs."""
+    """Returns an X.509 name, truncated if it is too long. CAs with equal names still differ in their key identifier."""
     fitting = name.encode()[:MAX_COMMON_NAME_BYTES].decode(errors="ignore")
     return x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, fitting)])
 

@@ -32,8 +32,9 @@ def scope_of(url: str) -> str:
 def scopes_differ(scope: str, url: str, other_scope: str, other_url: str) -> bool:
     """Returns True if two members, each given by its scope and peer URL, are known to be in different scopes.
 
-    A member that reports no scope runs an older release or has not been restarted with a scope yet, so its scope is
-    derived from its URL. For the same reason, a default scope matches an explicit scope if both URLs have that default.
+    A member that reports no scope runs an older release or has not been restarted with a scope yet. It gets the default
+    scope, which `scope_of` derives from its URL. Members get an explicit scope one at a time, so a member with the
+    default scope matches a member with an explicit scope if both URLs yield the same default.
     """
     default, other_default = scope_of(url), scope_of(other_url)
     ours, theirs = scope or default, other_scope or other_default
@@ -43,12 +44,15 @@ def scopes_differ(scope: str, url: str, other_scope: str, other_url: str) -> boo
 
 
 def address_of(url: str) -> str:
-    """Returns the URL without its scheme, because enabling TLS does not move a member."""
+    """Returns the URL without its scheme, so that a switch from http to https does not count as a new address."""
     return url.partition("://")[2].rstrip("/").lower()
 
 
 def sibling_url(own_url: str, name: str) -> str:
-    """Returns the URL of the member `name` in the installation of `own_url`, or a placeholder if it is unknown."""
+    """Returns the URL of the member `name` in the same installation as `own_url`.
+
+    If that URL cannot be derived from `own_url`, returns a placeholder that never resolves.
+    """
     host = _host(own_url)
     pod, _, domain = host.partition(".")
     if scope_of(own_url) and scope_of(f"//{name}.{domain}"):

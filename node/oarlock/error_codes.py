@@ -132,6 +132,10 @@ _STATUSES: Final = {(row.code, row.variant): row.status for row in (*CLIENT_ERRO
 
 
 def http_status(code: str, variant: Variant = "") -> int:
-    """Returns the HTTP status of an error code. An unknown code comes from a leader that runs a newer version."""
+    """Returns the HTTP status of an error code.
+
+    A leader that runs a newer version may send a code that is not in the table. Such a code gets the status 503, or 504
+    for the variant `interrupted`.
+    """
     unknown = 504 if variant == "interrupted" else 503
     return _STATUSES.get((code, variant)) or _STATUSES.get((code, ""), unknown)

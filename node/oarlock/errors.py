@@ -94,8 +94,8 @@ class Compacted(Error):
 class CallError(Exception):
     """A call by the admin client or the CLI's client failed. This class is not part of the public API.
 
-    `reason` names the error in snake case. `problem` is the member's error response, which has its own code. `unknown`
-    is True if the call may have changed something.
+    `reason` names the error in snake case. `problem` is the member's error response, whose error code may differ from
+    `reason`. `unknown` is True if the call may have changed something.
     """
 
     def __init__(

@@ -46,9 +46,11 @@ def escape_values(logger: object, method: str, event: MutableMapping[str, Any]) 
 
 
 def write_in_background() -> None:
-    """Routes all later output to `sys.stdout` and `sys.stderr` through writer threads, including tracebacks."""
+    """Routes all later output on `sys.stdout` and `sys.stderr`, including tracebacks, through writer threads."""
+    # Open /dev/null on each standard descriptor that is closed. Otherwise a data file could get that descriptor, and
+    # the output of a crash would be written into the data file.
     while (spare := os.open(os.devnull, os.O_RDWR)) <= 2:
-        pass  # Otherwise a data file could reuse a closed standard descriptor, and a crash would write into that file.
+        pass
     os.close(spare)
     for name in ("stdout", "stderr"):
         stream = getattr(sys, name)
@@ -92,7 +94,7 @@ class BackgroundWriter(io.RawIOBase):
         self._busy = False
         self._cut = False  # True if only the beginning of the last line was written, as on a full disk.
         # The lock is reentrant because the garbage collector may run in the middle of `write`, and a finalizer may log.
-        # For the same reason, no statement below makes a call between reading a field and writing it.
+        # Any call can trigger such a nested `write`, so no statement below makes a call while it updates a field.
         self._changed = threading.Condition()
         threading.Thread(target=self._run, name=f"writer of {descriptor}", daemon=True).start()
 

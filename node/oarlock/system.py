@@ -28,7 +28,7 @@ _UNSUPPORTED = frozenset((errno.ENOSYS, errno.ENOTSUP, errno.EOPNOTSUPP, errno.E
 _UNAVAILABLE = _UNSUPPORTED | {errno.EPERM}  # Seccomp filters return EPERM for calls that they do not know.
 _NO_KERNEL_COPY = _UNAVAILABLE | {errno.EXDEV, errno.EACCES}
 
-# These two are detected once, because every append to the log needs them.
+# These two features are detected only once, because every append to the log needs them.
 _HAS_PWRITEV = hasattr(os, "pwritev")
 _RWF_DSYNC: int = getattr(os, "RWF_DSYNC", 0)
 
@@ -97,14 +97,14 @@ def write(handle: int, buffers: Sequence[bytes], offset: int) -> None:
 
 def write_durably(handle: int, buffers: Sequence[bytes], offset: int) -> None:
     """Writes all buffers at `offset` and makes them durable. Raises OSError."""
-    # One call is preferred, because between a write and a sync the thread would have to wait for the GIL.
+    # A single system call is preferred, because the thread would have to wait for the GIL between a write and a sync.
     if not (_RWF_DSYNC and len(buffers) <= MAX_BUFFERS and _write_vectored(handle, buffers, offset, _RWF_DSYNC)):
         write(handle, buffers, offset)
         sync_data(handle)
 
 
 def _write_vectored(handle: int, buffers: Sequence[bytes], offset: int, flags: int) -> bool:
-    """Returns False if the call or its flags are unavailable. The caller must then write all buffers again."""
+    """Writes with `pwritev`. Returns False if it or `flags` is unavailable; the caller must then repeat the write."""
     try:
         for start in range(0, len(buffers), MAX_BUFFERS):
             group = buffers[start : start + MAX_BUFFERS]
@@ -126,7 +126,7 @@ def _write_vectored(handle: int, buffers: Sequence[bytes], offset: int, flags: i
 
 def start_writeback(handle: int, length: int, offset: int) -> None:
     """Asks the kernel to start writing a part of a file to disk. This is a hint; the next sync reports any error."""
-    # posix_fadvise would also drop the pages that are already clean.
+    # posix_fadvise is not used, because it would also drop the pages that are already clean.
     if (sync_file_range := _libc_function("sync_file_range")) is not None:
         import ctypes
 
@@ -196,8 +196,9 @@ def is_only_handle(handle: int) -> bool:
     if not (hasattr(fcntl, "F_SETSIG") and hasattr(fcntl, "F_SETLEASE")):
         return False
     try:
-        fcntl.fcntl(handle, fcntl.F_SETSIG, signal.SIGURG)  # By default a broken lease sends SIGIO, which is fatal.
-        fcntl.fcntl(handle, fcntl.F_SETLEASE, fcntl.F_WRLCK)  # Linux grants a write lease only to the sole user.
+        # If the file is opened during the lease, the kernel sends a signal. The default, SIGIO, would kill the process.
+        fcntl.fcntl(handle, fcntl.F_SETSIG, signal.SIGURG)
+        fcntl.fcntl(handle, fcntl.F_SETLEASE, fcntl.F_WRLCK)  # Linux grants this lease only if no other handle is open.
         fcntl.fcntl(handle, fcntl.F_SETLEASE, fcntl.F_UNLCK)
     except OSError:
         return False
@@ -216,7 +217,7 @@ def keepalive_options(idle_seconds: int, interval_seconds: int, probes: int) -> 
     try:
         with socket.socket() as probe:
             return [option for option in options if try_socket_option(probe, *option)]
-    except OSError:  # The probe needs IPv4 and a free descriptor.
+    except OSError:  # The test socket cannot be created without IPv4 or without a free descriptor.
         return options
 
 

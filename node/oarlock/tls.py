@@ -32,16 +32,20 @@ if TYPE_CHECKING:
 CA_VARIABLE: Final = "OARLOCK_CA_FILE"
 TLS_1_2: Final = ssl.TLSVersion.TLSv1_2
 CIPHERS: Final = "ECDHE+AESGCM:ECDHE+CHACHA20:DHE+AESGCM"
-"""The TLS 1.2 ciphers. Some builds of Python would enable all that OpenSSL supports. All TLS 1.3 ciphers are secure."""
+"""The ciphers that are allowed with TLS 1.2.
+
+Without this list, some builds of Python would enable every cipher that OpenSSL supports. TLS 1.3 needs no list, because
+all of its ciphers are secure.
+"""
 
 NOT_TLS = ("WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE", "UNKNOWN_PROTOCOL", "PACKET_LENGTH_TOO_LONG")
-"""The reasons that versions of OpenSSL give when the server responds in plain text."""
+"""The error reasons that different versions of OpenSSL report when the server responds without TLS."""
 REMEDIES = {
     **dict.fromkeys((9, 10), "Renew the certificate or its CA, or check this host's clock"),
-    **dict.fromkeys((62, 64), "Use one of the certificate's names in the URL, or add this host to its subjectAltName"),
+    **dict.fromkeys((62, 64), "Use one of the certificate's names in the URL, or add the URL's host to subjectAltName"),
     26: "The member needs a certificate that allows the usage serverAuth",
 }
-"""Advice for errors that a different CA file does not fix, by OpenSSL's verification code (dates, names, usage)."""
+"""Advice for errors about dates, names and usages, which no CA file can fix. The key is OpenSSL's verification code."""
 
 _CERTIFICATE: Final = re.compile("-----BEGIN CERTIFICATE-----.+?-----END CERTIFICATE-----", re.DOTALL)
 
@@ -63,7 +67,7 @@ class TlsFiles(NamedTuple):
 
 
 class TlsPem(NamedTuple):
-    """The content of the three files, as canonical PEM."""
+    """The content of the three files in `TlsFiles`, as canonical PEM."""
 
     certificate: bytes
     key: bytes
@@ -116,7 +120,7 @@ def read_pem(files: TlsFiles) -> TlsPem:
 
 
 def credentials_of(files: TlsFiles, pem: TlsPem) -> Credentials:
-    """Builds the contexts from `pem`. `files` only provides the names for errors. Raises TlsError."""
+    """Builds the contexts from `pem`. `files` only provides the file names for error messages. Raises TlsError."""
     shown = _first_shown(pem.certificate, files.certificate)
     with _loading(files.authority):
         to_openers, to_members = server_context(pem.authority), client_context(pem.authority)
@@ -274,8 +278,9 @@ def is_for(names: tuple[str, ...], host: str) -> bool:
 def _configured(context: ssl.SSLContext) -> ssl.SSLContext:
     """Sets the options whose defaults differ between versions of Python.
 
-    Since 3.13 the default is strict verification, which rejects a CA made by a plain `openssl req -x509` because it has
-    no key usage extension. Signatures, dates, names and usages are verified without that flag too.
+    Since Python 3.13, the default is strict verification. That mode rejects a CA made by a plain `openssl req -x509`,
+    because such a CA has no key usage extension. Strict verification is therefore turned off. Signatures, dates, names
+    and usages are still verified.
     """
     context.minimum_version = TLS_1_2
     context.verify_flags &= ~ssl.VERIFY_X509_STRICT
@@ -284,7 +289,7 @@ def _configured(context: ssl.SSLContext) -> ssl.SSLContext:
 
 
 def _trust(context: ssl.SSLContext, authorities: bytes) -> None:
-    if b"BEGIN TRUSTED CERTIFICATE" in authorities:  # OpenSSL reads their trust settings only from a file.
+    if b"BEGIN TRUSTED CERTIFICATE" in authorities:  # OpenSSL reads the trust settings of such blocks only from a file.
         with pem_files.as_file(authorities) as path:
             context.load_verify_locations(path)
     else:

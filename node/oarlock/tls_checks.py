@@ -32,7 +32,7 @@ from oarlock.tls import (
 
 EXPIRED: Final = "expired"
 SELF_RENEWED: Final = "self-renewed"
-"""A self-signed certificate was renewed with the same key, and the CA file still contains only its predecessor."""
+"""A self-signed certificate was renewed with the same key, and the CA file still has only the previous certificate."""
 
 _NO_CHECK_TIME: Final = 0x200000  # X509_V_FLAG_NO_CHECK_TIME, for which `ssl` has no name
 _HAS_EXPIRED: Final = 10  # X509_V_ERR_CERT_HAS_EXPIRED
@@ -49,7 +49,7 @@ class Hosts(NamedTuple):
 
 
 def problems(files: TlsFiles, pem: TlsPem, hosts: Hosts) -> dict[str, str]:
-    """Returns a message for each kind of problem, so that two certificates can be compared kind by kind."""
+    """Returns a message for each problem, keyed by its kind, so that a caller can tell which problems are new."""
     certificate = loaded(pem.certificate)[0]
     subject, now = f"the certificate in {files.certificate}", datetime.datetime.now(datetime.UTC)
     found = {}
@@ -81,7 +81,7 @@ def problems(files: TlsFiles, pem: TlsPem, hosts: Hosts) -> dict[str, str]:
     elif hosts.peer is not None and not missing and (error := _rejection(pem, check_dates=False, as_client=True)):
         found["client usage"] = (
             f"members that trust {files.authority} reject {subject} as a client certificate ({_reason(error)});"
-            " it and its CAs must allow clientAuth"
+            " the certificate and its CAs must allow clientAuth"
         )
     return found
 
@@ -98,7 +98,10 @@ def chain_rejection(pem: TlsPem, *, as_client: bool) -> str:
 
 
 def missing_usages(certificate: bytes) -> list[str]:
-    """Returns which of serverAuth and clientAuth the first certificate lacks. Without the extension, it allows both."""
+    """Returns which of serverAuth and clientAuth the first certificate in the PEM data lacks.
+
+    A certificate without an extended key usage extension allows both.
+    """
     try:
         allowed = loaded(certificate)[0].extensions.get_extension_for_class(x509.ExtendedKeyUsage).value
     except x509.ExtensionNotFound:
@@ -112,18 +115,27 @@ def _trust_problem(files: TlsFiles, pem: TlsPem, error: ssl.SSLError) -> dict[st
     failed += f" ({_reason(error)})"
     code = getattr(error, "verify_code", None)
     if code == _INVALID_PURPOSE:
-        return {"trust": f"{failed}; it must allow the key usage digitalSignature, and its CAs must allow serverAuth"}
+        return {
+            "trust": f"{failed}; the certificate must allow the key usage digitalSignature, and its CAs must allow"
+            " serverAuth"
+        }
     if code == _SELF_SIGNED:
         renewed = False
         with contextlib.suppress(ValueError):
             renewed = is_signed_by_any(pem.certificate, pem.authority)
         return {SELF_RENEWED if renewed else "trust": f"{failed}; add the certificate itself to the CA file"}
-    remedy = "the CA file must contain its CA, and the certificate file must contain any intermediate certificates"
+    remedy = (
+        "the CA file must contain the certificate's CA, and the certificate file must contain any intermediate"
+        " certificates"
+    )
     return {"trust": f"{failed}; {remedy}"}
 
 
 def _name_problems(subject: str, certificate: x509.Certificate, names: tuple[str, ...], hosts: Hosts) -> dict[str, str]:
-    """Clients fall back to the common name if there is no subjectAltName. Members never do."""
+    """Returns a message for each host that the certificate does not cover.
+
+    Clients fall back to the common name if there is no subjectAltName. Members never do.
+    """
     common = tuple(str(one.value) for one in certificate.subject.get_attributes_for_oid(NameOID.COMMON_NAME))
     has = f"is for {', '.join(names)}" if names else "has no subjectAltName"
     if short := [name for name in names if name.startswith("*.") and name.count(".") < 2]:
@@ -139,7 +151,10 @@ def _name_problems(subject: str, certificate: x509.Certificate, names: tuple[str
 
 
 def _rejection(pem: TlsPem, *, check_dates: bool = True, as_client: bool = False) -> ssl.SSLError | None:
-    """Returns the error of a handshake that verifies the certificate as the server's, or also as the client's."""
+    """Runs an in-memory handshake, and returns its error or None.
+
+    The certificate is verified as a server certificate. With `as_client`, it is also verified as a client certificate.
+    """
     client, server = client_context(pem.authority), server_context(pem.authority if as_client else None)
     client.check_hostname = False
     for context in (client, server):

@@ -8,7 +8,7 @@ import httpx
 
 
 def is_base_url(url: str) -> bool:
-    """Returns True if request paths can be appended to the URL. It may have a path prefix, but no query or fragment."""
+    """Returns True if request paths can be appended to the URL, which may have a path but no query or fragment."""
     if not url.startswith(("http://", "https://")) or re.search(r"[?#\s]", url):
         return False
     try:
