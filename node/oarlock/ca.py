@@ -35,7 +35,7 @@ class KeyPair(NamedTuple):
 
 @lru_cache(maxsize=4096)
 def key_matches(pair: KeyPair) -> bool:
-    """Returns True if the key belongs to the certificate, and False if it does not or if either cannot be parsed."""
+    """Returns True if the key belongs to the certificate. Returns False if either of them cannot be parsed."""
     try:
         certificate = loaded(pair.certificate)[0]
         return certificate.public_key() == serialization.load_pem_private_key(pair.key, None).public_key()
@@ -61,10 +61,11 @@ def is_signed_by_any(certificate: bytes, authorities: bytes) -> bool:
 
 @lru_cache(maxsize=4096)
 def chain_expiry(certificate: bytes, authorities: bytes) -> datetime.datetime | None:
-    """Returns when the longest-lived chain from a certificate to one of `authorities` expires, or None without a chain.
+    """Returns the expiry time of the chain from a certificate to one of `authorities`, or None if there is no chain.
 
     `certificate` contains the leaf certificate, followed by any intermediates. A chain expires as soon as any of its
-    certificates does, including a CA or an intermediate. Raises ValueError if a certificate cannot be parsed.
+    certificates does, including a CA or an intermediate. If there are several chains, the latest expiry time is
+    returned. Raises ValueError if a certificate cannot be parsed.
     """
     first, *intermediates = loaded(certificate)
     trusted = loaded(authorities) if authorities else []

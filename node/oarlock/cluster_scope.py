@@ -32,9 +32,10 @@ def scope_of(url: str) -> str:
 def scopes_differ(scope: str, url: str, other_scope: str, other_url: str) -> bool:
     """Returns True if two members, each given by its scope and peer URL, are known to be in different scopes.
 
-    A member that reports no scope runs an older release or has not been restarted with a scope yet. It gets the default
-    scope, which `scope_of` derives from its URL. Members get an explicit scope one at a time, so a member with the
-    default scope matches a member with an explicit scope if both URLs yield the same default.
+    If a member reports no scope, it runs an older release or has not been restarted with a scope yet. Such a member
+    gets the default scope, which `scope_of` derives from its URL. Members are given an explicit scope one at a time, so
+    a cluster can have both kinds for a while. A default scope therefore matches an explicit scope if the URLs of both
+    members yield the same default.
     """
     default, other_default = scope_of(url), scope_of(other_url)
     ours, theirs = scope or default, other_scope or other_default
@@ -61,7 +62,7 @@ def sibling_url(own_url: str, name: str) -> str:
 
 
 def may_follow(own_url: str, url: str) -> bool:
-    """Returns whether a tool may contact `url`, which it found in the configuration of the member at `own_url`."""
+    """Returns whether a tool may contact `url` after finding it in the configuration of the member at `own_url`."""
     return not _host(url).endswith(_UNKNOWN_DOMAIN) and not scopes_differ("", own_url, "", url)
 
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 from typing import Final, Literal, NamedTuple
 
 Variant = Literal["", "interrupted", "conflict"]
-"""Selects between the rows of a code that has two statuses."""
+"""If an error code has two HTTP statuses, the variant selects one of them."""
 
 
 class ErrorCode(NamedTuple):
@@ -23,7 +23,7 @@ class ErrorCode(NamedTuple):
 CLIENT_ERRORS: Final = (
     ErrorCode(307, "redirect", "With `?redirect=true`, a follower redirects the client to the leader."),
     ErrorCode(400, "invalid_argument", "A parameter, a header or the body is not valid."),
-    ErrorCode(400, "empty_key", "The key is empty, or a prefix deletion has an empty prefix without `all=true`."),
+    ErrorCode(400, "empty_key", "The key is empty, or a request deletes the empty prefix without `all=true`."),
     ErrorCode(400, "duplicate_key", "A transaction writes one key twice."),
     ErrorCode(400, "unknown_parameter", "The route does not support this query parameter."),
     ErrorCode(400, "future_revision", "The revision does not exist yet. For a read, see `current_revision`."),
@@ -42,7 +42,7 @@ CLIENT_ERRORS: Final = (
     ErrorCode(405, "method_not_allowed", "The route does not support the method. See the `Allow` header."),
     ErrorCode(408, "request_timeout", "The client sent the request too slowly."),
     ErrorCode(409, "held", "Another client holds the lock. See the holder's `token`, and `owner` or `value`."),
-    ErrorCode(409, "place_lost", "The queue entry of a waiting client has expired. The outcome is `unknown`."),
+    ErrorCode(409, "place_lost", "The client's entry in the wait queue has expired. The outcome is `unknown`."),
     ErrorCode(409, "idempotency_expired", "The `Idempotency-Key` is too old to be checked. See `key_age_seconds`."),
     ErrorCode(409, "token_exists", "A token with this name already exists."),
     ErrorCode(409, "access_rights_off", "Tokens cannot be managed on this port while authentication is disabled."),
@@ -71,7 +71,7 @@ CLIENT_ERRORS: Final = (
     ErrorCode(503, "replaying", "The member is still replaying its log."),
     ErrorCode(503, "idle", "The member does not belong to a cluster yet."),
     ErrorCode(503, "awaiting_members", "The new cluster accepts writes once `min_voters` members have joined."),
-    ErrorCode(503, "superseded", "Another leader's entry replaced the write, which was not applied."),
+    ErrorCode(503, "superseded", "The write was not applied, because another leader replaced its log entry."),
     ErrorCode(503, "stopping", "The member is stopping."),
     ErrorCode(503, "removed", "The member was removed from the cluster."),
     ErrorCode(503, "corrupt", "The member's data is damaged or has diverged."),
@@ -79,7 +79,7 @@ CLIENT_ERRORS: Final = (
     ErrorCode(503, "frozen", "The member is frozen for a quorum recovery."),
     ErrorCode(503, "copied", "The member runs on a [copy](../concepts/cluster-copies.md) of another member's data."),
     ErrorCode(503, "too_many_connections", "The port has its maximum number of connections, and none is idle."),
-    ErrorCode(503, "too_slow", "The client did not read its watch. It can resume at the revision in `from`."),
+    ErrorCode(503, "too_slow", "The client stopped reading watch events. It can resume at the revision in `from`."),
     ErrorCode(503, "rights_changed", "The token's permissions changed while the request was in progress."),
     ErrorCode(503, "version_not_in_force", "A member still runs a version that does not support this request."),
     ErrorCode(503, "lease_exists", "The lease ID that the member generated is already in use. Retry the request."),
@@ -106,7 +106,7 @@ ADMIN_ERRORS: Final = (
     ErrorCode(409, "address_taken", "A new voter would have the peer URL of another member."),
     ErrorCode(409, "member_unreachable", "The leader cannot reach the new member."),
     ErrorCode(409, "member_refused", "The new member rejected the leader's handshake."),
-    ErrorCode(409, "superseded", "Another leader's entry replaced the membership change.", "conflict"),
+    ErrorCode(409, "superseded", "Another leader replaced the log entry of the membership change.", "conflict"),
     ErrorCode(409, "bad_target", "The target of the transfer is unknown, or is not a voter."),
     ErrorCode(409, "still_a_member", "The member cannot be reset before its removal is committed."),
     ErrorCode(409, "wrong_node", "The node ID in the reset request is not this member's node ID."),
@@ -134,8 +134,8 @@ _STATUSES: Final = {(row.code, row.variant): row.status for row in (*CLIENT_ERRO
 def http_status(code: str, variant: Variant = "") -> int:
     """Returns the HTTP status of an error code.
 
-    A leader that runs a newer version may send a code that is not in the table. Such a code gets the status 503, or 504
-    for the variant `interrupted`.
+    If the leader runs a newer version, it may send a code that is not in the table. Such a code gets the status 503, or
+    504 for the variant `interrupted`.
     """
     unknown = 504 if variant == "interrupted" else 503
     return _STATUSES.get((code, variant)) or _STATUSES.get((code, ""), unknown)

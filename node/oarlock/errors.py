@@ -40,7 +40,10 @@ class Error(Exception):
 
 
 class Rejected(Error):
-    """A command raises this to reject a call. The state is unchanged, and the caller receives the message and code."""
+    """A command raises this exception to reject a call.
+
+    The state is unchanged, and the caller receives the message and code.
+    """
 
     code = "rejected"
     status = 409
@@ -94,8 +97,8 @@ class Compacted(Error):
 class CallError(Exception):
     """A call by the admin client or the CLI's client failed. This class is not part of the public API.
 
-    `reason` names the error in snake case. `problem` is the member's error response, whose error code may differ from
-    `reason`. `unknown` is True if the call may have changed something.
+    `reason` names the error in snake case. `problem` is the member's error response. The error code in that response
+    may differ from `reason`. `unknown` is True if the call may have changed something.
     """
 
     def __init__(

@@ -2,8 +2,8 @@
 
 docs/reference/log-events.md lists the events.
 
-Events go to structlog if the program has configured it. Otherwise, as in a program that embeds a member, they go to the
-standard library's logger `oarlock`, so that the program's logging configuration applies.
+Events go to structlog if the program has configured it. Otherwise, they go to the standard library's logger `oarlock`.
+If a program embeds a member, its own logging configuration therefore applies.
 """
 
 from __future__ import annotations

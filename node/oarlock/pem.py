@@ -72,7 +72,7 @@ def certificates(data: bytes, name: object) -> bytes:
 
 
 def private_key(data: bytes, name: object) -> bytes:
-    """Returns the first private key in `data` as canonical PEM. Raises TlsError, also for an encrypted key."""
+    """Returns the first private key in `data` as canonical PEM. Raises TlsError if it is unusable or encrypted."""
     blocks = _blocks(data, name)
     key = next((block for block in blocks if block.label in _KEYS), None)
     if key is None:
@@ -86,7 +86,7 @@ def private_key(data: bytes, name: object) -> bytes:
 
 @contextlib.contextmanager
 def as_file(data: bytes) -> Iterator[str]:
-    """Yields a path from which `data` can be read once, because `ssl` loads keys only by path. Raises OSError.
+    """Yields a path from which `data` can be read once. `ssl` needs a path to load a key. Raises OSError.
 
     A pipe keeps the key off the disk, and works on a read-only file system. A temporary file is the fallback.
     """
@@ -113,7 +113,7 @@ def as_file(data: bytes) -> Iterator[str]:
 def _blocks(data: bytes, name: object) -> list[_Block]:
     wide = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
     text = data.decode("utf-16" if wide else "utf-8", "replace").replace("\ufeff", "").replace("\r", "\n")
-    # Concatenating files that lack a final newline puts an END marker and a BEGIN marker on one line.
+    # If files without a final newline are concatenated, an END marker and a BEGIN marker share one line.
     text = re.sub(r"-----[^\S\n]?-----BEGIN ", "-----\n-----BEGIN ", text)
     _, *parts = _BEGIN.split(text)
     blocks = []

@@ -3,10 +3,11 @@
 Invariants:
 
 * A write never blocks and never raises, even if the reader is slow, stuck or gone, or if the log file's disk is full.
-* Each stream has a writer thread that writes the lines in order, with one write(2) per line. Its queue is bounded. On
-  overflow the oldest lines are dropped, because the newest explain why a process exits. Every lost line is counted.
-* A thread that is stuck in a write does not prevent the process from exiting. A forked child has no writer thread, so
-  it writes nothing until it executes another program.
+* Each stream has a writer thread that writes the lines in order, with one write(2) per line. The thread's queue is
+  bounded. On overflow, the oldest lines are dropped, because the newest lines explain why a process exits. Every lost
+  line is counted.
+* The process can exit even if a writer thread is stuck in a write. A forked child has no writer thread, so it writes
+  nothing until it executes another program.
 * Untrusted text, such as a key or an error message, is escaped so that it cannot move the cursor or forge a log line.
 """
 
@@ -86,7 +87,7 @@ class BackgroundWriter(io.RawIOBase):
 
     def __init__(self, descriptor: int, waiting_bytes: int = WAITING_BYTES) -> None:
         self.dropped_lines = 0
-        self.ended = False  # Set at interpreter shutdown, which may stop the writer thread while it holds the lock.
+        self.ended = False  # Set at interpreter shutdown, when the writer thread may be stopped with the lock held.
         self._descriptor = descriptor
         self._bound = waiting_bytes
         self._waiting: deque[bytes] = deque()
@@ -94,7 +95,8 @@ class BackgroundWriter(io.RawIOBase):
         self._busy = False
         self._cut = False  # True if only the beginning of the last line was written, as on a full disk.
         # The lock is reentrant because the garbage collector may run in the middle of `write`, and a finalizer may log.
-        # Any call can trigger such a nested `write`, so no statement below makes a call while it updates a field.
+        # Any function call can trigger such a nested `write`. The code below therefore never calls a function in the
+        # middle of updating a field.
         self._changed = threading.Condition()
         threading.Thread(target=self._run, name=f"writer of {descriptor}", daemon=True).start()
 

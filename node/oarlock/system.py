@@ -1,10 +1,10 @@
 """Wraps the operating system calls that differ between platforms, Python builds, kernels and file systems.
 
 * No other module makes these calls (see `banned-api` in pyproject.toml). This module imports nothing else from Oarlock.
-* Features are detected, never inferred from the platform's name: conda's Python on Linux lacks calls that the kernel
-  has, and a sandbox or a file system can reject a call that Python has.
+* Features are detected, never inferred from the platform's name. For example, conda's Python on Linux lacks some calls
+  that the kernel supports. A sandbox or a file system can also reject a call that Python provides.
 * A fallback is used only if a call is missing or unsupported. An I/O error is always raised, because a second sync can
-  report success for data that the first sync lost. See safety rule 5 (disk failures and full disks).
+  report success even though the first sync lost data. See safety rule 5 (disk failures and full disks).
 """
 
 from __future__ import annotations
@@ -73,7 +73,7 @@ def sync_data(handle: int) -> bool:
 
 
 def sync_directory(path: Path, opener: Callable[[Path, int], int] = os.open) -> None:
-    """Makes the names that were created, renamed or removed in a directory durable. Raises OSError."""
+    """Syncs a directory, so that the creation, renaming or removal of its files is durable. Raises OSError."""
     handle = opener(path, os.O_RDONLY | os.O_DIRECTORY)
     try:
         sync(handle)
@@ -97,14 +97,17 @@ def write(handle: int, buffers: Sequence[bytes], offset: int) -> None:
 
 def write_durably(handle: int, buffers: Sequence[bytes], offset: int) -> None:
     """Writes all buffers at `offset` and makes them durable. Raises OSError."""
-    # A single system call is preferred, because the thread would have to wait for the GIL between a write and a sync.
+    # A single system call is preferred. With two calls, the thread would wait for the GIL between write and sync.
     if not (_RWF_DSYNC and len(buffers) <= MAX_BUFFERS and _write_vectored(handle, buffers, offset, _RWF_DSYNC)):
         write(handle, buffers, offset)
         sync_data(handle)
 
 
 def _write_vectored(handle: int, buffers: Sequence[bytes], offset: int, flags: int) -> bool:
-    """Writes with `pwritev`. Returns False if it or `flags` is unavailable; the caller must then repeat the write."""
+    """Writes with `pwritev`.
+
+    Returns False if `pwritev` or `flags` is unavailable. The caller must then repeat the write.
+    """
     try:
         for start in range(0, len(buffers), MAX_BUFFERS):
             group = buffers[start : start + MAX_BUFFERS]
@@ -160,7 +163,8 @@ def allocate(handle: int, length: int) -> None:
 def copy_in_kernel(source: int, destination: int, size: int) -> bool:
     """Copies `size` bytes, as a reflink if the file system supports that. Raises OSError if the disk fails or is full.
 
-    Returns False if the kernel cannot copy these files. It may have copied a part, so the caller must start again.
+    Returns False if the kernel cannot copy these files. Some of the data may have been copied by then, so the caller
+    must start again.
     """
     if not hasattr(os, "copy_file_range"):
         return False
@@ -172,7 +176,7 @@ def copy_in_kernel(source: int, destination: int, size: int) -> bool:
             if error.errno in _NO_KERNEL_COPY:
                 return False
             raise
-        if copied == 0:  # Some file systems report that they cannot copy by copying nothing.
+        if copied == 0:  # Some file systems copy zero bytes instead of reporting that they cannot copy.
             return False
         left -= copied
         _evict(source, size - left)  # Otherwise the page cache would hold the data twice.
@@ -196,7 +200,7 @@ def is_only_handle(handle: int) -> bool:
     if not (hasattr(fcntl, "F_SETSIG") and hasattr(fcntl, "F_SETLEASE")):
         return False
     try:
-        # If the file is opened during the lease, the kernel sends a signal. The default, SIGIO, would kill the process.
+        # Opening the file during the lease sends this process a signal. The default signal, SIGIO, would kill it.
         fcntl.fcntl(handle, fcntl.F_SETSIG, signal.SIGURG)
         fcntl.fcntl(handle, fcntl.F_SETLEASE, fcntl.F_WRLCK)  # Linux grants this lease only if no other handle is open.
         fcntl.fcntl(handle, fcntl.F_SETLEASE, fcntl.F_UNLCK)
@@ -222,7 +226,7 @@ def keepalive_options(idle_seconds: int, interval_seconds: int, probes: int) -> 
 
 
 def try_socket_option(connection: socket.socket, level: int, option: int, value: int) -> bool:
-    """Sets a nonessential option. Returns False if it is rejected, as on macOS after the peer reset the connection."""
+    """Sets a nonessential option. Returns False if the option is rejected, as on macOS after a connection reset."""
     try:
         connection.setsockopt(level, option, value)
     except OSError:

@@ -10,8 +10,8 @@
             with member.read() as bank:
                 assert bank.balance("bob") == 30
 
-Commands run as they do on a real member. Each command is atomic, and any exception other than `Rejected` is raised as a
-`MachineError` whose cause is the original exception.
+Commands run as they do on a real member. Each command is atomic. If a command raises an exception other than
+`Rejected`, the caller gets a `MachineError` with the original exception as its cause.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ R = TypeVar("R")
 
 
 class _Watched(TypedMachine):
-    """Records the exception that a command raised instead of logging it."""
+    """When a command raises an exception, this class records the exception instead of logging it."""
 
     error: BaseException | None = None
 

@@ -45,7 +45,7 @@ REMEDIES = {
     **dict.fromkeys((62, 64), "Use one of the certificate's names in the URL, or add the URL's host to subjectAltName"),
     26: "The member needs a certificate that allows the usage serverAuth",
 }
-"""Advice for errors about dates, names and usages, which no CA file can fix. The key is OpenSSL's verification code."""
+"""Advice for errors about dates, names and usages, keyed by OpenSSL's verification code. No CA file can fix these."""
 
 _CERTIFICATE: Final = re.compile("-----BEGIN CERTIFICATE-----.+?-----END CERTIFICATE-----", re.DOTALL)
 
@@ -54,7 +54,7 @@ class Mode(StrEnum):
     """The TLS mode of a port."""
 
     OFF = "off"
-    PERMISSIVE = "permissive"  # The port also accepts plain HTTP, for use while clients or members migrate.
+    PERMISSIVE = "permissive"  # The port also accepts plain HTTP. This is for migrating clients or members to TLS.
     REQUIRED = "required"
 
 
@@ -166,8 +166,8 @@ def load_pair(context: ssl.SSLContext, certificate: bytes, key: bytes) -> None:
 class ReloadingTrust(ssl.SSLContext):
     """A client context that checks its CA file for changes before each connection.
 
-    A long-running program therefore picks up a new CA without a restart. A CA that is removed from the file stays
-    trusted.
+    A long-running program therefore picks up a new CA without a restart. If a CA is removed from the file, the context
+    still trusts that CA.
     """
 
     file: Path
@@ -190,7 +190,10 @@ class ReloadingTrust(ssl.SSLContext):
 
 
 def trusting(authority: Path | None) -> ssl.SSLContext:
-    """Returns a client context that trusts the CAs in the file, or the system's CAs for None. Raises TlsError."""
+    """Returns a client context that trusts the CAs in the file. Raises TlsError.
+
+    If `authority` is None, the context trusts the system's CAs.
+    """
     if authority is None:
         return _configured(ssl.create_default_context())
     context = ReloadingTrust(ssl.PROTOCOL_TLS_CLIENT)

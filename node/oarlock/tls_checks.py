@@ -1,7 +1,7 @@
-"""Finds the reasons why clients or other members would reject a certificate that loads without an error.
+"""Finds the reasons why clients or other members would reject a certificate, even though it loads without an error.
 
-OpenSSL itself decides whether a chain is trusted, in an in-memory handshake, so the result is the same as on a real
-connection.
+The module runs an in-memory handshake, in which OpenSSL itself decides whether a chain is trusted. The result is
+therefore the same as on a real connection.
 """
 
 from __future__ import annotations
@@ -88,7 +88,7 @@ def problems(files: TlsFiles, pem: TlsPem, hosts: Hosts) -> dict[str, str]:
 
 @lru_cache(maxsize=1024)
 def chain_rejection(pem: TlsPem, *, as_client: bool) -> str:
-    """Returns why members could not load or verify this chain, ignoring dates, or an empty string if they could."""
+    """Returns why members could not load or verify this chain, or an empty string if they could. Dates are ignored."""
     try:
         credentials_of(TlsFiles(Path("tls.crt"), Path("tls.key"), Path("ca.crt")), pem)
     except TlsError as e:
@@ -98,7 +98,7 @@ def chain_rejection(pem: TlsPem, *, as_client: bool) -> str:
 
 
 def missing_usages(certificate: bytes) -> list[str]:
-    """Returns which of serverAuth and clientAuth the first certificate in the PEM data lacks.
+    """Returns the usages, out of serverAuth and clientAuth, that are missing from the first certificate in the PEM.
 
     A certificate without an extended key usage extension allows both.
     """

@@ -2,7 +2,7 @@
 
 The plugin runs `kubectl` for every request. It therefore needs no credentials of its own, works with any kubeconfig,
 and has exactly the permissions of its user. It queries members by running the `oarlock` command in their Pods with
-`kubectl exec`, which works even if the operator is down or the cluster has no leader.
+`kubectl exec`. This works even if the operator is down or the cluster has no leader.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Defines the commands of `kubectl raft`.
 
-The commands here only read, display or change a cluster. The logic that they rely on is in pure functions in other
-modules.
+The commands in this module only do I/O: they read, display or change a cluster. Their logic is in pure functions in
+other modules.
 """
 
 from __future__ import annotations
@@ -124,7 +124,7 @@ def _show_tree(seen: ObservedCluster) -> None:
 
 
 def _look(kubectl: Kubectl, name: str) -> RenderableType:
-    """Returns the status tree, or the error text, so that a brief outage of the API server does not end the watch."""
+    """Returns the status tree. On failure it returns the error text, so that --watch survives an API server outage."""
     try:
         return tree(read(kubectl, name))
     except CommandError as e:
@@ -167,7 +167,7 @@ def list_members(
             f"kubectl raft doctor {seen.name}"
         )
     if seen.leader is None:
-        print_note("there is no leader, so this list comes from the member with the most recent log and may be stale")
+        print_note("there is no leader, so this list may be stale. It comes from the member with the most recent log")
     print_result(json.dumps(members(seen), indent=2) if output is Output.JSON else table(members_rows(seen)))
 
 

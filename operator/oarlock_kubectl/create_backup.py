@@ -81,7 +81,7 @@ def _like_schedule(kubectl: Kubectl, cluster: str, schedule: str) -> dict[str, A
 
 
 def taking(spec: Manifest) -> dict[str, Any]:
-    """Returns the fields of a RaftBackup's or a schedule's spec that a Job needs to reach the same store."""
+    """Returns the spec fields that a Job needs to reach the same backup store as this RaftBackup or schedule."""
     return {field: spec[field] for field in ("destination", "serviceAccountName", "job") if spec.get(field)}
 
 
@@ -151,7 +151,10 @@ def wait(
 
 
 def _status(look: Callable[[], Sequence[Manifest]], name: str) -> Manifest:
-    """Returns the status, which is empty if the API server is unavailable. Raises CommandError if it was deleted."""
+    """Returns the RaftBackup's status, which is empty if the API server is unavailable.
+
+    Raises CommandError if the RaftBackup was deleted.
+    """
     try:
         found = look()
     except CommandError as e:

@@ -3,7 +3,8 @@
 Invariants:
 * This is the only module of the plugin that starts processes. Every process has a timeout, except for a login.
 * It never adds `--request-timeout` to a request, because that flag turns off kubectl's in-cluster configuration.
-* A missing permission for one kind of object hides only that kind, and `FoundObjects.denied` reports it.
+* If the user may not read one kind of object, the other kinds are still returned. `FoundObjects.denied` reports the
+  missing permission.
 """
 
 from __future__ import annotations
@@ -65,7 +66,7 @@ class Kubectl:
         plugin = self.run("config", "view", "--minify", "-o", "jsonpath={.users[*].user.exec.command}")
         if plugin.code or not plugin.output.strip():
             return self
-        # A credential plugin without a cache takes the same time again in every call.
+        # If the credential plugin has no cache, every later call takes this much extra time.
         return replace(self, extra_seconds=self.extra_seconds + self._log_in(), has_login=True)
 
     def _log_in(self) -> float:
@@ -113,7 +114,7 @@ class Kubectl:
         return FoundObjects(tuple(body.get("items", [body])), denied)
 
     def now(self) -> datetime:
-        """Returns the API server's time, which the timestamps of objects use, or else the local time."""
+        """Returns the API server's time, or the local time as a fallback. Object timestamps use the server's clock."""
         done = self.run("auth", "whoami", "-o", "json")
         stamp = _printed(done)["metadata"].get("creationTimestamp") if done.code == 0 else None
         return datetime.fromisoformat(stamp) if stamp else datetime.now(UTC)
@@ -171,7 +172,10 @@ def missing_permission(rights: Mapping[str, str]) -> CommandError:
 
 
 def told(done: KubectlResult) -> CommandError | None:
-    """Returns the error that `oarlock` printed in a Pod as a line of JSON, or None. kubectl's own error follows it."""
+    """Returns the error that `oarlock` printed in a Pod, or None.
+
+    That error is one line of JSON, and kubectl prints its own error after it.
+    """
     for line in done.errors.splitlines():
         if line.startswith("{"):
             try:
@@ -185,7 +189,10 @@ def told(done: KubectlResult) -> CommandError | None:
 
 
 def kubectl_error(done: KubectlResult, code: int = FAILED) -> CommandError:
-    """Returns an error that explains why kubectl failed. Its exit code is `code`, unless nothing can have changed."""
+    """Returns an error that explains why kubectl failed.
+
+    The error's exit code is `code`, or FAILED if it is certain that nothing was changed.
+    """
     if rights := denials(done.errors):
         return missing_permission(rights)
     lines = [line for line in done.errors.splitlines() if line.strip() and not re.match(r"[EWI]\d{4} ", line)]

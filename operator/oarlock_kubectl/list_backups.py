@@ -1,4 +1,4 @@
-"""Implements `kubectl raft backups`, which lists the backups in a store without any RaftBackup or RaftCluster."""
+"""Implements `kubectl raft backups`, which lists the backups in a store. It needs no RaftBackup or RaftCluster."""
 
 from __future__ import annotations
 
@@ -43,7 +43,8 @@ def backups(
 ) -> None:
     """List the backups in an S3 bucket or on a PersistentVolumeClaim, oldest first.
 
-    The command reads the backup store from a temporary Pod in the namespace. No RaftBackup or RaftCluster is needed.
+    The command starts a temporary Pod in the namespace to read the backup store. No RaftBackup or RaftCluster is
+    needed.
 
     Examples:
 

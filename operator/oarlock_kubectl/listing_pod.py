@@ -1,7 +1,8 @@
-"""Lists a backup store from a temporary Pod, because a PVC, and often a bucket, is reachable only inside Kubernetes.
+"""Lists a backup store by running a temporary Pod.
 
-The Pod runs the same program as the backup Jobs and has the same name label. It only reads from the store, and the
-credentials never leave Kubernetes.
+A Pod is needed because a PVC is reachable only inside Kubernetes, and the same is often true of a bucket. The Pod runs
+the same program as the backup Jobs and has the same name label. It only reads from the store, and the credentials never
+leave Kubernetes.
 """
 
 from __future__ import annotations
@@ -113,7 +114,8 @@ class ListingPod:
 def pod(place: Mapping[str, Any], image: str, seconds: float) -> dict[str, Any]:
     """Returns the Pod's manifest.
 
-    It sets no user ID, because OpenShift assigns one. It sets every request and limit that a quota may require.
+    The manifest sets no user ID, because OpenShift assigns one. It sets all resource requests and limits, because a
+    quota may require them.
     """
     try:
         destination = Destination.model_validate(place)
@@ -151,7 +153,10 @@ def pod(place: Mapping[str, Any], image: str, seconds: float) -> dict[str, Any]:
 
 
 def progress(found: Manifest) -> tuple[Manifest | None, str]:
-    """Returns the container's terminated state, or what the Pod is doing. Raises CommandError if it will never run."""
+    """Returns the container's terminated state, or what the Pod is doing.
+
+    Raises CommandError if the Pod will never run.
+    """
     status = found.get("status", {})
     state: Manifest = next(
         (one["state"] for one in status.get("containerStatuses", ()) if one["name"] == CONTAINER), {}
@@ -181,8 +186,8 @@ def _check(ended: Manifest) -> None:
             text = "the operator's image is too old to list backups: upgrade the operator, or use --operator-image"
         elif ended.get("reason") == "OOMKilled":
             text = (
-                "the Pod that lists the backups ran out of memory: use a longer prefix, or increase its memory limit "
-                "with --overrides"
+                "the Pod that lists the backups ran out of memory: use a longer prefix, or increase the Pod's memory "
+                "limit with --overrides"
             )
         else:
             last = message.strip().rpartition("\n")[2]

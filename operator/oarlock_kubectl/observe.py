@@ -146,7 +146,10 @@ def read_around(kubectl: Kubectl) -> tuple[OutsideNamespace, dict[str, str]]:
 
 
 def ask(kubectl: Kubectl, pods: Iterable[Manifest]) -> tuple[dict[str, StatusResponse], dict[str, CommandError]]:
-    """Returns the status of each member, and the error for each running Pod that gave none. Both are keyed by Pod."""
+    """Returns the status of each member, and an error for each running Pod that returned no status.
+
+    Both results are keyed by Pod name.
+    """
     running = {one["metadata"]["name"]: one for one in sorted(pods, key=is_ready, reverse=True) if not why_absent(one)}
     answers: dict[str, StatusResponse] = {}
     silent: dict[str, CommandError] = {}
@@ -187,7 +190,7 @@ def understood(told: Any) -> dict[str, StatusResponse]:
 
 
 def own_url(pod: Manifest) -> str:
-    """Returns the URL of the member's peer port for use inside its Pod. Its certificate may not cover 127.0.0.1."""
+    """Returns the member's peer URL for use inside its own Pod. The member's certificate may not cover 127.0.0.1."""
     name, meta = pod["metadata"]["name"], pod["metadata"]
     cluster = meta["labels"][names.CLUSTER_LABEL]
     scheme = of_template(dict(pod)).scheme
@@ -195,7 +198,10 @@ def own_url(pod: Manifest) -> str:
 
 
 def together(questions: Sequence[Callable[[], Told]]) -> list[Told]:
-    """Runs the calls concurrently and returns their results in order. Raises the first exception in that order."""
+    """Runs the calls concurrently and returns their results in order.
+
+    If several calls fail, raises the exception of the earliest call in the list.
+    """
     with ThreadPoolExecutor(max(1, len(questions))) as threads:
         return [one.result() for one in [threads.submit(question) for question in questions]]
 

@@ -1,7 +1,7 @@
 """Holds the state that was read for one RaftCluster, and derives simple facts from it. This module is pure.
 
-Objects that the user may not read are absent, and `denied` lists their kinds. Callers must check `denied` before they
-conclude that an object does not exist.
+If the user may not read a kind of object, those objects are absent and `denied` lists the kind. Callers must check
+`denied` before they conclude that an object does not exist.
 """
 
 from __future__ import annotations
@@ -37,7 +37,8 @@ class OutsideNamespace:
 class ObservedCluster:
     """A RaftCluster and its related objects.
 
-    `statuses` holds each member's status, keyed by Pod name. `silent` holds the reason why a running Pod returned none.
+    `statuses` holds each member's status, keyed by Pod name. If a running Pod returned no status, `silent` holds the
+    reason.
     """
 
     cluster: Manifest
@@ -105,7 +106,7 @@ class ObservedCluster:
 
     @cached_property
     def configuration(self) -> ConfigurationModel | None:
-        """The leader's configuration or, without a leader, the configuration of the member with the most recent log."""
+        """The leader's configuration. Without a leader, it comes from the member with the most recent log."""
         told = [one for one in self.statuses.values() if one.configuration is not None]
         best = self.leader or max(told, key=lambda one: (one.last_term, one.last_index), default=None)
         return best.configuration if best is not None else None
@@ -150,7 +151,7 @@ def lag(seen: ObservedCluster, said: StatusResponse) -> int:
 
 
 def why_absent(pod: Manifest | None) -> str:
-    """Returns the reason that Kubernetes gives for a Pod that is not running, or an empty string if it is running."""
+    """Returns why the Pod is not running according to Kubernetes, or an empty string if it is running."""
     if pod is None:
         return "the Pod does not exist"
     status = pod.get("status", {})

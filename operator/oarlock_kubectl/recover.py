@@ -3,9 +3,9 @@
 `recover` asks the operator to create a new cluster from the data of the surviving members, and waits for the result.
 `detach` makes the same request for a copy of another cluster.
 
-These commands make no recovery decisions and never contact a member. The operator does both, as safety rule 37 (quorum
-recovery) in docs/development/safety-rules.md describes. The request is stored in an annotation, which the command
-removes when the recovery is complete, so the command can be interrupted and run again.
+These commands make no recovery decisions and never contact a member. The operator does both. See safety rule 37 (quorum
+recovery) in docs/development/safety-rules.md. The request is stored in an annotation, so the command can be interrupted
+and run again. The command removes the annotation when the recovery is complete.
 """
 
 from __future__ import annotations
@@ -54,8 +54,8 @@ def recover(
     """Recover a cluster that has permanently lost its quorum, or whose volumes were restored.
 
     The command shows which disks are lost and asks for confirmation. The operator then creates a new cluster from the
-    member with the most recent data, and adds the other members to it. Writes that were stored only on the lost disks
-    cannot be recovered. You can interrupt the command and run it again.
+    member with the most recent data, and adds the other members to that cluster. If a write was stored only on the lost
+    disks, it cannot be recovered. You can interrupt the command and run it again.
 
     Examples:
 
@@ -170,13 +170,13 @@ def _confirm(cluster: Manifest, *, ask: bool) -> None:
     if _reason(status, "Degraded") in (COPIED, RESTORED):
         print_note(printable(_condition(status, "Degraded")))
         print_note(
-            "the data on the newest readable volume will be kept, the data on the other volumes will be quarantined, "
-            "and revisions will jump ahead"
+            "the data on the newest readable volume will be kept, and the data on the other volumes will be "
+            "quarantined. Revision numbers will jump ahead"
         )
         question = f"Turn {name} into a new cluster with this data? This cannot be undone"
     else:
         print_note(printable(_condition(status, "Available")))
-        print_note("writes that were stored only on the lost members will be lost")
+        print_note("if a write was stored only on the lost members, it will be lost")
         question = f"Recover {name} from the remaining members? This cannot be undone"
     if not ask:
         return
@@ -187,7 +187,7 @@ def _confirm(cluster: Manifest, *, ask: bool) -> None:
 
 
 def _unneeded(cluster: Manifest) -> str:
-    """Returns why the cluster cannot be recovered or does not need it, or an empty string if a recovery may help."""
+    """Returns why a recovery is impossible or unnecessary, or an empty string if a recovery may help."""
     name, available = cluster["metadata"]["name"], _condition(_status(cluster), "Available")
     if _reason(_status(cluster), "Degraded") in (COPIED, RESTORED):
         return ""

@@ -42,7 +42,7 @@ def summary(seen: ObservedCluster) -> dict[str, Any]:
 
 
 def member(seen: ObservedCluster, pod: str) -> dict[str, Any]:
-    """Returns the summary for one Pod name: the Pod, the member that responds in it, and its volume."""
+    """Returns the summary for one Pod name. It covers the Pod, its volume, and the member that responds in the Pod."""
     said, there, claim = seen.statuses.get(pod), seen.pod(pod), seen.claim(pod)
     hidden = "pods" in seen.denied
     why = "" if hidden else why_absent(there)
@@ -111,7 +111,7 @@ def tolerated(seen: ObservedCluster) -> int | None:
 
 
 def blocked_by(seen: ObservedCluster) -> str:
-    """Returns what blocks the operator or what it is waiting for, or an empty string if it is not waiting."""
+    """Returns what is blocking or delaying the operator, or an empty string if the operator is not waiting."""
     if seen.paused:
         return f"the annotation {names.PAUSED_ANNOTATION} is set. To resume, run: kubectl raft resume {seen.name}"
     if not seen.managed:
@@ -180,7 +180,7 @@ def _members(members: list[dict[str, Any]]) -> Table:
 
 
 def members_rows(seen: ObservedCluster) -> list[tuple[str, ...]]:
-    """Returns the table that `members` prints, including the node IDs that other commands and annotations require."""
+    """Returns the table for `kubectl raft members`. It includes node IDs, which other commands and annotations need."""
     rows: list[tuple[str, ...]] = [("POD", "KIND", "LEADER", "NODE ID", "PEER URL")]
     for one in members(seen):
         rows.append((one["pod"], one["kind"], "yes" if one["leader"] else "", one["node_id"], one["peer_url"]))

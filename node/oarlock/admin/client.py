@@ -1,8 +1,8 @@
 """Finds the leader through the admin API, and changes the membership.
 
-A change is a compare-and-set on the configuration's ID. If the precondition fails, nothing was appended to the log, so
-the client reads the configuration again and retries. A change with an unknown outcome is not retried. The user can read
-the configuration to find out whether it was applied.
+Each change is a compare-and-set on the configuration's ID. If the precondition fails, nothing was appended to the log.
+The client then reads the configuration again and retries. A change with an unknown outcome is not retried. The user can
+read the configuration to find out whether that change was applied.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ Model = TypeVar("Model", bound=BaseModel)
 POLL_SECONDS = 0.3
 SILENT_SECONDS = 2.0  # An election takes about this long. After that, the command reports what it is waiting for.
 STATUS_SECONDS = 5.0  # A member serves its status from memory.
-SEARCH_SECONDS = 1.0  # The timeout per member in the search for the leader. It grows each time that the member fails.
+SEARCH_SECONDS = 1.0  # The timeout per member when searching for the leader. It grows with each failed request.
 MAX_SECONDS = 365 * 24 * 3600.0  # Sockets reject an infinite timeout.
 MAX_CHANGE_SECONDS = 600.0  # The largest `timeout_seconds` that a member accepts.
 
@@ -60,10 +60,11 @@ def http_client(token: str, timeout_seconds: float = 15.0) -> httpx.Client:
 
 
 class AdminClient:
-    """A client for the peer ports of a cluster. No wait lasts beyond `deadline`, which is on the monotonic clock.
+    """A client for the peer ports of a cluster. It never waits past `deadline`, a time on the monotonic clock.
 
-    `token_file` is the source of the cluster token, and is named in the error if a member rejects the token. `on_pause`
-    is called before each pause between attempts. `on_waiting` is called once with the reason for a long wait.
+    `token_file` is the file that the cluster token came from. If a member rejects the token, the error names this file.
+    `on_pause` is called before each pause between attempts. `on_waiting` is called once with the reason for a long
+    wait.
     """
 
     def __init__(
@@ -115,8 +116,8 @@ class AdminClient:
     def leader(self) -> tuple[str, StatusResponse]:
         """Returns the peer URL and the status of the leader. Raises CallError.
 
-        Waits for an election until the deadline, but fails immediately if waiting cannot help, as with a WrongEndpoint
-        error or members that do not belong to a cluster.
+        Waits for an election until the deadline. Fails immediately if waiting cannot help, for example after a
+        WrongEndpoint error or if the members do not belong to a cluster.
         """
         began, told = time.monotonic(), False
         while True:
@@ -155,11 +156,11 @@ class AdminClient:
         return status.configuration
 
     def _known(self) -> list[str]:
-        """Returns each URL once. Members that did not respond the last time come last."""
+        """Returns each URL once. If a member did not respond to the previous request, its URL goes to the end."""
         return sorted(dict.fromkeys(self.urls), key=lambda url: self._misses[url] > 0)
 
     def _patience(self, url: str) -> float:
-        """Returns the timeout for one member, which leaves most of the command's time for the others."""
+        """Returns the timeout for one member. It is short, so that most of the command's time is left for others."""
         if self._known() == [url]:
             return STATUS_SECONDS
         return min(SEARCH_SECONDS * (1 + self._misses[url]), STATUS_SECONDS, self.seconds / 3)
@@ -177,8 +178,8 @@ class AdminClient:
     def change(self, edit: Edit, *, wait_on: Sequence[str] = ()) -> bool:
         """Applies `edit` to the current configuration with a compare-and-set. Returns False if no change was needed.
 
-        Temporary errors, such as a missing leader, a failed precondition or a code in `wait_on`, are retried until the
-        deadline.
+        Temporary errors are retried until the deadline. They include a missing leader, a failed precondition and the
+        error codes in `wait_on`.
         """
         while True:
             url, status = self.leader()
@@ -254,7 +255,7 @@ class AdminClient:
 
 @contextmanager
 def after_change(change: str) -> Iterator[None]:
-    """Marks an error in the block as an unknown outcome, because `change` has already been applied by then.
+    """Marks any error in the block as having an unknown outcome, because `change` has already been applied by then.
 
     Otherwise the exit code would claim that nothing was changed.
     """

@@ -12,12 +12,15 @@ Edit = Callable[[ConfigurationModel], tuple[list[MemberModel], list[MemberModel]
 
 
 def member_of(status: StatusResponse, *, promote: bool) -> MemberModel:
-    """Returns the configuration entry for the member that reported `status`. Raises CallError if it runs on a copy."""
+    """Returns the configuration entry for the member that reported `status`.
+
+    Raises CallError if the member runs on a copied data directory.
+    """
     if status.copied_from is not None:
         raise CallError(
             f"{status.node_id} at {status.peer_url} cannot join a cluster, because its data is a copy from"
-            f" {status.copied_from}. If it is the original, restart it with its previous --scope. Otherwise, detach it"
-            " with `oarlock cluster recover`, or start it with an empty data directory",
+            f" {status.copied_from}. If this member is actually the original, restart it with its previous --scope."
+            " Otherwise, detach it with `oarlock cluster recover`, or start it with an empty data directory",
             reason="copied",
         )
     return MemberModel(id=status.node_id, peer_url=status.peer_url, client_url=status.client_url, promote=promote)
@@ -69,7 +72,7 @@ def promoting(node_id: str) -> Edit:
 
 
 def moving(member: MemberModel) -> Edit:
-    """Updates the URLs of a member. It remains a voter or a learner as before."""
+    """Updates the URLs of a member. The member remains a voter or a learner as before."""
 
     def edit(now: ConfigurationModel) -> tuple[list[MemberModel], list[MemberModel]] | None:
         check_id(now, member.id)
@@ -100,8 +103,10 @@ def removing(node_id: str) -> Edit:
 
 
 def swapping(old_id: str, new: MemberModel) -> Edit:
-    """Replaces `old_id` with the learner `new` in one joint consensus change, so that the cluster does not pass through
-    an even number of voters."""
+    """Replaces `old_id` with the learner `new` in one joint consensus change.
+
+    The cluster therefore does not pass through an even number of voters.
+    """
 
     def edit(now: ConfigurationModel) -> tuple[list[MemberModel], list[MemberModel]] | None:
         if any(m.id == new.id for m in now.voters) and all(m.id != old_id for m in now.voters):

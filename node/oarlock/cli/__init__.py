@@ -16,7 +16,7 @@ def main() -> None:
     """Runs the CLI. Heavy imports are deferred until a command runs, so that `--help` is fast."""
     gc.set_threshold(100_000)  # Imports create many objects but no garbage.
     if sys.argv[1:] and sys.argv[1] in LONG_RUNNING:
-        # This precedes argument parsing, so that a usage error is also written by the background threads.
+        # The background writers start before the arguments are parsed, so that they also write a usage error.
         stdio.write_in_background()
         # PID 1 of a container ignores SIGTERM unless it has a handler. The command soon replaces this handler.
         signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))

@@ -12,7 +12,7 @@ from oarlock.cli.command_base import OutputCommand, RootGroup
 from oarlock.tls import CA_VARIABLE
 from oarlock.version import __version__
 
-COMMANDS = {  # Maps each command or command group to its module and its name in that module.
+COMMANDS = {  # Maps each command or command group to a module, and to the name that it has in that module.
     "serve": ("serve", "serve"),
     "dev": ("dev", "dev"),
     "get": ("kv", "get"),

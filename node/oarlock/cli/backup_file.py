@@ -1,7 +1,7 @@
 """Opens a local backup file, verifies it, and reports what it contains.
 
-The file is never modified. Input that is not a regular file, such as a pipe or stdin, is first copied to a temporary
-file.
+The file is never modified. If the input is a pipe, stdin or anything else but a regular file, it is first copied to a
+temporary file.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ def open_backup(name: str, prefix: str = "") -> Iterator[BackupFile]:
     """
     try:
         with _as_file(name) as path:
-            # Inspect before hashing, because a file that is not a backup is rejected after only its first page.
+            # Inspect before hashing, because the first page is enough to reject a file that is not a backup.
             found = _inspect(name, path, prefix)
             with path.open("rb") as file:
                 digest = hashlib.file_digest(file, "sha256").hexdigest()
@@ -87,7 +87,7 @@ def _as_file(name: str) -> Iterator[Path]:
 def _copied(source: BinaryIO) -> Iterator[Path]:
     """Copies a stream to a temporary file.
 
-    If the stream is not a backup, only its beginning is copied, which is enough for `_inspect` to reject it.
+    If the stream is not a backup, only its beginning is copied. That is enough for `_inspect` to reject the stream.
     """
     with tempfile.NamedTemporaryFile(prefix="oarlock-") as file:
         head = read_up_to(source, HEAD_BYTES)

@@ -1,7 +1,8 @@
 """Provides the base classes of the commands, which parse arguments and report errors as text or JSON.
 
-A word that starts with a dash but cannot be an option is treated as an argument, as in `put KEY -1`. A word that could
-be a misspelled option is rejected unless it follows `--`, because `put KEY --crate` must not write "--crate".
+If a word starts with a dash but cannot be an option, it is treated as an argument, as in `put KEY -1`. If the word
+could be a misspelled option, it is rejected unless it follows `--`. For example, `put KEY --crate` must not write the
+value "--crate".
 """
 
 from __future__ import annotations
@@ -48,8 +49,10 @@ def _redacting() -> Iterator[None]:
 
 @contextlib.contextmanager
 def _printing_help() -> Iterator[None]:
-    """Reports a failure to write to stdout, such as a full disk, while the arguments are parsed. `--help` and
-    `--version` print at that stage."""
+    """Reports a failure to write to stdout during argument parsing, for example because the disk is full.
+
+    `--help` and `--version` print their output at that stage.
+    """
     try:
         yield
     except BrokenPipeError:
@@ -96,7 +99,7 @@ class OutputCommand(TyperCommand):
 
 
 def _check_numbers(parameters: dict[str, Any]) -> None:
-    """Raises CommandError for `nan` and `inf`, which Python reads as numbers and JSON cannot represent."""
+    """Raises CommandError for `nan` and `inf`. Python accepts them as numbers, but JSON cannot represent them."""
     for name, value in parameters.items():
         if isinstance(value, float) and (math.isnan(value) or (math.isinf(value) and name not in _MAY_BE_INFINITE)):
             raise CommandError(f"the {name} must be a finite number of seconds, not {value}", USAGE)

@@ -43,7 +43,7 @@ def split_endpoints(values: Sequence[str]) -> list[str]:
     urls = [url.strip().rstrip("/") for value in values for url in value.split(",") if url.strip()]
     for position, url in enumerate(urls):
         if not is_base_url(url):
-            # A comma in a password splits the URL. The first part then has no @, but its credentials must be hidden.
+            # A comma in a password splits the URL in two. The first part has no @, but still has credentials to hide.
             cut = any("@" in later and "://" not in later for later in urls[position + 1 :])
             shown = _without_secrets(f"{url}@" if cut else url)
             raise CommandError(f"{shown!r} is not a valid member URL: use the form http://10.0.0.1:2379", USAGE)

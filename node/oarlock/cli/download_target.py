@@ -56,7 +56,7 @@ def _look(name: str) -> os.stat_result | None:
 
 
 def _is_stdout(found: os.stat_result) -> bool:
-    """Returns True for the file that stdout is open on. Replacing that file would detach it from the shell's stream."""
+    """Returns True if stdout is redirected to this file. Replacing the file would disconnect it from stdout."""
     with contextlib.suppress(OSError):
         return os.path.samestat(found, os.fstat(STDOUT))
     return False
@@ -100,7 +100,7 @@ def _open_pipe(name: str) -> int:
 
 @contextlib.contextmanager
 def _replacing(path: Path, before: os.stat_result | None) -> Iterator[BinaryIO]:
-    """Yields a temporary file next to `path`, which is renamed to `path` on success and deleted on failure."""
+    """Yields a temporary file next to `path`. The file is renamed to `path` on success, and deleted on failure."""
     with _ended_by_exceptions():
         try:
             descriptor, partial = tempfile.mkstemp(prefix="oarlock-", suffix=".part", dir=path.parent)  # mode 0600

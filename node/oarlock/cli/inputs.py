@@ -64,7 +64,10 @@ def read_up_to(stream: BinaryIO, size: int) -> bytes:
 
 
 def read_body(file: Path | None, what: str, limit: int) -> bytes:
-    """Returns the content of the file, or of stdin for None. Raises CommandError, also for more than `limit` bytes."""
+    """Returns the content of the file, or of stdin if `file` is None.
+
+    Raises CommandError if the content cannot be read or is larger than `limit` bytes.
+    """
     source = file or "stdin"
     try:
         if file is None:
@@ -80,6 +83,6 @@ def read_body(file: Path | None, what: str, limit: int) -> bytes:
 
 
 def too_large(what: str, limit: int) -> CommandError:
-    """Returns the error with the code that a member would respond with."""
+    """Returns an error with the same error code that a member would use for an oversized request."""
     text = f"{what} is too large: the limit is {limit:,} bytes. Nothing was sent."
     return CommandError(text, problem={"code": "request_too_large", "status": 413, "retryable": False})

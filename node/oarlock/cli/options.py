@@ -24,7 +24,7 @@ EndpointOption = Annotated[
         "--endpoint",
         "-e",
         envvar="OARLOCK_ENDPOINTS",
-        help="Client URL of any member. Repeat the option or separate URLs with commas to give several.",
+        help="Client URL of any member. To give several URLs, repeat the option or separate them with commas.",
     ),
 ]
 
@@ -45,8 +45,8 @@ PeerOption = Annotated[
         "--peer",
         "-p",
         envvar="OARLOCK_PEERS",
-        help="Peer URL of any member (port 2380 by default). Repeat the option or separate URLs with commas to give"
-        " several. The command finds the leader automatically.",
+        help="Peer URL of any member (port 2380 by default). To give several URLs, repeat the option or separate them"
+        " with commas. The command finds the leader automatically.",
     ),
 ]
 
@@ -64,7 +64,7 @@ OutputOption = Annotated[
     typer.Option(
         "--output",
         "-o",
-        help="Output format. With json (or --json), results on stdout and errors on stderr are both JSON.",
+        help="Output format. With json (or --json), both the results on stdout and the errors on stderr are JSON.",
     ),
 ]
 

@@ -1,7 +1,7 @@
 """Prints results to stdout and all other messages to stderr, without characters that a terminal would interpret.
 
-The exit code is 0 for success, 1 if the request failed and was certainly not applied, 2 for a usage error, and 3 if
-the outcome is unknown.
+The exit code is 0 for success and 2 for a usage error. It is 1 if the request failed and was certainly not applied, and
+3 if the outcome is unknown.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ class Output(StrEnum):
 class CommandError(CallError):
     """Terminates the command with a message on stderr and the exit code `code`.
 
-    `unknown` marks the outcome as unknown for an error whose exit code is not UNKNOWN.
+    Set `unknown` if the outcome is unknown although the exit code is not UNKNOWN.
     """
 
     def __init__(
@@ -70,7 +70,7 @@ def print_note(text: str) -> None:
 
 
 def _to_stderr(line: str) -> None:
-    """Drops the line if stderr is closed or full, without interrupting the command or changing its exit code."""
+    """Writes a line to stderr. If stderr is closed or full, the line is dropped and the command is not affected."""
     if sys.stderr is None:
         return
     try:
@@ -86,8 +86,8 @@ def stdout_is_terminal() -> bool:
 def print_result(result: str | bytes, *, changed: bool = False) -> None:
     """Prints a result to stdout. Raises CommandError.
 
-    Set `changed` if the result describes an applied change, so that a failure to print is not reported as a failure of
-    that change.
+    Set `changed` if the result describes a change that was applied. If printing fails, the error then does not claim
+    that the change failed.
     """
     data = result if isinstance(result, bytes) else result.encode("utf-8", "surrogateescape") + b"\n"
     try:
@@ -117,7 +117,7 @@ def _to_stdout(data: bytes) -> None:
 
 
 def print_change(text: str, data: Mapping[str, Any], output: Output) -> None:
-    """Prints the result of an applied change: `data` in JSON mode, and otherwise `text` unless it is empty."""
+    """Prints the result of an applied change. It prints `data` in JSON mode, and any nonempty `text` otherwise."""
     if output is Output.JSON:
         print_result(json.dumps(data), changed=True)
     elif text:

@@ -1,7 +1,7 @@
-"""Removes tokens and passwords from messages, which end up in CI logs and bug reports.
+"""Removes tokens and passwords from messages, because messages end up in CI logs and bug reports.
 
-Messages repeat what the user typed, and users put tokens in the wrong place: as a file name, as the name of a token, or
-as an extra argument. `output.py` and `command_base.py` therefore pass every message through this module.
+Messages repeat what the user typed. Users sometimes give a token by mistake as a file name, as a token's name, or as an
+extra argument. `output.py` and `command_base.py` therefore pass every message through this module.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ def redacted(text: str) -> str:
 
 
 def without_credentials(text: str) -> str:
-    """Returns the text with `user:password@` of every URL replaced."""
+    """Returns the text with the `user:password@` part of every URL hidden."""
     return _URL_CREDENTIALS.sub(f"{HIDDEN}@", text)
 
 

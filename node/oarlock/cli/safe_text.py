@@ -48,7 +48,7 @@ def json_field(name: str, data: bytes) -> dict[str, str]:
 
 
 def json_text(encoded: bytes) -> str:
-    """Returns a member's JSON with the same meaning, but with escapes for the control characters that JSON allows."""
+    """Returns a member's JSON, and escapes the control characters that JSON allows. The meaning does not change."""
     return _UNSAFE_IN_JSON.sub(lambda found: f"\\u{ord(found[0]):04x}", encoded.decode("utf-8", "surrogateescape"))
 
 
@@ -58,7 +58,7 @@ def number(value: float) -> str:
 
 
 def words(names: Iterable[str]) -> str:
-    """Joins names with spaces. A name that is empty, or contains a space or a quote, is quoted as in a shell."""
+    """Joins names with spaces. A name is quoted as in a shell if it is empty or contains a space or a quote."""
     return " ".join(shlex.quote(name) if not name or {" ", "'"} & set(name) else name for name in map(escaped, names))
 
 

@@ -105,7 +105,7 @@ def _superseded(failed: Manifest, others: Iterable[Manifest]) -> bool:
         return (one["metadata"].get("labels") or {}).get(names.SCHEDULE_LABEL)
 
     def due(one: Manifest) -> datetime:
-        """A restore from a backup tool gives all objects the same creation time, but keeps the annotation."""
+        """Prefers the annotation to the creation time, which is reset when a backup tool restores the objects."""
         meta = one["metadata"]
         stamp = (meta.get("annotations") or {}).get(names.SCHEDULED_ANNOTATION)
         try:

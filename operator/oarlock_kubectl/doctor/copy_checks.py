@@ -9,7 +9,10 @@ from oarlock_kubectl.observed_state import ObservedCluster
 
 
 def copied(seen: ObservedCluster) -> Iterator[Finding]:
-    """Reports a copy. That explains why there is no leader, so `doctor` then skips the other member checks."""
+    """Reports a cluster that runs on copied data.
+
+    This finding explains why there is no leader, so `doctor` then skips the other member checks.
+    """
     told = seen.condition("Degraded")
     if told is not None and told.reason == "Copied":
         what = f"{seen.name} is a copy of another cluster."
@@ -25,11 +28,14 @@ def restored(seen: ObservedCluster) -> Iterator[Finding]:
 
 
 def duplicates(seen: ObservedCluster) -> Iterator[Finding]:
-    """Reports duplicate processes. It uses the members' own status, so it also works while the operator is down."""
+    """Reports a second process with a member's node ID. The members report this, so the operator need not be up."""
     reporting = {pod: status.duplicates for pod, status in sorted(seen.statuses.items()) if status.duplicates}
     if reporting:
         ids = ", ".join(sorted({node_id for found in reporting.values() for node_id in found}))
-        why = "It probably runs on a copy of a member's volume. The members reject it, and their logs show its address."
+        why = (
+            "The process probably runs on a copy of a member's volume. The members reject the process, and their logs "
+            "show its address."
+        )
         logs = on(seen, f"logs {next(iter(reporting))}")
         yield Finding(
             "DuplicateMember",

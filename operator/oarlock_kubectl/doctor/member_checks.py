@@ -20,8 +20,8 @@ _USELESS = (State.IDLE, State.STALE, State.CORRUPT, State.REMOVED)
 def quorum(seen: ObservedCluster) -> Iterator[Finding]:
     """Reports why the cluster has no leader.
 
-    An uncertain quorum comes back when its members do. A lost quorum must be recovered from a surviving member, or
-    restored from a backup if no member has survived.
+    If the missing members may still return, the quorum is uncertain, and it returns with them. If the quorum is lost,
+    the cluster must be recovered from a surviving member. If no member has survived, a backup must be restored.
     """
     voters = seen.voters()
     if seen.leader is not None or EXEC in seen.denied:
@@ -63,8 +63,8 @@ def quorum(seen: ObservedCluster) -> Iterator[Finding]:
     pods = [names.member_name(one) for one in away]
     yield Finding(
         "QuorumUncertain",
-        f"The cluster has no leader. An election needs {needed} of {len(voters)} voters to reach each other, which is "
-        "still possible.",
+        f"The cluster has no leader. An election is still possible, but it needs {needed} of {len(voters)} voters that "
+        "can reach each other.",
         evidence,
         tuple(on(seen, f"describe pod {pod}") for pod in pods) or (on(seen, f"logs {seen.name}-0 --since=10m"),),
         "docs/runbook.md#oarlocknoleader",
@@ -154,7 +154,8 @@ def disks(seen: ObservedCluster) -> Iterator[Finding]:
         patch = f'{{"spec":{{"storage":{{"size":"{twice(seen)}"}}}}}}'
         yield Finding(
             "DiskFull",
-            "Some members are low on disk space. When a majority is, the cluster rejects all writes except deletes.",
+            "Some members are low on disk space. If half or more of the voters are low on space, the cluster rejects "
+            "all writes except deletes.",
             free,
             (on(seen, f"patch raft/{seen.name} --type=merge -p '{patch}'"),),
             "docs/runbook.md#oarlockdiskfillingup",

@@ -101,9 +101,9 @@ def drains(seen: ObservedCluster) -> Iterator[Finding]:
         others = " ".join(one["metadata"]["name"] for one in covering if one["metadata"]["name"] != seen.name)
         yield Finding(
             "EvictionBlocked",
-            "The cluster's Pods cannot be evicted, which blocks Node drains and rolling updates.",
+            "The cluster's Pods cannot be evicted, so Node drains and rolling updates are blocked.",
             "Kubernetes does not evict a Pod that matches more than one PodDisruptionBudget. In addition to "
-            f"{seen.name}, the Pods match: {others}.",
+            f"{seen.name}, the Pods match these budgets: {others}.",
             (on(seen, f"delete pdb {others}"),),
             "docs/reference/conditions.md#progressing",
         )

@@ -16,7 +16,10 @@ _RUNBOOK = "docs/runbook.md#oarlockoperatorblind"
 
 
 def absent(seen: ObservedCluster) -> Iterator[Finding]:
-    """Reports a stale or missing Lease: the operator is not installed, not running, or watches another namespace."""
+    """Reports a stale or missing Lease.
+
+    The operator is then not installed, is not running, or watches a different namespace.
+    """
     if seen.managed:
         return
     since = f"since {seen.renewed:%Y-%m-%d %H:%M:%S} UTC" if seen.renewed else "yet"
@@ -74,8 +77,8 @@ def definition(seen: ObservedCluster) -> Iterator[Finding]:
         yield Finding(
             "DefinitionOutdated",
             f"The RaftCluster CRD has version {old}, but the operator has version {new}.",
-            "Kubernetes drops the newer fields from the objects that you apply and from the status that the operator "
-            "writes.",
+            "Kubernetes drops any field that the older CRD does not define. This affects both the objects that you "
+            "apply and the status that the operator writes.",
             (_upgrade(newest),),
             "docs/guides/helm.md#upgrade",
         )

@@ -19,7 +19,7 @@ def remedies(seen: ObservedCluster, condition: Condition) -> tuple[str, ...]:
 
 
 def _about(condition: Condition, *reasons: str) -> bool:
-    """Returns True if the condition has one of the reasons. `Stuck` has the underlying reason in its message."""
+    """Returns True if the condition has one of the reasons. For `Stuck`, the underlying reason is in the message."""
     return any(condition.reason == one or f" {one}: " in condition.message for one in reasons)
 
 

@@ -30,7 +30,7 @@ CHECKS: tuple[Check, ...] = (
 )
 
 WITHOUT_MEMBERS: tuple[Check, ...] = (operator_checks.absent, operator_checks.definition, operator_checks.paused)
-"""The checks that apply to a hibernated cluster, or to a copy that has not been detached."""
+"""The checks that apply to a hibernated cluster, or to a copied cluster before `kubectl raft detach`."""
 
 OF_DEPENDENTS: tuple[Check, ...] = (
     backup_and_user_checks.schedules,
@@ -42,7 +42,7 @@ NEEDS_HELP = (
     *("RestoreFailed", "RecoveryBlocked", "CannotReplace"),
     *("WaitingForMembers", "PodCreationBlocked", "EvictionRefused"),
 )
-"""Reasons for which Progressing is True although the operator cannot continue on its own."""
+"""With these reasons, Progressing is True although the operator cannot continue on its own."""
 
 TOLD_BY = {
     "DuplicateMember": "DuplicateMember",
@@ -59,7 +59,7 @@ TOLD_BY = {
     "WaitingForPods": "PodNotRunning",
     "AwaitingBootstrap": "PodNotRunning",
 }
-"""Maps the reason of a condition to the code of a finding that explains the same problem in more detail."""
+"""Maps a condition's reason to a finding's code. The finding explains the same problem in more detail."""
 
 
 def examine(seen: ObservedCluster) -> list[Finding]:
@@ -82,7 +82,7 @@ def _conditions(seen: ObservedCluster, known: set[str]) -> Iterator[Finding]:
     for one in seen.status.conditions:
         if failed and one.type == "Available" and one.reason == "ReconcileError":
             continue  # Its message only refers to the Progressing condition.
-        current = seen.managed or one.reason == "ReconcileError"  # An operator that cannot get the Lease reports why.
+        current = seen.managed or one.reason == "ReconcileError"  # The operator can report this without the Lease.
         if current and _is_wrong(one) and TOLD_BY.get(one.reason, "") not in known:
             what = f"{one.type} is {one.status}: {one.reason}"
             yield Finding(

@@ -1,7 +1,7 @@
-"""Removes what `kubectl raft restore` leaves in a RaftCluster, once the restored cluster is available.
+"""Cleans up the RaftCluster once the restored cluster is available. `kubectl raft restore` leaves two things behind:
 
 * `spec.bootstrap` would restore the old backup again if the cluster were exported and re-created.
-* The fields that `kubectl create` owns would conflict with a later server-side apply.
+* `kubectl create` is the field manager of some fields, which would cause conflicts in a later server-side apply.
 """
 
 from __future__ import annotations

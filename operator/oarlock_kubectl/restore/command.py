@@ -1,9 +1,13 @@
 """Defines the command `kubectl raft restore`, which creates a RaftCluster that bootstraps from a stored backup.
 
-The operator performs the restore, and the command only waits for it, so the command can be interrupted and run again.
+The operator performs the restore, and the command only waits for it. The command can therefore be interrupted and run
+again.
 
-An existing cluster or its volumes are deleted only after the user has confirmed the deletion, the backup is known to be
-complete, and the manifest of the new RaftCluster has been saved to a file.
+An existing cluster or its volumes are deleted only when three conditions hold:
+
+* The user has confirmed the deletion.
+* The backup is known to be complete.
+* The manifest of the new RaftCluster has been saved to a file.
 """
 
 from __future__ import annotations
@@ -62,7 +66,8 @@ def restore(
     of: Annotated[
         str,
         typer.Option(
-            help="With --latest, the cluster that was backed up, as CLUSTER or NAMESPACE/CLUSTER. The default is NAME."
+            help="With --latest, the cluster whose backup to restore, as CLUSTER or NAMESPACE/CLUSTER. The default is "
+            "NAME."
         ),
     ] = "",
     cluster_id: Annotated[str, typer.Option(help="With --latest, consider only backups with this cluster ID.")] = "",
@@ -91,9 +96,9 @@ def restore(
 ) -> None:
     """Create a RaftCluster from a backup, and wait until it is available.
 
-    Use a new name to create a copy. If a cluster or volumes with this name already exist, the command lists them and
-    asks before deleting them. If the old RaftCluster still exists, the new cluster gets its spec. Otherwise, the new
-    cluster gets the spec that is recorded in the backup.
+    Use a new name to create a copy. If a cluster or volumes with the given name already exist, the command lists them
+    and asks before deleting them. If the old RaftCluster still exists, its spec is used for the new cluster. Otherwise,
+    the new cluster gets the spec that is recorded in the backup.
 
     Examples:
 
@@ -105,7 +110,9 @@ def restore(
     """
     source, prefix = argument_text(source, "--from"), argument_text(prefix, "--prefix")
     if (latest and "://" not in source) or ((of or cluster_id) and not latest):
-        raise CommandError("--latest requires a location in --from, and --of and --cluster-id require --latest", USAGE)
+        raise CommandError(
+            "--latest requires a location in --from. The options --of and --cluster-id require --latest", USAGE
+        )
     kubectl, end = connect(namespace, context, kubeconfig), time.monotonic() + timeout
     lister, backup = ListingPod(kubectl, end, image, overrides), None
     identity = {"serviceAccountName": account} if account else {}
@@ -181,8 +188,8 @@ def _covers(there: Any, wanted: Any) -> bool:
 def _ended(status: Status, before: RestoreStatus | None) -> bool:
     """Returns True if the restore has succeeded or failed.
 
-    `before` is the restore status from when this command started to wait. A failure that was already reported then is
-    ignored, because its cause may have been fixed.
+    `before` is the restore status at the time when this command started to wait. If that status already reported a
+    failure, the failure is ignored, because its cause may have been fixed.
     """
     told = status.restore
     if told is None or told.reason == "Restoring":  # Members may be available before the operator has read the result.
@@ -217,8 +224,8 @@ def _make(
 ) -> Manifest:
     """Creates the RaftCluster, after deleting any cluster and volumes with the same name.
 
-    `backup` is None if nothing shows that the backup is complete. If this raises CommandError, it has either deleted
-    nothing or printed how to continue.
+    `backup` is None if there is no evidence that the backup is complete. If this function raises CommandError, either
+    it has deleted nothing, or it has printed how to continue.
     """
     name = made["metadata"]["name"]
     everything = ("pods,persistentvolumeclaims", "-l", f"{names.CLUSTER_LABEL}={name}")
@@ -230,12 +237,12 @@ def _make(
         return kubectl.create(made)
     if backup is None:  # A typo in the location would otherwise destroy the remaining data.
         text = (
-            f"{name} or its volumes still exist, and no RaftBackup or manifest shows that this backup is complete: "
-            "restore it under a different name first"
+            f"{name} or its volumes still exist, and no RaftBackup or manifest shows that this backup is complete. "
+            "To check the backup, restore it under a different name first"
         )
         raise CommandError(text, reason="in_the_way")
     trial = {**made, "metadata": {"generateName": "restore-"}}
-    kubectl.create(trial, "--dry-run=server")  # Find out whether it is rejected before the old cluster is deleted.
+    kubectl.create(trial, "--dry-run=server")  # Validate the new manifest before the old cluster is deleted.
     _confirm(name, old, claims, ask=not yes)
     where = {"namespace": (*old, *there)[0]["metadata"]["namespace"]}
     old = _read(kubectl, CLUSTERS, name) if old else old  # The user may have taken a long time to confirm.
@@ -256,20 +263,21 @@ def _make(
 
 
 def _check_spec(name: str) -> None:
-    """Raises CommandError if an interrupted run left a file that holds the only copy of the old cluster's spec."""
+    """Raises CommandError if an interrupted run left a file behind with the only copy of the old cluster's spec."""
     files = sorted(Path(tempfile.gettempdir()).glob(f"{name}-{'?' * 8}.json"))
     if files:
         text = (
             f"an earlier restore of {name} was interrupted after it saved the old spec to a file. To start over "
-            f"without that spec, delete the file. To continue with it, run: kubectl create -f {files[-1]}"
+            f"without that spec, delete the file. To continue with that spec, run: kubectl create -f {files[-1]}"
         )
         raise CommandError(text, reason="broken_off")
 
 
 def _save(kubectl: Kubectl, old: Manifest, backup: VerifiedBackup, end: float) -> None:
-    """Backs up an available cluster before it is deleted, to the destination of the backup that is being restored.
+    """Backs up an available cluster before it is deleted. The new backup goes to the same destination as `backup`.
 
-    An unavailable cluster cannot be backed up, so its final backup is turned off. Its deletion would otherwise hang.
+    An unavailable cluster cannot be backed up. Its `spec.finalBackup` is turned off, because the deletion would
+    otherwise hang.
     """
     name, required = old["metadata"]["name"], old["spec"].get("finalBackup") == "Required"
     # Without the finalizer, the deletion does not wait for a final backup.
@@ -287,7 +295,7 @@ def _save(kubectl: Kubectl, old: Manifest, backup: VerifiedBackup, end: float) -
 
 
 def _keep_ca(kubectl: Kubectl, old: Manifest) -> None:
-    """Keeps the cluster's CA from being deleted with its volumes, because clients would then reject the new members."""
+    """Preserves the cluster's CA when the volumes are deleted. With a new CA, clients would reject the new members."""
     name, spec = old["metadata"]["name"], old["spec"]
     if spec.get("tls") is None or spec.get("storage", {}).get("retention", {}).get("whenDeleted") != "Delete":
         return
@@ -299,7 +307,10 @@ def _keep_ca(kubectl: Kubectl, old: Manifest) -> None:
         if all((one.get("status") or {}).get("observedGeneration") == one["metadata"]["generation"] for one in found):
             return
         time.sleep(PAUSE_SECONDS)
-    print_note(f"the operator is not reconciling {name}, so its CA is replaced: clients must load the new ca.crt")
+    print_note(
+        f"the operator is not reconciling {name}. When the cluster is re-created, its CA is replaced, so clients must "
+        "load the new ca.crt"
+    )
 
 
 def _confirm(name: str, old: tuple[Manifest, ...], claims: list[str], *, ask: bool) -> None:
@@ -319,11 +330,14 @@ def _confirm(name: str, old: tuple[Manifest, ...], claims: list[str], *, ask: bo
             )
         else:
             print_note(
-                f"stop your applications first: {name} will be backed up, but writes after that backup starts are lost"
+                f"stop your applications first. {name} will be backed up, but any data written after that backup "
+                "starts will be lost"
             )
     if claims:
         print_note(f"these PersistentVolumeClaims will be deleted with their data: {', '.join(claims)}")
-    print_note(f"the backup was intact when it was taken; to verify that it still is, restore it as {name}-copy first")
+    print_note(
+        f"the backup was intact when it was taken. To verify that it is still intact, restore it as {name}-copy first"
+    )
     if not ask:
         return
     if not stdin_is_terminal():
@@ -335,7 +349,8 @@ def _confirm(name: str, old: tuple[Manifest, ...], claims: list[str], *, ask: bo
 def _until_gone(kubectl: Kubectl, end: float, *what: str) -> None:
     """Waits until the objects are gone, and prints the progress, including a final backup. Raises CommandError.
 
-    It deletes the PVCs, including any that a StatefulSet re-creates in the meantime. Kubernetes deletes the rest.
+    This function deletes the PVCs, even those that a StatefulSet re-creates in the meantime. Kubernetes deletes the
+    other objects.
     """
     said = ""
     while left := _read(kubectl, *what):

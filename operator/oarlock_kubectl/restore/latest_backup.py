@@ -1,7 +1,7 @@
 """Chooses the latest backup of a cluster from the listing of a backup store. This module is pure.
 
-It never guesses. If the newest backup may belong to a different cluster than the user intends, it raises an error that
-lists the choices.
+The module never guesses. If the newest backup might belong to a cluster that the user did not mean, it raises an error
+that lists the choices.
 """
 
 from __future__ import annotations
@@ -68,8 +68,8 @@ def _doubt(backups: Sequence[LatestBackup]) -> str:
     others = [one.taken for one in backups if one.taken.cluster_id != newest.cluster_id]
     if any(one.revision >= newest.revision for one in others):
         return (
-            f"the newest backup of {origin(newest)} does not continue the revisions of an earlier cluster with that "
-            "name, so the cluster may have been re-created empty"
+            f"the newest backup of {origin(newest)} does not have a higher revision than the backups of an earlier "
+            "cluster with that name. The cluster may have been re-created empty"
         )
     if any(one.taken_at > first.taken_at for one in others):
         return f"two clusters named {origin(newest)} wrote backups to this store during the same period"

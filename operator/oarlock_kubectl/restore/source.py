@@ -15,16 +15,16 @@ from oarlock_kubectl.restore.latest_backup import latest, origin
 from oarlock_operator.backups.job_protocol import BackupManifest
 
 NO_POD = ("forbidden", "not_installed", "kubectl_failed", "listing_failed")
-"""Errors of the listing Pod that reveal nothing about the store. The operator may still be able to restore from it."""
+"""These errors of the listing Pod reveal nothing about the store, so the operator may still be able to restore."""
 
 
 @dataclass(frozen=True, slots=True)
 class VerifiedBackup:
-    """A backup that is known to be complete, from its RaftBackup or from its manifest."""
+    """A backup whose RaftBackup or manifest shows that it is complete."""
 
     about: str
     cluster: str  # the name of the cluster that was backed up
-    taking: Manifest  # the RaftBackup spec fields that store a new backup in the same destination
+    taking: Manifest  # the RaftBackup spec fields for storing a new backup in the same destination
     check: Callable[[], None]  # raises CommandError if the backup has since been deleted or replaced
     taken: BackupManifest | None = None  # the manifest, if it was read
 
@@ -103,8 +103,8 @@ def _record(kubectl: Kubectl, name: str) -> Manifest:
         raise missing_permission(found.denied)
     if not found.items:
         text = (
-            f"there is no RaftBackup {name} in this namespace: list the RaftBackups with kubectl get raftbackups, or "
-            "the stored backups with kubectl raft backups"
+            f"there is no RaftBackup {name} in this namespace. To list the RaftBackups, run kubectl get raftbackups. "
+            "To list the backups in a store, run kubectl raft backups"
         )
         raise CommandError(text, reason="not_found")
     return found.items[0]

@@ -19,8 +19,8 @@ def manifest(
 ) -> tuple[dict[str, Any], list[str]]:
     """Returns the RaftCluster and notes about it.
 
-    The spec comes from `like`, the cluster that is being replaced or that was backed up. If there is no such cluster,
-    the spec comes from the backup's manifest.
+    The spec comes from the RaftCluster `like`. That is the cluster to be replaced, or the cluster that was backed up.
+    If there is no such cluster, the spec comes from the backup's manifest.
     """
     meta: dict[str, Any] = {"name": name}
     if like is not None and like["metadata"]["name"] == name:

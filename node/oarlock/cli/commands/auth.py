@@ -1,7 +1,7 @@
 """Implements `oarlock auth` and `oarlock token`, which manage authentication and client tokens.
 
-A token is generated locally and only its SHA-256 is sent, so a request whose response was lost can be retried. A
-command that creates a token prints only that token to stdout.
+A token is generated locally, and only its SHA-256 is sent. The request can therefore be retried if its response is
+lost. When a command creates a token, it prints only that token to stdout.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ NameArgument = Annotated[str, typer.Argument(help="Name of the token.", show_def
 
 
 def checked_name(name: str) -> str:
-    """Validates a token name, which guarantees that it is safe to use in a URL path. Raises CommandError."""
+    """Validates a token name. A valid name is safe to use in a URL path. Raises CommandError."""
     try:
         return TypeAdapter[str](TokenName).validate_python(name)
     except ValidationError:
@@ -128,7 +128,7 @@ def _switch(admin: AdminClient, body: dict[str, Any]) -> None:
 
 
 def _wait(admin: AdminClient, *, on: bool) -> None:
-    """Waits until every member has stored the setting. On timeout, the CommandError names the members that have not."""
+    """Waits until every member has stored the setting. On timeout, the CommandError names the remaining members."""
     while True:
         now = admin.configuration()
         members = (*now.voters, *now.learners)

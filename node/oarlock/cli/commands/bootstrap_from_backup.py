@@ -33,7 +33,7 @@ def restore(
     restored = answer.restored
     if restored is None or (restored.keys, restored.content_hash) != found.survey:
         text = (
-            f"{answer.node_id} bootstrapped a cluster whose content does not match the backup: reset the member, and"
+            f"{answer.node_id} bootstrapped a cluster whose content does not match the backup. Reset the member, and"
             " then repeat the restore"
         )
         raise CommandError(text, UNKNOWN, reason="content_differs")

@@ -44,7 +44,7 @@ def bootstrap(
         int, typer.Option(help="Reject writes until the new cluster has grown to this many voters.", min=1, max=9)
     ] = 1,
     request_id: Annotated[
-        str | None, typer.Option(help="Request ID of an earlier attempt with an unknown outcome, to retry it safely.")
+        str | None, typer.Option(help="To safely retry an attempt whose outcome is unknown, give its request ID.")
     ] = None,
     backup: Annotated[
         str | None,
@@ -54,7 +54,7 @@ def bootstrap(
     ] = None,
     prefix: Annotated[str, typer.Option(help="With --from, restore only the keys with this prefix.")] = "",
     keep_tokens: Annotated[
-        bool, typer.Option("--keep-tokens", help="With --from, keep the client tokens in the backup valid.")
+        bool, typer.Option("--keep-tokens", help="With --from, let the new cluster accept the backup's client tokens.")
     ] = False,
     timeout: Annotated[
         float | None,

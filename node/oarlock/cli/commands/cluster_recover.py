@@ -1,4 +1,4 @@
-"""Implements `oarlock cluster recover`, which rebuilds a cluster that has lost its quorum from one member's data.
+"""Implements `oarlock cluster recover`, which uses one member's data to rebuild a cluster after a loss of quorum.
 
 See safety rule 37 (quorum recovery). The decisions are made in `oarlock.wire.recovery_decision`, not here. The command
 asks for confirmation before the one irreversible step, and it can be interrupted at any point and run again.
@@ -67,8 +67,8 @@ def recover_cluster(
         bool,
         typer.Option(
             "--start-over",
-            help="Recover again even though an earlier recovery had started. Use it only if that recovery did not"
-            " create a cluster, or if that cluster is lost too.",
+            help="Recover again even though an earlier recovery had started. Use this option only if the earlier"
+            " recovery did not create a cluster, or if the cluster that it created is lost too.",
         ),
     ] = False,
     yes: Annotated[
@@ -83,10 +83,10 @@ def recover_cluster(
     """Recover a cluster that has permanently lost its quorum, or turn a copy of a cluster into an independent cluster.
 
     The command freezes the surviving members and shows the last log entry of each. After you confirm, the member with
-    the newest data becomes the first voter of a new cluster, and the other members join it. Writes that were stored
-    only on the lost members are lost. You can interrupt the command and run it again.
+    the newest data becomes the first voter of a new cluster. The other members then join that cluster. If a write was
+    stored only on the lost members, it is lost. You can interrupt the command and run it again.
 
-    If the members run on copied data directories (state Copied), pass the URLs of all members of the copy to --peer.
+    If the members run on copied data directories (state Copied), list all members of the copy in --peer.
     The original cluster is not contacted.
 
     Examples:
@@ -155,11 +155,12 @@ def _call(admin: AdminClient, call: AdminCall) -> AdminReply:
     except httpx.HTTPError as e:
         raise no_response(call.url, e, write=changes) from None
     problem = problem_of(response) if response.status_code >= 400 else {}
-    # For a write, no_such_route means that the member is too old. For a read, it means that the URL is wrong, because
-    # every version serves the status route.
+    # After a write request, no_such_route means that the member's version is too old. After a read request, it means
+    # that the URL is wrong, because every version serves the status route.
     if changes and problem.get("code") == "no_such_route":
         return AdminFailure(
-            "too_old", "its version is too old to be frozen: stop it permanently, and name it with --gone"
+            "too_old",
+            "it runs a version that is too old to support freezing: stop it permanently, and name it with --gone",
         )
     admin.check(call.url, response, write=changes)
     if problem:
@@ -171,19 +172,25 @@ def _call(admin: AdminClient, call: AdminCall) -> AdminReply:
 
 
 def _clusters(found: Found) -> tuple[str, str | None]:
-    """Returns the ID of the cluster to recover, and its new ID if it is already recovered. Raises CommandError."""
+    """Returns the ID of the cluster to recover, and the new cluster ID if the recovery has already happened.
+
+    Raises CommandError.
+    """
     statuses = {url: one for url, one in found.items() if isinstance(one, StatusResponse)}
     if mixed := _copy_and_original(statuses):
         copy, other = mixed
-        why = f"{copy} is a copy and {other} is not: pass --peer only the URLs of the copy, or only of the original"
+        why = (
+            f"{copy} is a copy and {other} is not. Every --peer URL must belong to the same cluster, either the copy or"
+            " the original"
+        )
         if statuses[other].copied_from is not None:
             why = f"the copies {copy} and {other} have different scopes: restart them with the same new --scope"
         raise CommandError(why, USAGE)
     lost, successors = clusters_of(list(statuses.values()))
     if len(lost) > 1:
         raise CommandError(
-            f"these members belong to different clusters, {' and '.join(sorted(lost))}: pass --peer the members of only"
-            " one cluster",
+            f"these members belong to different clusters, {' and '.join(sorted(lost))}. Every --peer URL must belong to"
+            " the same cluster",
             USAGE,
         )
     if not lost:
@@ -196,8 +203,8 @@ def _clusters(found: Found) -> tuple[str, str | None]:
 def _copy_and_original(statuses: Mapping[str, StatusResponse]) -> tuple[str, str] | None:
     """Returns the URLs of two members that must not be recovered together, or None if there is no such pair.
 
-    The first member runs on copied data. The second belongs to the original cluster, or to a different copy. A member
-    that has no configuration yet cannot tell whether its data is a copy, so only its scope is compared.
+    The first member runs on copied data. The second belongs to the original cluster, or to a different copy. Without a
+    configuration, a member cannot tell whether its data is a copy. For such a member, only the scope is compared.
     """
     for url, copy in statuses.items():
         for other_url, other in statuses.items():
@@ -262,7 +269,7 @@ def _show(everybody: StepResults, judgement: RecoveryDecision, gone: Collection[
     for one in judgement.unreadable:
         print_note(f"the data of {one.node_id} cannot be read: {one.failure}")
     if lost := [*(node_id for node_id in known if node_id in gone), *(one.node_id for one in judgement.unreadable)]:
-        print_note(f"writes that were stored only on {', '.join(lost)} will be lost")
+        print_note(f"if a write was stored only on {', '.join(lost)}, it will be lost")
 
 
 def _obstacle(everybody: StepResults, judgement: RecoveryDecision) -> str:
@@ -278,10 +285,10 @@ def _obstacle(everybody: StepResults, judgement: RecoveryDecision) -> str:
     if judgement.silent:
         return f"no member responds at {', '.join(judgement.silent)}: start that member, or omit its URL from --peer"
     if judgement.chosen:
-        why = "if that recovery did not create a cluster, or if that cluster is lost too, add --start-over"
+        why = "If the earlier recovery did not create a cluster, or if the new cluster is lost too, add --start-over"
         return (
-            f"the cluster may already have been recovered from {', '.join(judgement.chosen)}: check that member first;"
-            f" {why}"
+            f"the cluster may already have been recovered from {', '.join(judgement.chosen)}, so check that member"
+            f" first. {why}"
         )
     if judgement.contested:
         return "another recovery of this cluster is in progress: run the command again after it has finished"
@@ -296,15 +303,18 @@ def _notes(found: Found, gone: Collection[str]) -> list[str]:
     if copy := next((one for one in statuses if one.copied_from is not None), None):
         scope = f"the scope {copy.scope}" if copy.scope else "no scope"
         notes.append(
-            f"this recovery detaches a copy from {copy.copied_from}. The copy has {scope}, which cannot be changed"
-            " afterward: make sure that its scope and its cluster token differ from the original's"
+            f"this recovery detaches a copy from {copy.copied_from} and makes it an independent cluster. The copy has"
+            f" {scope}. The scope cannot be changed after the recovery. Before you continue, make sure that the copy"
+            " and the original have different scopes and different cluster tokens"
         )
     return notes
 
 
 def _missing_in(found: Found, lost: str, gone: Collection[str]) -> str:
-    """Describes the missing members that are certain to block the recovery, so that the command can fail before it
-    freezes any member."""
+    """Describes the missing members that are certain to block the recovery.
+
+    The command can then fail before it freezes any member.
+    """
     here = {url: one for url, one in found.items() if isinstance(one, StatusResponse)}
     of_lost = [one for one in here.values() if one.cluster_id == lost]
     known = {m.id: m for one in of_lost if one.configuration is not None for m in members_of(one.configuration)}

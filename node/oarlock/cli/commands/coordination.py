@@ -59,7 +59,8 @@ def watch(
 ) -> None:
     """Watch a key or a prefix, and print each change until interrupted.
 
-    Each line contains these tab-separated fields: the revision, `put` or `delete`, the key, and for a put the value.
+    Each line contains these tab-separated fields: the revision, `put` or `delete`, and the key. For a put, the value
+    follows.
 
     Examples:
 
@@ -114,7 +115,7 @@ def txn(
 def _transaction(saved: bytes) -> bytes:
     """Returns the user's JSON in UTF-8, otherwise unchanged. Raises CommandError if it is not JSON.
 
-    Decoding the JSON and encoding it again would hide a duplicate key from the member, and could round numbers.
+    The JSON is not re-encoded, because that would hide a duplicate key from the member and could round numbers.
     """
     utf16 = saved.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))  # Windows PowerShell saves files this way.
     try:

@@ -1,8 +1,8 @@
 """Implements `oarlock dev`, which runs a cluster on the loopback interface from one terminal.
 
-The members are real processes with real data directories, and they are set up with the same commands and API calls that
-an administrator would use, so the cluster behaves as it does in production. The members always exit with this command,
-even if the command is killed.
+The members are real processes with real data directories. They are set up with the same commands and API calls that an
+administrator would use, so the cluster behaves as it does in production. The members always exit when this command
+exits, even if the command is killed.
 """
 
 from __future__ import annotations
@@ -104,8 +104,8 @@ def dev(
             "-P",
             min=1,
             max=65_000,
-            help="Client port of the first member. Its peer and metrics ports are the next two, and each further"
-            " member's ports are 10 higher.",
+            help="Client port of the first member. Its peer port and metrics port are the next two port numbers. Each"
+            " further member adds 10 to these numbers.",
         ),
     ] = 2379,
     machine: Annotated[
@@ -261,13 +261,13 @@ class _Cluster:
                 self._join(admin, statuses)
                 return
             except CallError:
-                time.sleep(LOOK_SECONDS)  # If a member is exiting, its ports close shortly before its exit is visible.
+                time.sleep(LOOK_SECONDS)  # An exiting member closes its ports shortly before its process ends.
                 self._keep_all_running()
                 if self._ends == ends:
                     raise
 
     def _join(self, admin: AdminClient, statuses: list[StatusResponse]) -> None:
-        """Bootstraps the first member if all are Idle, and then adds the members that are still Idle."""
+        """Bootstraps the first member if all members are Idle. Then adds the members that are still Idle."""
         newcomers = [s for s in statuses if s.state is State.IDLE]
         if len(newcomers) == len(statuses):
             body = {"request_id": secrets.token_hex(8), "cluster_id": "dev", "min_voters": len(statuses)}
@@ -384,7 +384,7 @@ class _Cluster:
             _tell(f"{process.name} restarted with pid {process.child.pid}")
 
     def _reload(self) -> None:
-        """Restarts the members if the source file has changed, one at a time so that the cluster keeps its quorum."""
+        """Restarts the members if the source file has changed. They restart one at a time to keep the quorum."""
         changed = _changed_at(self._source)
         if changed == self._source_time:
             return

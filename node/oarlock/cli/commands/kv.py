@@ -60,7 +60,7 @@ def key_bytes(argument: str, what: str = "the key") -> bytes:
 
 
 def key_text(argument: str, what: str = "the key") -> str:
-    """Returns the text that the Python client encodes to the bytes of the argument. Raises CommandError."""
+    """Returns the key as text that the Python client encodes back to the argument's bytes. Raises CommandError."""
     return key_bytes(argument, what).decode("utf-8", "surrogateescape")
 
 
@@ -76,8 +76,9 @@ def _given(parameters: dict[str, str | None]) -> dict[str, str]:
 
 
 def _idempotency(given: str | None, client: CommandClient) -> dict[str, str]:
-    """Returns the idempotency header if the user gave a key, or if the write may be retried on a different member.
+    """Returns the idempotency header, if one is needed.
 
+    It is needed if the user gave an idempotency key, or if the write may be retried on a different member.
     Raises CommandError.
     """
     if given is None:
@@ -251,7 +252,7 @@ def list_keys(
             raise call_error(response, write=False)
         print_result(str(response.json()["count"]))
         return
-    # All pages are fetched before printing, so that their revision cannot be compacted while a slow reader blocks.
+    # Fetch all pages before printing. Otherwise, their revision could be compacted while a slow reader blocks stdout.
     for item in list(_items(client, path, limit)):
         print_result(json_text(item) if output is Output.JSON else _line(msgspec.json.decode(item), keys_only))
 
@@ -259,7 +260,7 @@ def list_keys(
 def _items(client: CommandClient, path: str, limit: int | None) -> Iterator[bytes]:
     """Yields the JSON of each item. Raises CommandError.
 
-    It requests pages instead of a stream, because a proxy can end a broken stream as if it were complete.
+    It requests pages instead of a stream, because a proxy can make a truncated stream look complete.
     """
     count = 0
     while path and count != limit:

@@ -53,7 +53,7 @@ class WrapperCommand(OutputCommand):
                 except typer.TyperException:
                     if failed:
                         raise
-                    failed = True  # the last word may be an option whose value follows
+                    failed = True  # the last word may be an option, with its value in the next word
                     continue
                 if values.get("command"):
                     return {**values, "command": args[end - 1 :]}, rest, order
@@ -153,7 +153,10 @@ def _run(
 
 
 def _run_locked(held: Lock, signals: Signals, subject: str, ttl: float, command: list[str], *, waited: bool) -> int:
-    """Returns the command's exit code, or the negated number of a signal. Raises CommandError if the lock was lost."""
+    """Returns the command's exit code, or the negated number of the signal that killed the command.
+
+    Raises CommandError if the lock was lost.
+    """
     supervisor = Supervisor(signals, lambda: held.lost, ttl, subject)
     code = None
     try:

@@ -124,7 +124,7 @@ def _disagreements(statuses: Sequence[StatusResponse]) -> list[str]:
 
 
 def _missing_scope(node_id: str, scope: str) -> str:
-    return f"{node_id} has no scope, so a copy of its data could impersonate it: restart it with --scope {scope}"
+    return f"{node_id} has no scope, so a copy of its data could impersonate it. Restart it with --scope {scope}"
 
 
 def _remarks(status: StatusResponse) -> list[str]:
@@ -133,8 +133,9 @@ def _remarks(status: StatusResponse) -> list[str]:
         remarks.append(f"its data directory is a copy from {status.copied_from}")
     if status.duplicates:
         remarks.append(
-            f"it recently rejected a duplicate of {', '.join(status.duplicates)}: find out which of the two processes"
-            " runs on a copy, and stop it. The log event member_duplicated shows the URL that the duplicate advertises"
+            f"it recently rejected a duplicate of {', '.join(status.duplicates)}, that is, a second process with the"
+            " same node ID. Find out which of the two processes runs on copied data, and stop that process. The log"
+            " event member_duplicated shows the URL that the second process advertises"
         )
     return remarks
 
@@ -147,8 +148,9 @@ def _status_cells(answer: StatusResponse | CallError) -> tuple[object, ...]:
 
 
 def _ask_everybody(admin: AdminClient) -> dict[str, StatusResponse | CallError]:
-    """Returns the status, or the error, of the given members and of all members in their configurations.
+    """Returns the status of each member, or the error from querying it.
 
+    This covers the given members and all members in their configurations.
     The members are queried concurrently, so that the timeouts of unresponsive members do not add up.
     """
 
@@ -164,8 +166,8 @@ def _ask_everybody(admin: AdminClient) -> dict[str, StatusResponse | CallError]:
         with ThreadPoolExecutor(len(new)) as threads:
             answers |= zip(new, threads.map(ask, new), strict=True)
         urls = [url for one in answers.values() if isinstance(one, StatusResponse) for _, url in one.peer_urls()]
-    # A member that was queried at two addresses is shown once. A duplicate process with the same node ID and URL is
-    # still shown separately, because the cluster has rejected that process and its state therefore differs.
+    # If a member was queried at two addresses, it is shown once. A second process with the same node ID and URL is
+    # still shown separately. The cluster has rejected that process, so its state differs.
     seen: set[tuple[str, str, State]] = set()
     for url, said in reversed(list(answers.items())):
         if isinstance(said, StatusResponse):
@@ -181,7 +183,7 @@ def add(
     token_file: TokenFileOption,
     peer: PeerOption = DEFAULT_PEERS,
     learner: Annotated[
-        bool, typer.Option("--learner", help="Keep the member a learner (non-voting) instead of promoting it.")
+        bool, typer.Option("--learner", help="Keep the member as a learner (non-voting) instead of promoting it.")
     ] = False,
     timeout: TimeoutOption = 120.0,
     output: OutputOption = Output.TEXT,
@@ -210,7 +212,7 @@ def add(
 
 
 def _newcomer(admin: AdminClient, url: str) -> StatusResponse:
-    """Returns the status of the member at `url` if it can join: it is Idle, or an earlier attempt already added it."""
+    """Returns the status of the member at `url` if that member is Idle, or was already added by an earlier attempt."""
     status = admin.status(single_endpoint(url))
     if status.state in (State.REMOVED, State.STALE, State.CORRUPT):
         raise CommandError(
@@ -358,12 +360,12 @@ def reset(
 ) -> None:
     """Reset a member: quarantine its data and give it a new node ID.
 
-    The member must have been removed from the cluster first, unless its data is damaged (Corrupt) or belongs to a
-    different cluster (Stale).
+    You must first remove the member from the cluster. This is not required if its data is damaged (Corrupt) or belongs
+    to a different cluster (Stale).
 
-    The old data is moved to a `quarantine-N` directory inside the data directory. If the member had been removed from
-    its cluster, and the leader had reported that no member's state diverged, the member deletes the quarantine
-    directory when the disk runs low on space. In any other case, you must delete the directory yourself.
+    The old data is moved to a `quarantine-N` directory inside the data directory. You must delete the quarantine
+    directory yourself, except in one case: the member had been removed from its cluster, and the leader had reported
+    no state divergence on any member. In that case, the member deletes the directory when the disk runs low on space.
 
     Example:
 

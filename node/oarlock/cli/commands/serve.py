@@ -104,8 +104,8 @@ def serve(
         typer.Option(
             envvar="OARLOCK_SKIP",
             min=1,
-            help="Log index of a state machine command to skip because it never finishes. The log event command_stuck"
-            " reports the index. Pass the same value to all members. Repeatable.",
+            help="Log index of a state machine command to skip. Use it for a command that never finishes. The log event"
+            " command_stuck reports the index. Pass the same value to all members. Repeatable.",
         ),
     ] = None,
     name: Annotated[
@@ -157,23 +157,24 @@ def serve(
         str,
         typer.Option(
             envvar="OARLOCK_ADVERTISE_IP",
-            help="IP address of this member, which peers try before they resolve the host name in --peer-url.",
+            help="IP address of this member. Peers try this address before they resolve the host name in --peer-url.",
         ),
     ] = "",
     peers: Annotated[
         str,
         typer.Option(
             envvar="OARLOCK_PEERS",
-            help="Additional peer URLs, separated by commas, at which to look for members that have moved and do not"
-            " respond at their configured URLs.",
+            help="Additional peer URLs, separated by commas. If another member has moved and does not respond at its"
+            " configured URL, this member looks for it at these URLs.",
         ),
     ] = "",
     scope: Annotated[
         str,
         typer.Option(
             envvar="OARLOCK_SCOPE",
-            help="Name of this installation, such as production. All members must use the same scope. A member whose"
-            " data directory comes from a different scope is treated as a copy, and does not contact other members.",
+            help="Name of this installation, such as production. All members must use the same scope. If a member's"
+            " data directory comes from a different scope, the member is treated as a copy and does not contact other"
+            " members.",
             show_default="NAMESPACE/NAME under the operator, otherwise none",
         ),
     ] = "",
@@ -189,8 +190,8 @@ def serve(
             envvar="OARLOCK_ELECTION_TIMEOUT_MS",
             min=50,
             max=60_000,
-            help="Election timeout T in milliseconds. A follower that receives nothing from the leader for a random"
-            " time between T and 2T starts an election.",
+            help="Election timeout T in milliseconds. A follower starts an election if it receives nothing from the"
+            " leader for a random time between T and 2T.",
         ),
     ] = 1000,
     heartbeat_ms: Annotated[
@@ -210,8 +211,8 @@ def serve(
         typer.Option(
             envvar="OARLOCK_SNAPSHOT_WAL_MIB",
             min=1,
-            help="Take a snapshot when the log has grown by this many MiB, and also by at least a quarter of the size"
-            " of the last snapshot.",
+            help="Take a snapshot when the log has grown by this many MiB. The growth must also be at least a quarter"
+            " of the size of the last snapshot.",
         ),
     ] = 64,
     max_connections: Annotated[
@@ -219,8 +220,9 @@ def serve(
         typer.Option(
             envvar="OARLOCK_MAX_CONNECTIONS",
             min=16,
-            help="Maximum number of connections per port. A low open file limit reduces it. At the maximum, the"
-            " connection that has been idle longest is closed. If none is idle, the new connection gets status 503.",
+            help="Maximum number of connections per port. A low open file limit reduces this number. When a port is"
+            " full, it closes the connection that has been idle longest. If no connection is idle, the new connection"
+            " gets status 503.",
         ),
     ] = 4096,
     idle_timeout_ms: Annotated[
@@ -228,8 +230,8 @@ def serve(
         typer.Option(
             envvar="OARLOCK_IDLE_TIMEOUT_MS",
             min=1000,
-            help="Close client connections that have been idle for this many milliseconds. It must exceed the idle"
-            " timeout of any proxy in front of the member.",
+            help="Close client connections that have been idle for this many milliseconds. This value must exceed the"
+            " idle timeout of any proxy in front of the member.",
         ),
     ] = 3_660_000,
     request_timeout_ms: Annotated[
@@ -244,7 +246,7 @@ def serve(
         Path | None,
         typer.Option(
             envvar="OARLOCK_TLS_CERT",
-            help="PEM file with this member's certificate. Changes to the file are loaded within five seconds.",
+            help="PEM file with this member's certificate. If the file changes, it is reloaded within five seconds.",
         ),
     ] = None,
     tls_key: Annotated[
@@ -507,7 +509,7 @@ def _checked_scope(scope: str) -> str:
 
 
 def _checked_directory(path: Path) -> Path:
-    """Rejects a path that LMDB, which always encodes paths as UTF-8, would resolve differently. Raises CommandError."""
+    """Raises CommandError if LMDB would resolve the path differently from Python. LMDB encodes all paths as UTF-8."""
     if argument_text(str(path), "--data-dir") != str(path):
         raise CommandError(f"--data-dir {path} is not ASCII: rename it, or run the member in a UTF-8 locale", USAGE)
     return path

@@ -25,7 +25,7 @@ from oarlock.errors import WrongEndpoint
 
 app = typer.Typer(help="Save and inspect backups.", no_args_is_help=True)
 
-TAKING_SECONDS = 300.0  # How long to wait for the first byte, because the member may have to copy a large store first.
+TAKING_SECONDS = 300.0  # The timeout for the first byte. It is long, because the member may first copy a large store.
 
 
 @app.callback()
@@ -72,7 +72,7 @@ def inspect(
     """Verify a backup and show what it contains.
 
     The command reads the whole backup and checks it against its digests. The content hash depends only on the keys and
-    values, so a cluster that is restored from this backup reports the same hash.
+    values. If you restore this backup, the new cluster therefore reports the same hash.
 
     Examples:
 

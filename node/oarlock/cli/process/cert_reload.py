@@ -1,10 +1,10 @@
-"""Reloads a member's certificate, key and CA files while it runs, so that they can be replaced without a restart.
+"""Reloads a member's certificate, key and CA files at run time, so that they can be replaced without a restart.
 
 Invariants:
 
-* The files are read once per attempt, and the bytes that were checked are the bytes that are used.
-* New files are rejected if they have a kind of problem that the files in use do not have. This check is skipped if the
-  certificate in use has expired.
+* The files are read only once per attempt, so the member uses exactly the bytes that it checked.
+* New files are rejected if they introduce a kind of problem that the current files do not have. This check is skipped
+  if the current certificate has expired.
 * Rejected files are checked again at every interval, because a certificate can become valid without changing.
 """
 
@@ -22,7 +22,7 @@ SOON: Final = datetime.timedelta(days=14)
 
 
 class CertificateReloader:
-    """`now` holds the credentials in use. `changed` is called with new credentials."""
+    """Keeps the current credentials in the attribute `now`, and calls `changed` whenever it loads new credentials."""
 
     def __init__(self, files: TlsFiles, peer_host: str | None = "", client_host: str | None = "") -> None:
         """`peer_host` and `client_host` are the hosts in the member's URLs, or None for a port without TLS. Raises
@@ -49,7 +49,7 @@ class CertificateReloader:
             await asyncio.sleep(EVERY_SECONDS)
             try:
                 reloaded = await asyncio.to_thread(self.reload)
-            except Exception as e:  # No error may end this loop, or a later good certificate would never be loaded.
+            except Exception as e:  # The loop must survive every error, so that it can load a valid certificate later.
                 why = str(e) if isinstance(e, TlsError) else repr(e)
                 if why != reported:
                     log.warning("certificates_not_reloaded", why=why)

@@ -1,7 +1,8 @@
 """Raises the open file limit of the process, and divides the file descriptors among the three ports.
 
-Each connection uses one descriptor. Descriptors for the member's own files, the peer port and the metrics port are
-reserved first, and clients get the remainder. Otherwise, enough clients could prevent the log from opening a file.
+Each connection uses one descriptor. Descriptors are first reserved for the member's own files, the peer port and the
+metrics port. Clients get the remainder. Without this reservation, a large number of clients could prevent the member
+from opening a Raft log file.
 """
 
 from __future__ import annotations

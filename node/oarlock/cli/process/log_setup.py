@@ -29,7 +29,7 @@ class LogLevel(StrEnum):
 
 
 QUIET = {"uvicorn": logging.ERROR, "httpx": logging.WARNING, "httpcore": logging.WARNING, "asyncio": logging.WARNING}
-"""The minimum log levels of libraries whose messages a client could trigger at will."""
+"""The minimum log levels for some libraries. A client could make these libraries log messages at will."""
 
 
 def configure(format_: LogFormat, level: LogLevel, **always: str) -> None:

@@ -1,4 +1,4 @@
-"""Loads the state machine that a member runs: the key-value store, or a user's class that `--machine` names."""
+"""Loads a member's state machine. This is either the key-value store or the user's class from `--machine`."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 
 def load_machine(given: str | None, skip: frozenset[int] = frozenset()) -> StateMachine:
-    """Returns the state machine that `given` names, or the key-value store for None. Raises CommandError."""
+    """Returns the state machine named by `given`, or the key-value store if `given` is None. Raises CommandError."""
     if given is None:
         from oarlock.kv import KvMachine
 

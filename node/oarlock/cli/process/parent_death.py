@@ -16,7 +16,7 @@ class Children:
     """Starts `python -m oarlock.cli` processes that stop when this process exits.
 
     Each child inherits the read end of a pipe. Only this process has the write end, so the kernel closes the pipe when
-    this process exits, for whatever reason and on every platform.
+    this process exits. That works on every platform, whatever the cause of the exit.
     """
 
     def __init__(self) -> None:

@@ -20,7 +20,7 @@ WORKERS = min(32, (os.cpu_count() or 1) + 4)  # This is the size of asyncio's de
 
 
 def share_files(wanted: int) -> ConnectionLimits:
-    """Returns the connection limit of each port, which is less than `wanted` if the open file limit is too low."""
+    """Returns the connection limit of each port. A limit is less than `wanted` if the open file limit is too low."""
     from oarlock.event_logging import log
 
     files = raise_limit(wanted)
@@ -34,7 +34,7 @@ def share_files(wanted: int) -> ConnectionLimits:
             max_connections=connections.client,
             asked_for=wanted,
             open_files=files,
-            why="the open file limit is too low, because each connection uses a file descriptor",
+            why="each connection uses a file descriptor, and the open file limit is too low",
         )
     return connections
 
@@ -59,9 +59,9 @@ def check_directory(path: Path) -> None:
     try:
         found = path.stat()
     except OSError:
-        return  # A new directory is created private. Any other problem is reported when the directory is opened.
+        return  # A new directory gets private permissions. Other problems are reported when the directory is opened.
     open_to_others = found.st_mode & stat.S_IWOTH and not found.st_mode & stat.S_ISVTX
-    # A directory that belongs to a different user is assumed to be a volume whose mode was chosen deliberately.
+    # If a different user owns the directory, assume that it is a volume and that its mode was chosen deliberately.
     if open_to_others and found.st_uid == os.geteuid():
         log.warning("directory_writable", directory=str(path), remedy=f"chmod o-w {path}")
 
@@ -69,8 +69,8 @@ def check_directory(path: Path) -> None:
 async def start_threads() -> None:
     """Starts all worker threads of the event loop in advance.
 
-    If the host refused to create a thread later, the operation that needed the thread would fail. libuv, which resolves
-    host names in its own threads, would even abort the process.
+    Otherwise, the host could refuse to create a thread later, and an operation would fail as a result. libuv resolves
+    host names in its own threads, and would even abort the process in that case.
     """
     loop = asyncio.get_running_loop()
     pool = ThreadPoolExecutor(WORKERS, thread_name_prefix="worker")

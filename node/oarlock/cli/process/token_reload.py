@@ -1,8 +1,8 @@
 """Reads a member's cluster token files, and reloads them so that the token can be rotated without a restart.
 
-One file contains the token that the member sends. Each optional further file contains a token that the member also
-accepts for as long as that file exists. If a file cannot be used, the tokens stay unchanged and the error is logged
-once.
+One file contains the token that the member sends. Optional further files contain additional tokens to accept. The
+member accepts such a token for as long as its file exists. If a file cannot be used, the tokens stay unchanged and the
+error is logged once.
 """
 
 from __future__ import annotations
@@ -43,8 +43,10 @@ def read_token(path: Path) -> str:
 
 
 def _is_absent(path: Path) -> bool:
-    """Returns True if the file does not exist. For any other error it returns False, so that the attempt to read the
-    file reports the cause."""
+    """Returns True if the file does not exist.
+
+    Returns False for any other error, so that the caller tries to read the file and reports the cause.
+    """
     try:
         path.stat()
     except OSError as e:

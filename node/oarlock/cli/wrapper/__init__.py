@@ -1,12 +1,12 @@
 """Runs the command of `oarlock lock` and `oarlock elect` so that it behaves as if it had been started directly.
 
 In this package, the wrapper is the `oarlock` process, and the caller is the shell or script that started the wrapper.
-The command runs in a new process group, so that the wrapper can signal and wait for everything that the command
-starts. The rest of this package hides that group from the command and from the caller:
+The command runs in a new process group, so that the wrapper can signal and wait for all of the command's processes. The
+rest of this package hides that group from the command and from the caller:
 
 * `launch` starts the command with the environment, descriptors and signal state that the wrapper inherited.
 * `signals` receives the wrapper's signals, and `supervision` forwards them.
-* `terminal` moves the terminal between the caller's process group and the command's.
+* `terminal` passes control of the terminal between the caller's process group and the command's process group.
 * `helper_processes` starts three small processes. The guardian terminates the command if the wrapper dies. The listener
   reports the signals that the command's group receives. The canary detects signals that are sent to a whole service.
 """

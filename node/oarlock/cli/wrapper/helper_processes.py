@@ -15,15 +15,15 @@ from oarlock.cli.wrapper import helper_program
 from oarlock.cli.wrapper.helper_program import EXPIRED, QUERY, READY
 from oarlock.cli.wrapper.signals import CAUGHT, IGNORED_BY_PYTHON, blocking
 
-# How long the wrapper waits for the listener. This is less than the shortest TTL, so that a slow listener cannot delay
-# the wrapper's heartbeat until the guardian considers the lock expired.
+# How long the wrapper waits for the listener. The wrapper sends no heartbeat while it waits. This time is less than the
+# shortest TTL, so that a slow listener cannot make the guardian conclude that the lock has expired.
 RESPONSE_SECONDS = 0.5
 # A service manager is assumed to signal all processes of a service within this time.
 BROADCAST_SECONDS = 0.5
 
 
 class _Helper:
-    """A helper is a new program and not a fork, so that killing the wrapper by its name does not kill the guardian."""
+    """A helper process. It is a new program and not a fork, so that it survives if the wrapper is killed by name."""
 
     def __init__(self, *arguments: object, new_session: bool) -> None:
         self._socket, theirs = socket.socketpair()
@@ -56,7 +56,7 @@ class _Helper:
 
 
 class Guardian(_Helper):
-    """Runs in its own session, where no signal for the wrapper's or the command's process group reaches it."""
+    """Runs in its own session, so it receives no signals for the process groups of the wrapper or the command."""
 
     def __init__(self, ttl_seconds: float, grace_seconds: float) -> None:
         super().__init__("guardian", ttl_seconds, grace_seconds, new_session=True)
@@ -83,7 +83,7 @@ class Listener(_Helper):
         self._send(bytes([number]))
 
     def take_signals(self) -> set[int]:
-        """Returns the signals that others have sent to the command's process group since the last call."""
+        """Returns the signals that other processes have sent to the command's process group since the last call."""
         self._send(bytes([QUERY]))
         return set(self._receive(RESPONSE_SECONDS) + self._receive(0)) - {QUERY}
 
@@ -91,8 +91,8 @@ class Listener(_Helper):
 class Canary:
     """Detects a signal that was sent to every process of a service, as systemd does when it stops a unit.
 
-    The command has then received the signal directly, so forwarding it would deliver it twice. The canary is an idle
-    `cat` in its own session. It is not a Python program, because `pkill -f oarlock` would then kill it too, and the
+    In that case, the command has already received the signal, and the wrapper must not forward it again. The canary is
+    an idle `cat` in its own session. It is not a Python program, because `pkill -f oarlock` would then kill it too. The
     wrapper would wrongly conclude that the command had received the signal.
     """
 
@@ -113,7 +113,7 @@ class Canary:
             self._valid_until = time.monotonic() + BROADCAST_SECONDS
 
     def was_just_killed_by(self, number: int) -> bool:
-        """Returns True if the signal `number` has just killed the canary. This is reported at most once."""
+        """Returns True if the signal `number` has just killed the canary. It returns True at most once."""
         if self._process is None or self._process.poll() != -number or time.monotonic() > self._valid_until:
             return False
         self._valid_until = -math.inf

@@ -1,7 +1,7 @@
 """Implements the guardian and the listener. This program imports only the standard library, so it starts quickly.
 
-Each helper has a socket to the wrapper as its stdin, and starts with all signals blocked. The helper reads end of file
-when the wrapper dies, whatever the cause. After a normal run, the wrapper kills both helpers.
+Each helper starts with all signals blocked. Its stdin is a socket that is connected to the wrapper. If the wrapper dies
+for any reason, the helper gets EOF on that socket. After a normal run, the wrapper kills both helpers.
 """
 
 import contextlib
@@ -53,7 +53,7 @@ def guard(ttl_seconds: float, grace_seconds: float) -> None:
                 os.write(0, EXPIRED)
                 groups = signal_groups(groups, signal.SIGTERM)
             else:
-                # Unlike SIGKILL, SIGSTOP lets a command that was suspended by Ctrl-Z clean up when it is resumed.
+                # Use SIGSTOP instead of SIGKILL. If Ctrl-Z suspended the command, it can then clean up when it resumes.
                 groups = signal_groups(groups, signal.SIGSTOP)
     # The wrapper has died. It renewed the lock at most a third of the TTL ago, so the lock outlasts this deadline.
     deadline = time.monotonic() + min(grace_seconds, ttl_seconds / 2)
@@ -67,8 +67,8 @@ def guard(ttl_seconds: float, grace_seconds: float) -> None:
 def listen(wrapper_group: int) -> None:
     """Reports the signals that the command's process group has received. This process is a member of that group.
 
-    The wrapper sends QUERY to get the pending signals. After signaling the group itself, the wrapper sends that
-    signal's number, so that the listener discards the signal.
+    The wrapper sends QUERY to get the pending signals. When the wrapper itself has signaled the group, it sends the
+    number of that signal. The listener then discards the signal.
     """
     with contextlib.suppress(ConnectionError):
         while request := os.read(0, 1):

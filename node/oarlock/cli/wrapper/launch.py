@@ -26,8 +26,8 @@ def launch(
 
     def restore_signals() -> None:
         prepare()
-        # Python ignores SIGPIPE and SIGXFSZ at startup without recording their inherited state, so the command always
-        # gets the default action for these two signals.
+        # Python ignores SIGPIPE and SIGXFSZ at startup, and does not record their inherited state. The command
+        # therefore always gets the default action for these two signals.
         for number in CAUGHT | IGNORED_BY_PYTHON:
             signal.signal(number, signal.SIG_IGN if number in signals.ignored else signal.SIG_DFL)
         signal.pthread_sigmask(signal.SIG_SETMASK, signals.blocked)
@@ -53,7 +53,7 @@ def launch(
         except OSError as e:
             if e.errno != errno.ENOEXEC or _is_binary(program):
                 raise
-            return start("/bin/sh", ["/bin/sh", program, *command[1:]])  # a script without #!, as execvp() runs it
+            return start("/bin/sh", ["/bin/sh", program, *command[1:]])  # like execvp(), for a script without #!
     except FileNotFoundError:
         cause = "the interpreter that it names was not found" if shutil.which(name) else "command not found"
         raise CommandError(f"cannot run '{name}': {cause}", NOT_FOUND, reason="file_error") from None
@@ -62,7 +62,7 @@ def launch(
 
 
 def reserve_standard_descriptors() -> None:
-    """Prevents sockets from reusing a closed stdin, stdout or stderr. The command still sees that descriptor closed."""
+    """Prevents sockets from reusing a closed stdin, stdout or stderr. For the command, the descriptor stays closed."""
     while (spare := os.open(os.devnull, os.O_RDWR | os.O_CLOEXEC)) <= 2:
         pass
     os.close(spare)

@@ -27,10 +27,10 @@ IGNORED_BY_PYTHON = _named("PIPE", "XFSZ")
 CAUGHT = frozenset(signal.valid_signals()) - IGNORED_BY_PYTHON - _named("KILL", "STOP", "SEGV", "BUS", "ILL", "FPE")
 _NOT_FATAL = _named("CHLD", "CONT", "INFO", "TSTP", "TTIN", "TTOU", "URG", "WINCH")
 
-# Identical terminating signals within this time are forwarded only once. `timeout` signals its child and then its
-# process group, and without the wrapper the kernel would merge those two signals.
+# If the same terminating signal arrives twice within this time, it is forwarded only once. The `timeout` program
+# signals its child and then its process group. Without the wrapper, the kernel would merge those two signals.
 MERGE_SECONDS = 0.05
-# Further signals within this time after the first are ignored, so that the client can leave the lock's wait queue.
+# After the first signal, further signals are ignored for this long, so that the client can leave the lock's wait queue.
 CLEANUP_SECONDS = 1.0
 
 
@@ -53,7 +53,7 @@ class Signals:
         self._wakeup.setblocking(False)
 
     def interrupt_on_fatal(self) -> None:
-        """Makes every signal that would kill this process raise `SignalReceived` instead."""
+        """Installs handlers that raise `SignalReceived` for every signal that would otherwise kill this process."""
         for number in CAUGHT - _NOT_FATAL - self.ignored:
             signal.signal(number, self._interrupt)
 
@@ -63,7 +63,7 @@ class Signals:
             raise SignalReceived(number)
 
     def start_queueing(self) -> None:
-        """Queues all signals for `receive`, including ignored and blocked ones, which the command may handle."""
+        """Queues all signals for `receive`. This includes ignored and blocked signals, which the command may handle."""
         signal.set_wakeup_fd(self._wakeup.fileno(), warn_on_full_buffer=False)
         for number in CAUGHT:
             signal.signal(number, lambda *_: None)
@@ -91,7 +91,7 @@ class Signals:
 
 @contextlib.contextmanager
 def blocking(numbers: Iterable[int]) -> Iterator[None]:
-    """Blocks signals in this thread, and in the processes that it starts meanwhile."""
+    """Blocks signals in this thread during the `with` block. Child processes started there inherit the signal mask."""
     previous = signal.pthread_sigmask(signal.SIG_BLOCK, numbers)
     try:
         yield

@@ -1,7 +1,8 @@
 """Supervises the command from its start until its process group is empty.
 
-* A signal for the wrapper reaches the command once. A signal from the terminal reaches the command and the caller once.
-* When the command is suspended, so is the wrapper, because the wrapper is the process that the shell waits for.
+* If a signal is sent to the wrapper, the command receives it once. If the terminal sends a signal, the command and the
+  caller each receive it once.
+* When the command is suspended, the wrapper suspends itself too, because the shell waits for the wrapper.
 * When the lock is lost, the command's process group is terminated.
 """
 
@@ -25,7 +26,7 @@ from oarlock.cli.wrapper.terminal import Terminal, command_starts_in_foreground
 
 GRACE_SECONDS = 10.0  # between SIGTERM and SIGKILL
 POLL_SECONDS = 0.1
-NOTICE_SECONDS = 1.0  # the delay before a user at a terminal is told why the wrapper has not exited
+NOTICE_SECONDS = 1.0  # after this delay, the wrapper tells a user at a terminal why it has not exited
 
 _NEEDS_TERMINAL = frozenset({SIGTTIN, SIGTTOU})
 _FROM_TERMINAL = frozenset({signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, SIGWINCH})
@@ -35,7 +36,7 @@ _FOR_GROUP = TERMINATING | _NEEDS_TERMINAL | {SIGTSTP, SIGCONT, SIGWINCH}
 
 
 def report(text: str) -> None:
-    """Writes to stderr, even if `stty tostop` would stop a background process for that."""
+    """Writes to stderr, even if `stty tostop` would normally stop a background process that writes there."""
     with blocking([SIGTTOU]):
         print_note(text)
 
@@ -51,9 +52,9 @@ class Supervisor:
         self._listener: Listener | None = None
         self._pid = 0
         self._exit_code: int | None = None
-        # The group that the command started in, and the group that it creates if it calls setsid() or setpgid().
+        # The command's initial process group. If the command calls setsid() or setpgid(), its new group is added.
         self._groups: list[int] = []
-        self._foreground_group: int | None = None  # This group gets the terminal whenever the wrapper's job has it.
+        self._foreground_group: int | None = None  # This group gets the terminal while the job is in the foreground.
         self._forwarded: set[int] = set()
         self._stop_requested = False
         self._stop_callers = False
@@ -113,7 +114,7 @@ class Supervisor:
     # -- signals for the wrapper ------------------------------------------------------------------------------------
 
     def _handle_signals(self, received: list[int]) -> None:
-        self._check_lock()  # first, so that a suspended command does not resume its work without the lock
+        self._check_lock()  # This comes first, so that a suspended command does not resume its work without the lock.
         self._hand_over_terminal()  # on every poll, because `fg` sends no signal to a job that is running
         for number in received:
             if number in _NEEDS_TERMINAL and self._job_is_in_foreground():
@@ -166,8 +167,10 @@ class Supervisor:
             self._suspend(SIGTSTP)
 
     def _reap(self) -> tuple[int, int] | None:
-        """Reaps all children that have exited. If a process of the command was stopped, returns the signal that stopped
-        it and its process group."""
+        """Reaps all children that have exited.
+
+        If one of the command's processes was stopped, returns the stop signal and the group of that process.
+        """
         stop = None
         with contextlib.suppress(ChildProcessError):
             while (event := os.waitpid(-1, os.WNOHANG | os.WUNTRACED))[0]:
@@ -211,8 +214,8 @@ class Supervisor:
                 self._suspend(number)
         elif self._stop_requested or (self._terminal.foreground in self._groups and os.getsid(0) != os.getpgrp()):
             self._suspend(SIGTSTP if number == SIGSTOP else number)
-        # Otherwise someone has stopped the command by its process ID and will resume it the same way. The wrapper
-        # would miss that SIGCONT, so it keeps running and renews the lock.
+        # Otherwise, someone has stopped the command by its process ID and will resume it the same way. The wrapper
+        # would not receive that SIGCONT, so it keeps running and renewing the lock.
 
     def _suspend(self, number: int) -> None:
         """Stops the wrapper, and resumes the command when the wrapper is resumed."""
@@ -233,8 +236,10 @@ class Supervisor:
         self._handle_signals(received)
 
     def _orphan_command(self) -> None:
-        """Handles a command that needs the terminal when no shell can grant it, because the wrapper's process group is
-        orphaned."""
+        """Handles a command that needs the terminal while the wrapper's process group is orphaned.
+
+        No shell can give the terminal to an orphaned group.
+        """
         try:
             # This also orphans the command's group, so terminal access fails with EIO instead of stopping the command.
             os.setsid()

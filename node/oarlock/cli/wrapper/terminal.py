@@ -46,13 +46,13 @@ class Terminal:
 def command_starts_in_foreground(signals: Signals) -> bool:
     """Decides whether the command gets the terminal from the start, or only when it first tries to use it.
 
-    The caller keeps the terminal if the caller is likely to use it while the command runs. That is the case if the
-    wrapper is part of a pipeline, as in `oarlock lock x -- make | less`, or if a script has started the wrapper in the
+    The caller keeps the terminal if the caller is likely to use it while the command runs. One such case is a wrapper
+    in a pipeline, as in `oarlock lock x -- make | less`. The other is a wrapper that a script has started in the
     background with stdin redirected.
     """
     if {signal.SIGTTIN, signal.SIGTTOU} & {*signals.ignored, *signals.blocked}:
-        # With SIGTTIN or SIGTTOU disabled, as in bash's $(...), a read from the background would fail without stopping
-        # the command, so the wrapper would never learn that the command needs the terminal.
+        # SIGTTIN or SIGTTOU may be disabled, as in bash's $(...). A read from the background would then fail without
+        # stopping the command, so the wrapper would never learn that the command needs the terminal.
         return True
     if any(_is_pipe(descriptor) for descriptor in (0, 1, 2)):
         return False
