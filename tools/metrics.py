@@ -1,7 +1,7 @@
 """Generates docs/reference/metrics.md, which describes every metric that a member or the operator exports.
 
 The names, types and labels are collected from a running member and from the operator's registry. Generation fails if an
-exported metric has no description here, or if a described metric is not exported, so the page is always complete.
+exported metric has no description here, or if a described metric is not exported. The page is thus always complete.
 """
 
 from __future__ import annotations
@@ -45,7 +45,8 @@ These conventions apply to all tables:
 * A command is a write that goes through the Raft log. The store is the member's key-value store.
 * Counters start at 0 when the process starts.
 * Each histogram is exported as three series, with the suffixes `_bucket`, `_sum` and `_count`.
-* A metric that is marked "Leader only" is measured by the current leader. On other members, it is absent or 0.
+* The description "Leader only" means that the current leader measures the metric. On other members, the metric is
+  absent or 0.
 """
 
 
@@ -63,10 +64,10 @@ DESCRIPTIONS: Mapping[str, Mapping[str, Row]] = {
         ),
         "oarlock_member_ready": Row("Whether the member's readiness probe succeeds.", FLAG),
         "oarlock_certificate_expires_timestamp_seconds": Row(
-            "Time when the member's certificate expires. It is only exported if the member uses TLS."
+            "Time when the member's certificate expires. This metric is exported only if the member uses TLS."
         ),
         "oarlock_log_lines_dropped_total": Row(
-            "Lines of log output that the member dropped because its output was not being read or the disk was full.",
+            "Number of log lines that the member dropped because its output was not being read or the disk was full.",
             "lines",
         ),
     },
@@ -76,33 +77,39 @@ DESCRIPTIONS: Mapping[str, Mapping[str, Row]] = {
         ),
         "oarlock_raft_term": Row("The member's current Raft term.", "term"),
         "oarlock_raft_leader_contact_age_seconds": Row(
-            "Time since the member last received a message from a leader, or since it started if it has received none. "
-            "It is 0 on the leader."
+            "Time since the member last received a message from a leader. If the member has received no such message, "
+            "the value is the time since the member started. On the leader, the value is 0."
         ),
         "oarlock_raft_leader_changes_total": Row(
-            "Leader changes that the member has observed, including the first leader after it started.", "changes"
+            "Number of leader changes that the member has observed. The first leader after the member's start counts "
+            "as a change.",
+            "changes",
         ),
         "oarlock_raft_elections_started_total": Row("Elections in which the member was a candidate.", "elections"),
         "oarlock_raft_elections_won_total": Row("Elections that the member won.", "elections"),
         "oarlock_raft_election_duration_seconds": Row(
-            "Time that the member spent without a known leader, after it lost the leader or after it started."
+            "Duration of each period in which the member knew of no leader. Such a period begins when the member "
+            "starts or loses its leader."
         ),
         "oarlock_raft_voters": Row("Leader only. Number of voters in the cluster.", "members"),
         "oarlock_raft_failure_tolerance": Row(
-            "Leader only. Number of additional voters that can fail without the cluster losing its quorum.", "members"
+            "Leader only. Number of additional voter failures that the cluster can tolerate without losing its quorum.",
+            "members",
         ),
         "oarlock_raft_peer_in_contact": Row(
             "Leader only. Whether the peer has responded within the last election timeout.", FLAG
         ),
         "oarlock_raft_peer_contact_age_seconds": Row(
-            "Leader only. Time since the peer's last message. It is NaN if the peer has not responded to this leader."
+            "Leader only. Time since the peer's last message. The value is NaN if the peer has not responded to this "
+            "leader."
         ),
         "oarlock_raft_diverged_peers": Row(
-            "Leader only. Number of peers whose state differs from the leader's state after applying the same log.",
+            "Leader only. Number of peers that applied the same log as the leader but reached a different state.",
             "members",
         ),
         "oarlock_raft_remote_errors_total": Row(
-            "Received Raft messages that violate the protocol. A correct member never sends such a message.", "messages"
+            "Number of received Raft messages that violate the protocol. A correct member never sends such a message.",
+            "messages",
         ),
     },
     "Replication": {
@@ -117,20 +124,25 @@ DESCRIPTIONS: Mapping[str, Mapping[str, Row]] = {
             "Leader only. Entries in the leader's log that the peer has not acknowledged yet."
         ),
         "oarlock_raft_commit_latency_seconds": Row(
-            "Time from the proposal of a command to its commit, for the commands that the member proposed as leader."
+            "Time from the proposal of a command until the command is committed. It covers the commands that the "
+            "member proposed as leader."
         ),
         "oarlock_raft_commit_wait_seconds": Row(
             "Leader only. Time for which the oldest uncommitted write has been waiting."
         ),
-        "oarlock_apply_seconds": Row("Time to apply one batch of log entries to the state machine."),
+        "oarlock_apply_seconds": Row("Time spent applying one batch of log entries to the state machine."),
     },
     "Commands and reads": {
         "oarlock_store_revision": Row("Current revision of the member's store.", "revision"),
         "oarlock_commands_proposed_total": Row(
-            "Commands that the member proposed as leader and that were committed.", "commands"
+            "Number of committed commands that the member proposed as leader.", "commands"
         ),
-        "oarlock_commands_forwarded_total": Row("Commands that the member forwarded to the leader.", "commands"),
-        "oarlock_commands_refused_total": Row("Commands that were rejected without being applied.", "commands"),
+        "oarlock_commands_forwarded_total": Row(
+            "Number of commands that the member forwarded to the leader.", "commands"
+        ),
+        "oarlock_commands_refused_total": Row(
+            "Number of commands that were rejected without being applied.", "commands"
+        ),
         "oarlock_commands_in_flight_bytes": Row(
             "Memory used by writes that are waiting for their result. At 64 MiB, the member rejects new writes with "
             "status 429."
@@ -138,18 +150,21 @@ DESCRIPTIONS: Mapping[str, Mapping[str, Row]] = {
         "oarlock_reads_total": Row("Linearizable reads that the member has received.", "reads"),
         "oarlock_reads_waiting": Row("Linearizable reads that are waiting for a response.", "reads"),
         "oarlock_idempotency_records": Row(
-            "Number of stored results of writes with an idempotency key, which make those writes safe to retry.",
+            "Number of stored results for writes that had an idempotency key. These records make the writes safe to "
+            "retry.",
             "records",
         ),
         "oarlock_leases": Row("Number of active leases. The limit is 100,000.", "leases"),
-        "oarlock_access_rights": Row("Whether authentication is enabled, so that clients need a token.", FLAG),
+        "oarlock_access_rights": Row("Whether authentication is enabled. If it is, clients need a token.", FLAG),
         "oarlock_tokens": Row("Number of stored client tokens.", "tokens"),
     },
     "Custom state machines": {
-        "oarlock_machine_commands_total": Row("Commands that the member has applied, by command name.", "commands"),
+        "oarlock_machine_commands_total": Row(
+            "Number of commands that the member has applied, by command name.", "commands"
+        ),
         "oarlock_machine_command_seconds_total": Row("Total time spent applying commands, by command name."),
         "oarlock_machine_slow_commands_total": Row(
-            "Commands that blocked the member for more than 0.1 seconds, by command name.", "commands"
+            "Number of commands that blocked the member for more than 0.1 seconds, by command name.", "commands"
         ),
     },
     "Disk": {
@@ -159,7 +174,7 @@ DESCRIPTIONS: Mapping[str, Mapping[str, Row]] = {
             "low on space.",
             FLAG,
         ),
-        "oarlock_storage_healthy": Row("Whether the member's disk works. It is 0 after a disk failure.", FLAG),
+        "oarlock_storage_healthy": Row("Whether the member's disk works. The value is 0 after a disk failure.", FLAG),
         "oarlock_storage_quarantine_bytes": Row("Disk space used by quarantined data."),
         "oarlock_wal_fsync_seconds": Row("Time for one write to the Raft log, including the sync to disk."),
         "oarlock_wal_bytes": Row("Size of the Raft log on disk."),
@@ -175,7 +190,7 @@ DESCRIPTIONS: Mapping[str, Mapping[str, Row]] = {
             "Snapshots that the member has received from a leader and installed.", "snapshots"
         ),
         "oarlock_snapshot_failures_total": Row("Failed attempts to take or fetch a snapshot.", "attempts"),
-        "oarlock_snapshot_seconds": Row("Time to take a snapshot."),
+        "oarlock_snapshot_seconds": Row("Time spent taking one snapshot."),
         "oarlock_snapshot_bytes": Row("Size of the member's latest snapshot."),
         "oarlock_snapshot_last_index": Row("Index of the last log entry in the member's latest snapshot.", "log index"),
         "oarlock_snapshot_written_bytes_total": Row("Total size of the snapshots that the member has taken."),
@@ -195,38 +210,40 @@ DESCRIPTIONS: Mapping[str, Mapping[str, Row]] = {
             "connections",
         ),
         "oarlock_watchers": Row(
-            "Number of open watches and of requests that are waiting for a change or a lock.", "requests"
+            "Number of open watches, plus the number of requests that are waiting for a change or a lock.", "requests"
         ),
         "oarlock_watchers_cut_off_total": Row(
-            "Watches that the member closed because the client stopped reading.", "watches"
+            "Number of watches that the member closed because the client stopped reading.", "watches"
         ),
     },
     "Peer connections": {
         "oarlock_peer_bytes_total": Row("Bytes sent and received on the streams between members."),
         "oarlock_peer_frames_total": Row("Frames sent and received on the streams between members.", "frames"),
         "oarlock_peer_snapshot_bytes_total": Row("Bytes sent and received in snapshot transfers between members."),
-        "oarlock_peer_reconnects_total": Row("Established peer streams that ended and had to be reopened.", "streams"),
+        "oarlock_peer_reconnects_total": Row(
+            "Number of times that an established peer stream ended and had to be reopened.", "streams"
+        ),
         "oarlock_peer_dial_failures_total": Row(
-            "Attempts to connect to a peer that failed because the peer was unreachable.", "attempts"
+            "Number of connection attempts that failed because the peer was unreachable.", "attempts"
         ),
         "oarlock_peer_streams_silent_total": Row(
-            "Streams that the member closed because the peer stopped sending.", "streams"
+            "Number of streams that the member closed because the peer stopped sending.", "streams"
         ),
         "oarlock_peer_streams_stalled_total": Row(
-            "Streams that the member closed because the peer stopped reading.", "streams"
+            "Number of streams that the member closed because the peer stopped reading.", "streams"
         ),
         "oarlock_peer_messages_dropped_total": Row(
-            "Messages to peers that the member dropped instead of sending, by reason.", "messages"
+            "Number of outgoing peer messages that the member dropped instead of sending, by reason.", "messages"
         ),
         "oarlock_peer_rejected_total": Row(
-            "Connections and frames from peers that the member rejected, by reason.", "connections, frames"
+            "Number of incoming peer connections and frames that the member rejected, by reason.", "connections, frames"
         ),
         "oarlock_peer_refused_total": Row(
-            "Connections from this member that a peer rejected, by error code.", "connections"
+            "Number of outgoing connections that were rejected by a peer, by error code.", "connections"
         ),
         "oarlock_peer_duplicates": Row(
-            "Number of node IDs that the member rejected in the last five minutes, because a second process used the "
-            "ID or because the sender belongs to a different scope (installation of the cluster).",
+            "Number of node IDs that the member rejected in the last five minutes. An ID is rejected if a second "
+            "process uses it, or if the sender belongs to a different scope (installation of the cluster).",
             "node IDs",
         ),
     },
@@ -236,8 +253,8 @@ DESCRIPTIONS: Mapping[str, Mapping[str, Row]] = {
             "Resident memory of the process. It includes the resident pages of the memory-mapped store."
         ),
         "process_virtual_memory_bytes": Row(
-            "Virtual address space of the process. It is always above 1 TiB, because the store's memory map has that "
-            "size."
+            "Virtual address space of the process. The value is always above 1 TiB, because the store's memory map "
+            "has a size of 1 TiB."
         ),
         "process_open_fds": Row("Number of open file descriptors, including connections.", "file descriptors"),
         "process_max_fds": Row("Maximum number of open file descriptors.", "file descriptors"),
@@ -246,34 +263,34 @@ DESCRIPTIONS: Mapping[str, Mapping[str, Row]] = {
     "Operator": {
         "oarlock_operator_clusters": Row("Number of RaftClusters that the operator manages.", "clusters"),
         "oarlock_operator_cluster_available": Row(
-            "Whether the cluster's `Available` condition is True. The series is absent while the condition is Unknown, "
-            "and while the cluster is bootstrapping, hibernated, paused or being deleted.",
+            "Whether the cluster's `Available` condition is True. The series is absent while the condition is Unknown. "
+            "It is also absent while the cluster is bootstrapping, hibernated, paused or being deleted.",
             FLAG,
         ),
         "oarlock_operator_cluster_seen_timestamp_seconds": Row(
             "Time when the operator last read the cluster's Kubernetes objects."
         ),
         "oarlock_operator_backup_last_success_timestamp_seconds": Row(
-            "Time when the last successful backup of a RaftBackupSchedule started."
+            "Start time of a RaftBackupSchedule's last successful backup."
         ),
         "oarlock_operator_backup_due_timestamp_seconds": Row(
-            "Scheduled time of the first backup after the last successful backup. A time in the past means that a "
-            "backup is running or overdue. The series is absent while the schedule is suspended or invalid, and while "
-            "its cluster is missing, hibernated, paused or being deleted."
+            "Scheduled time of the first backup after the last successful backup. If this time is in the past, a "
+            "backup is running or overdue. The series is absent while the schedule is suspended or invalid. It is also "
+            "absent while the schedule's cluster is missing, hibernated, paused or being deleted."
         ),
         "oarlock_operator_reconciles_total": Row(
-            "Reconciles of the cluster, by result: `ok`, `error`, or `standby` if the operator could not acquire the "
-            "cluster's Lease.",
+            "Number of reconciles of the cluster, by result: `ok`, `error` or `standby`. The result `standby` means "
+            "that the operator could not acquire the cluster's Lease.",
             "reconciles",
         ),
-        "oarlock_operator_reconcile_failures_total": Row("Reconciles of the cluster that failed.", "reconciles"),
+        "oarlock_operator_reconcile_failures_total": Row("Number of failed reconciles of the cluster.", "reconciles"),
         "oarlock_operator_reconcile_duration_seconds": Row("Duration of a reconcile of the cluster."),
         "oarlock_operator_membership_changes_total": Row(
             "Members that were added, promoted, demoted or removed, by kind of change.", "members"
         ),
         "oarlock_operator_actions_total": Row("Actions that the operator performed on the cluster.", "actions"),
         "oarlock_operator_log_lines_dropped_total": Row(
-            "Lines of log output that the operator dropped because its output was not being read or the disk was full.",
+            "Number of log lines that the operator dropped because its output was not being read or the disk was full.",
             "lines",
         ),
     },
@@ -293,7 +310,7 @@ class _Any(Machine):
 
 
 async def of_a_member(directory: Path) -> list[Metric]:
-    """Collects the metrics of a member that has a certificate and a custom state machine, and so exports them all."""
+    """Collects all member metrics, from a member that has a certificate and a custom state machine."""
     async with running_member(directory / "data", machine=TypedMachine(_Any)) as member:
         files = DevCa(directory, datetime.datetime.now(datetime.UTC)).issue("m1", ["127.0.0.1"])
         member.node.credentials = read_credentials(files)

@@ -2,11 +2,12 @@
 name: ""
 
 # Number of voting members, from 1 to 9. If null, a new cluster has 3 members. Leave it null if you want to use
-# `kubectl scale`. Otherwise Helm owns the field, and an upgrade after `kubectl scale` fails with a conflict.
+# `kubectl scale`. If you set a number, Helm owns the field. A Helm upgrade then fails with a conflict if you have used
+# `kubectl scale`.
 replicas: null
 
-# Set to true to stop all members and keep their volumes, or to false to resume the cluster. If null, Helm does not set
-# the field.
+# Set it to true to stop all members and keep their volumes. Set it to false to resume the cluster. If null, Helm does
+# not set the field.
 hibernated: null
 
 # Container image of the members. If both the repository and the tag are empty, the operator's default image is used.
@@ -19,22 +20,22 @@ image:
 storage:
   # Size of each member's volume. You can increase the size later, but you cannot decrease it.
   size: 10Gi
-  # StorageClass of the volumes. If empty, the default StorageClass is used. If you change it on a running cluster, the
-  # operator replaces the volumes one at a time.
+  # StorageClass of the volumes. If empty, the default StorageClass is used. If you change the class on a running
+  # cluster, the operator replaces the volumes one at a time.
   storageClassName: ""
   retention:
     # Whether the volumes are kept (Retain) or deleted (Delete) when the RaftCluster is deleted, for example by
     # `helm uninstall`.
     whenDeleted: Retain
-    # Whether a member's volume is kept (Retain) or deleted (Delete) when scaling in removes the member.
+    # Whether a member's volume is kept (Retain) or deleted (Delete) when the member is removed by a scale-in.
     whenScaled: Retain
 
 # Compute resources of each member's container. If empty, a new cluster gets the operator's default requests. Avoid a
 # CPU limit, because the other members can mistake a throttled leader for a failed leader.
 resources: {}
 
-# Number of seconds for which an updated member must stay Ready before a rolling update continues with the next member.
-# If null, the default of 30 seconds applies.
+# Number of seconds for which an updated member must stay Ready. Only then does a rolling update continue with the next
+# member. If null, the default of 30 seconds applies.
 minReadySeconds: null
 
 # Settings for the members' Pods, as in spec.pod of a RaftCluster. The supported fields are labels, annotations,
@@ -46,12 +47,12 @@ pod: {}
 # an additional Service for each member, set the same fields under perPod.
 service: {}
 
-# The backup to restore into a new cluster, as in spec.bootstrap of a RaftCluster. It is ignored after the cluster has
-# been bootstrapped.
+# The backup to restore into a new cluster, as in spec.bootstrap of a RaftCluster. This value is ignored after the
+# cluster has been bootstrapped.
 bootstrap: {}
 
-# If set to Required, the deletion of the RaftCluster, for example by `helm uninstall`, waits until a final backup has
-# been stored and verified. If empty or None, no final backup is taken.
+# If set to Required, the RaftCluster is deleted only after a final backup has been stored and verified. This also
+# applies to `helm uninstall`. If the value is empty or None, no final backup is taken.
 finalBackup: ""
 
 # Where the final backup is stored, as in spec.finalBackupDestination of a RaftCluster.
@@ -69,20 +70,20 @@ tls:
   secretName: ""
   # Additional DNS names and IP addresses for the certificate that the operator issues.
   alternativeNames: []
-  # Whether the metrics port (2381), which also serves the probes, uses TLS.
+  # Whether the metrics port (2381) uses TLS. This port also serves the probes.
   opsPort: false
 
 snapshots:
-  # Number of applied log entries after which a member takes an additional snapshot. The minimum is 100. If null, the
-  # number of entries triggers no additional snapshots.
+  # Number of applied log entries after which a member takes an additional snapshot. The minimum is 100. If null, no
+  # additional snapshots are taken based on the number of entries.
   entries: null
-  # Interval in seconds at which a member takes an additional snapshot if there are new log entries. The minimum is 30.
-  # If null, no periodic snapshots are taken.
+  # Interval in seconds between a member's additional snapshots. The minimum is 30. A member takes such a snapshot only
+  # if there are new log entries. If null, no periodic snapshots are taken.
   intervalSeconds: null
 
 auth:
-  # Whether clients must present a token. The operator issues tokens for RaftUsers even if this is false. If null, the
-  # operator does not manage authentication.
+  # Whether clients must present a token. The operator issues tokens for RaftUsers even if this value is false. If null,
+  # the operator does not manage authentication.
   enabled: null
   # Namespaces whose RaftUsers may access the cluster, in addition to the cluster's own namespace. This value is ignored
   # if auth.enabled is null.
@@ -92,8 +93,8 @@ auth:
 annotations: {}
 
 test:
-  # Image of the Pod that `helm test` runs. Defaults to the members' image if you set one, and otherwise to oarlock/node
-  # with the chart's appVersion as the tag.
+  # Image of the Pod that `helm test` runs. If you set the members' image, that image is the default. Otherwise, the
+  # default is oarlock/node with the chart's appVersion as the tag.
   image: ""
   # Secrets for pulling the test image, in the form `[{name: my-secret}]`. Defaults to pod.imagePullSecrets.
   pullSecrets: []

@@ -23,18 +23,18 @@ crds:
   # them.
   install: true
 
-# The only namespace that the operator manages. If set, the operator gets a Role there instead of a ClusterRole. If
-# empty, it manages all namespaces.
+# The only namespace that the operator manages. If set, the operator gets a Role in that namespace instead of a
+# ClusterRole. If empty, the operator manages all namespaces.
 watchNamespace: ""
 
 rbac:
-  # Whether the operator may read Nodes and PersistentVolumes, which are cluster-scoped. This lets it detect that an
-  # unresponsive member's disk was lost together with its Node. If false, you must report such a loss yourself with the
-  # oarlock.dev/replace annotation.
+  # Whether the operator may read Nodes and PersistentVolumes, which are cluster-scoped. This permission lets the
+  # operator detect that an unresponsive member's disk was lost together with its Node. If false, you must report such a
+  # loss yourself with the oarlock.dev/replace annotation.
   readNodes: true
   # When to grant `delete` on Secrets, ConfigMaps, NetworkPolicies and Leases. OpenShift requires this permission before
-  # the operator can adopt restored or orphaned objects. Auto grants it if Helm detects OpenShift, Always grants it
-  # unconditionally, and Never does not grant it.
+  # the operator can adopt restored or orphaned objects. With Auto, the permission is granted if Helm detects OpenShift.
+  # With Always, it is granted unconditionally. With Never, it is not granted.
   changeOwners: Auto
 
 log:
@@ -59,10 +59,10 @@ resources:
 
 metrics:
   # Whether to add the annotations prometheus.io/scrape, prometheus.io/port and prometheus.io/path to the operator's
-  # Pod. The members' Pods always have them.
+  # Pod. The members' Pods always have these annotations.
   scrapeAnnotations: true
-  # When to create a ServiceMonitor for the operator: Auto, Always or Never. Auto creates it if the API server serves
-  # monitoring.coreos.com/v1. Use Always if Helm cannot detect that API, as with `helm template`.
+  # When to create a ServiceMonitor for the operator: Auto, Always or Never. With Auto, the ServiceMonitor is created if
+  # the API server serves monitoring.coreos.com/v1. Use Always if Helm cannot detect that API, as with `helm template`.
   serviceMonitor: Auto
   # When to create a PodMonitor for the members of all managed RaftClusters: Auto, Always or Never, as for
   # metrics.serviceMonitor.
@@ -79,7 +79,7 @@ metrics:
 dashboard:
   # Whether to create a ConfigMap with the Grafana dashboard, which Grafana's sidecar can load.
   configMap: true
-  # Labels for the dashboard's ConfigMap. They must match the labels that Grafana's sidecar selects.
+  # Labels for the dashboard's ConfigMap. They must match the label selector of Grafana's sidecar.
   labels:
     grafana_dashboard: "1"
   # Annotations for the dashboard's ConfigMap, such as grafana_folder.
@@ -90,7 +90,7 @@ podAnnotations: {}
 # Additional labels for the operator's Pod.
 podLabels: {}
 # Security context of the operator's Pod and of the `helm test` Pod. If empty, the Pods use runAsNonRoot and the
-# RuntimeDefault seccomp profile, and run as the user that the image or OpenShift chooses.
+# RuntimeDefault seccomp profile. Their user is then chosen by the image or by OpenShift.
 podSecurityContext: {}
 # Labels that a Node must have to run the operator.
 nodeSelector: {}
