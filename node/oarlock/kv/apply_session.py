@@ -3,9 +3,9 @@
 See safety rules 29 (lease timing) and 34 (mixed versions).
 
 Invariants:
-* A command either makes all its changes at one revision or changes nothing. Every check that can reject a command runs
-  before its first write.
-* A command that touches many keys yields between chunks of keys, so that it never blocks the event loop (safety rule
+* A command either makes all its changes at one revision or changes nothing. All checks run before the first write, so
+  a rejected command has written nothing.
+* If a command touches many keys, it yields between chunks of keys, so that it never blocks the event loop (safety rule
   24, non-blocking apply).
 """
 
@@ -60,8 +60,8 @@ from oarlock.kv.leases import MAX_LEASES, belongs_to, token_of
 from oarlock.machine import ApplyContext, Result, Status
 
 TxnWrite: TypeAlias = PutKey | DeleteKeys | SeeKey | bool
-"""A step of the branch that a transaction takes. A bool records whether the comparisons of the transaction, or of a
-nested transaction, succeeded."""
+"""A step in the chosen branch of a transaction. A bool records whether the comparisons succeeded, either for the
+transaction itself or for a nested transaction."""
 
 PART: Final = 256  # the number of keys that are processed between two yields
 PART_BYTES: Final = 256 << 10  # the size of the values that are compared between two yields
@@ -149,13 +149,13 @@ class KvSession(BaseSession):
                 numbers.append(self._current(escape(step.key))[0])
             else:
                 numbers.append(int(step))
-        # Delete the emptied leases in chunks, because every key under a deleted prefix may have had its own lease.
+        # Delete the leases that have no keys left. Work in chunks, because each deleted key may have had its own lease.
         while self.leases.settle(PART):
             yield
         return self._says(Status.OK, pack_numbers(numbers))
 
     def _choose(self, txn: Txn, steps: list[TxnWrite]) -> Generator[None, None, None]:
-        """Appends the steps to execute to `steps`, in order. All comparisons are evaluated before any step runs."""
+        """Appends the chosen branch to `steps`, in order. All comparisons are evaluated before any step runs."""
         holds = True
         for compares in grouped(txn.compares):
             holds = yield from self._compare(compares)

@@ -46,7 +46,7 @@ _ABSENT = 0, 0, 0, bytes(DIGEST_BYTES), 0
 _number = int.from_bytes  # big-endian
 
 Work: TypeAlias = Generator[None, None, Result]
-"""The generator of a command that may take a long time. It yields wherever applying may pause for the event loop."""
+"""The generator of a command that may take a long time. It yields at each point where the event loop may take over."""
 
 
 class BaseSession(SessionWithoutVersions):

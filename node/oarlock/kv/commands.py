@@ -3,8 +3,8 @@
 Invariants:
 * A command is a msgspec Struct encoded as a tagged array. A new cluster version may append a field, but fields are
   never moved or removed.
-* The encodings of Put, Delete and Compact must stay identical, byte for byte. Members that run cluster version 1 apply
-  them, and a retry with an Idempotency-Key is recognized by its bytes.
+* The encodings of Put, Delete and Compact must stay identical, byte for byte, because members on cluster version 1
+  apply these commands. A retry with an Idempotency-Key is also recognized by its bytes.
 * All other commands require cluster version 2. Until that version is active, they return INVALID on every member.
 * Random values, such as lease IDs, are generated before a command is proposed.
 
@@ -28,7 +28,7 @@ class Put(Struct, frozen=True, array_like=True, tag=1, gc=False):
     With `if_match`, the key must exist and have that mod_revision. With `if_none_match`, the key must not exist.
 
     Returns CREATED or OK with the new revision, and the key's version as the body. If a condition is not met, the
-    command returns PRECONDITION, and the body is the key's current mod_revision, or 0 if the key does not exist.
+    command returns PRECONDITION. The body is then the key's current mod_revision, or 0 if the key does not exist.
     """
 
     key: bytes
@@ -51,7 +51,7 @@ class Delete(Struct, frozen=True, array_like=True, tag=2, gc=False):
 class Compact(Struct, frozen=True, array_like=True, tag=3, gc=False):
     """Advances the compaction revision (the `floor`) to `revision`.
 
-    Versions that were superseded at or before that revision become unreadable, and are deleted in the background
+    If a version was superseded at or before that revision, it becomes unreadable and is deleted in the background
     (safety rule 24, non-blocking apply). Returns OK, COMPACTED if the revision is already compacted, or FUTURE if the
     revision does not exist yet.
     """
@@ -115,8 +115,8 @@ class SeeKey(Struct, frozen=True, array_like=True, tag=3, gc=False):
 class Txn(Struct, frozen=True, array_like=True, tag=4):
     """Applies either `then` or `otherwise` atomically, at one revision.
 
-    All comparisons, including those of nested transactions, see the store as it was before the transaction. Reads are
-    not part of the command, because they are served from history afterward.
+    All comparisons, including those of nested transactions, see the store as it was before the transaction. The
+    transaction's reads are not part of the command, because they are served from history afterward.
 
     Returns OK with a list of numbers that `numbers_of` decodes:
     * for the transaction and for each nested transaction, whether its comparisons succeeded;
@@ -143,7 +143,7 @@ class RevokeLease(Struct, frozen=True, array_like=True, tag=6, gc=False):
 
     The leader sets `term` and `order` when it revokes an expired lease (safety rule 29, lease timing). The command then
     has no effect in a log entry of a different term, because a new leader restarts the TTL. The command also has no
-    effect if the lease was granted again in the meantime, which changes the lease's `order` (see leases.py).
+    effect if the lease was granted again in the meantime, because each grant changes `order` (see leases.py).
     """
 
     lease: int
@@ -203,8 +203,9 @@ class Fenced(Struct, frozen=True, array_like=True, tag=10, gc=False):
 class Leave(Struct, frozen=True, array_like=True, tag=11, gc=False):
     """Removes an entry from the queue of a lock. If a lease was created for the entry, that lease is deleted too.
 
-    Returns OK, or STALE_FENCE if the entry does not exist or was written again after `revision` (if that is set). If
-    `waits` is True and the entry holds the lock, the command keeps the entry and returns HELD.
+    Returns OK, or STALE_FENCE if the entry does not exist. If `revision` is set, the command also returns STALE_FENCE
+    for an entry that was written again after that revision. If `waits` is True and the entry holds the lock, the
+    command keeps the entry and returns HELD.
     """
 
     name: bytes

@@ -1,16 +1,16 @@
 """Deletes compacted versions in small steps, on each member's own schedule (safety rule 24, non-blocking apply).
 
-A version becomes garbage when a later change supersedes it. The deletion, called the sweep, therefore walks the changes
-from where it last stopped up to the compaction revision (`floor`). For each change, the sweep deletes the previous
-version of the same key. If the change is a tombstone, the sweep deletes the change too. Of the versions up to the
-compaction revision, only those that are current at that revision survive. The cost is proportional to the number of
-changes, not to the number of keys.
+A version becomes garbage when a later change supersedes it. The deletion process, called the sweep, therefore visits
+the changes in order. It starts where it last stopped, and ends at the compaction revision (`floor`). For each change,
+the sweep deletes the previous version of the same key. If the change is a tombstone, the sweep deletes the change too.
+A version up to the compaction revision survives only if it is current at that revision. The cost is proportional to the
+number of changes, not to the number of keys.
 
     revision   1      2      3      4       5
     write      a=1    b=1    a=2    del b   a=3
 
-With a compaction revision of 4, the sweep deletes revision 1 when it reaches 3, and revisions 2 and 4 when it reaches
-4. Revision 3 stays because it is current at 4, and revision 5 is not visited.
+With a compaction revision of 4, the sweep deletes revision 1 when it reaches revision 3. When it reaches revision 4, it
+deletes revisions 2 and 4. Revision 3 stays because it is current at revision 4, and revision 5 is not visited.
 
 The sweep position is local to each member, and is not part of the state hash. The position describes the content of the
 state file, so it is stored in that file, and a snapshot includes it.

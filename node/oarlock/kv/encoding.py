@@ -8,8 +8,8 @@
 
 A packed revision has twelve bytes: eight for the store's revision, and four for a sub-revision, which orders the
 changes within one revision. In `keys`, the bits of the packed revision are inverted (written `~revision`), so that the
-newest version of a key sorts first. One seek finds that version, and a seek to `escape(key) ~r` finds the version that
-was current at revision r.
+newest version of a key sorts first. A single seek therefore finds the newest version. A seek to `escape(key) ~r` finds
+the version that was current at revision r.
 
 `escape` preserves the order of keys, and ensures that no escaped key is a prefix of another. The encoding is based on
 the memcomparable format of MyRocks. The key is split into groups of eight bytes, and the last group is padded with
@@ -103,7 +103,8 @@ def invert_revision(main: int, sub: int = 0) -> bytes:
 def end_of(main: int) -> bytes:
     """Returns the inverted revision of the last possible change of revision `main`.
 
-    A seek to an escaped key followed by these bytes finds the version of the key that was current at `main`.
+    To find the version of a key that was current at `main`, append these bytes to the escaped key and seek to the
+    result.
     """
     return _REVISION.pack(_ALL_ONES - main, 0)
 

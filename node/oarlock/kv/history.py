@@ -39,7 +39,7 @@ class KeyChange(NamedTuple):
 
 
 def oldest_complete_revision(trees: Trees) -> int:
-    """Returns the first revision whose changes are all still stored."""
+    """Returns the oldest revision for which every change is still stored."""
     return unpack_revision(swept_to(trees))[0] + 1
 
 

@@ -12,7 +12,8 @@ restarts the lease with a new TTL.
 Invariants:
 * This module reads no clock. A lease ends only through a command (safety rule 29, lease timing).
 * A key is in the queue of the lock `name` only if the key is called `name`/`lease` and is attached to that same lease.
-  The key's fencing token is the revision at which the key was attached, so a key can never overtake an earlier one.
+  The key's fencing token is the revision at which the key was attached. A key can therefore never move ahead of an
+  earlier key in the queue.
 * The leases are part of the state hash. `lease_keys` and `queues` are not, because they are derived from the keys.
 """
 
@@ -34,9 +35,9 @@ LEASE_KEYS = "lease_keys"
 QUEUES = "queues"
 LEASE_TREES = (LEASES, LEASE_ORDER, LEASE_KEYS, QUEUES)
 
-MAX_LOOKED_AT: Final = 256  # the number of a lease's keys that `belongs_to` checks against the caller's permissions
+MAX_LOOKED_AT: Final = 256  # `belongs_to` checks at most this many keys of a lease against the caller's permissions.
 MAX_LEASES: Final = 100_000
-"""This limit is fixed by the cluster version and is not configurable, because every member must enforce it equally."""
+"""This limit is fixed by the cluster version and is not configurable, because it must be the same on all members."""
 
 _HEAD = b"leases"
 _HEAD_STRUCT = struct.Struct(f">QQ{DIGEST_BYTES}s")

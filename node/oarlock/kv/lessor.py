@@ -6,8 +6,8 @@ keeps only their deadlines, in seconds of the leader's monotonic clock.
 Invariants (safety rule 29, lease timing):
 * A lease never expires early. Any uncertainty, such as a leader change, a pause of this process or a command in flight,
   extends the lease.
-* While the leader has a command in flight for a lease, requests about that lease wait, because the command could
-  invalidate the response.
+* While the leader has a command in flight for a lease, it delays any request about that lease. The command could
+  otherwise invalidate the response.
 * A keepalive does not wait for unrelated commands to be applied (see pending_lease_changes.py). A lease does not expire
   while its keepalive is waiting.
 
@@ -35,16 +35,16 @@ MAX_REVOKED: Final = 2_000
 AGAIN_SECONDS: Final = 1.0  # the delay before checking whether a proposed revocation has taken effect
 LONG_MS: Final = 60_000  # Only leases with a longer TTL than this are checkpointed.
 ROUND_SECONDS: Final = 60.0  # the interval between checkpoints
-# A longer gap between two calls to the lessor means that the process was paused and could not read keepalives.
+# If two calls to the lessor are further apart than this, the process was paused and could not read keepalives.
 LATE_SECONDS: Final = 0.5
 
 
 class Renew(Struct, frozen=True, array_like=True, tag=1, gc=False):
     """A keepalive request. Returns OK with the lease's full TTL in milliseconds, or LEASE_NOT_FOUND.
 
-    If `name` is set, the request renews the lease of the holder of the lock `name`, provided that the holder has the
-    fencing token `token`. The result is then OK with the TTL and the lease ID, or STALE_FENCE. `lease` is 0 in such a
-    request, so an older leader that does not know `name` and `token` responds with LEASE_NOT_FOUND.
+    If `name` is set, the request renews the lease that holds the lock `name`. The holder must have the fencing token
+    `token`. The result is then OK with the TTL and the lease ID, or STALE_FENCE. An older leader does not know the
+    fields `name` and `token`. It responds with LEASE_NOT_FOUND, because `lease` is 0 in such a request.
     """
 
     lease: int
@@ -150,8 +150,8 @@ class Lessor:
         except (msgspec.DecodeError, RecursionError):  # An undecodable command changes nothing when it is applied.
             return
         if isinstance(command, CheckpointLeases) and command.term == term:
-            # The backlog tracks the checkpoint from here on, so requests for these leases need not wait until the
-            # checkpoint is applied.
+            # From here on, `_backlog` tracks the checkpoint. A request about these leases therefore does not have to
+            # wait until the checkpoint is applied.
             for lease, *_ in command.remaining:
                 if self._busy.get(lease) == payload:
                     del self._busy[lease]
@@ -188,7 +188,8 @@ class Lessor:
     def _learn(self, trees: Trees, time: float) -> None:
         """Loads the leases that were granted since the last call, and sets their deadlines.
 
-        A deadline is `time` plus the lease's checkpointed remaining TTL, or plus its full TTL if it has no checkpoint.
+        A deadline is `time` plus the remaining TTL from the lease's checkpoint. Without a checkpoint, the full TTL is
+        used.
         """
         head = read_lease_metadata(trees)
         if head is None or head.order == self._seen:

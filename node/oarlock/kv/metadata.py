@@ -24,10 +24,10 @@ class StoreMetadata(Struct, frozen=True):
 
     `floor` is the compaction revision: the lowest revision that can still be read, or 0 if nothing has been compacted.
 
-    `digest` is the sum, modulo 2^128, of the digests of the current version of every key. This kind of incremental hash
-    can be verified by scanning the store (see `machine.scan_digest`), is independent of order, and does not depend on
+    `digest` is the sum, modulo 2^128, of the digests of the current version of every key. This incremental hash can be
+    verified by scanning the store (see `machine.scan_digest`). It does not depend on the order of the keys, or on
     whether compacted versions have been deleted yet (safety rule 24, non-blocking apply). A hash chain over the log
-    would be cheaper, but it would show only that two members read the same log, not that they hold the same keys.
+    would be cheaper. However, it would show only that two members read the same log, not that they hold the same keys.
     """
 
     revision: int

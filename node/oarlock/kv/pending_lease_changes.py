@@ -1,12 +1,12 @@
-"""Tracks how commands that are committed but not yet applied may affect leases (safety rule 29, lease timing).
+"""Tracks how committed but unapplied commands may affect leases (safety rule 29, lease timing).
 
 Applying these pending commands (the backlog) can take many seconds, and keepalives cannot wait that long. The leader
 therefore responds to a keepalive from its applied state, unless a pending command may end or shorten the lease.
 
-* Commands are not evaluated. A command is assumed to affect every key that it names.
-* Conditional writes from the leader's own term are ignored. Only this leader can acknowledge such a write, and only
-  after applying it, so the keepalive can be treated as if it happened before the write. If these writes were not
-  ignored, clients that compete for a key would delay the keepalives of the client that holds the key.
+* This module does not evaluate a command's conditions. It assumes that a command affects every key that it names.
+* A conditional write is ignored if it is from the leader's own term. Only this leader can acknowledge such a write, and
+  it must apply the write first. The keepalive can therefore be treated as if it happened before the write. If these
+  writes were not ignored, clients competing for a key would delay the keepalives of the key's holder.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ from oarlock.kv.commands import (
 from oarlock.kv.leases import LeaseRecord, keys_of, token_of
 from oarlock.machine import Trees
 
-MAX_KEYS: Final = 16  # how many keys of a lease `may_end` examines to find one that no pending command removes
+MAX_KEYS: Final = 16  # `may_end` searches at most this many keys of a lease for a key that will survive the backlog.
 
 
 class SubjectKind(Enum):
@@ -52,13 +52,13 @@ Subject: TypeAlias = tuple[SubjectKind, int] | tuple[SubjectKind, bytes] | tuple
 
 class LeaseBacklog:
     def __init__(self) -> None:
-        # For each subject, maps each pending value to the last log index that sets it. The newest value is last.
+        # For each subject, a map from each pending value to the last log index that sets it. The newest value is last.
         self._values: dict[Subject, dict[int, int]] = {}
         self._added: deque[tuple[int, Subject, int]] = deque()  # in log order
         self._prefix_lengths: set[int] = set()
 
     def add(self, operation: Operation, index: int, term: int, *, own_term: bool) -> None:
-        """Records a command from the log entry at `index` and `term`. Errors from `decode_operation` propagate."""
+        """Records a command from the log entry at `index` and `term`. Raises any error from `decode_operation`."""
         for subject, value in _effects(operation, term, conditional=not own_term):
             values = self._values.setdefault(subject, {})
             values.pop(value, None)
@@ -80,7 +80,7 @@ class LeaseBacklog:
             self._prefix_lengths.clear()
 
     def remaining_ms(self, lease: int, found: LeaseRecord) -> int:
-        """Returns the lease's checkpointed remaining TTL after the backlog is applied, or 0 if it will have none."""
+        """Returns the remaining TTL in the lease's checkpoint once the backlog is applied, or 0 for no checkpoint."""
         return next(reversed(self._values.get((SubjectKind.REMAIN, lease, found.order), {})), found.remaining_ms)
 
     def may_end(self, trees: Trees, lease: int, found: LeaseRecord) -> bool:

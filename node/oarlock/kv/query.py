@@ -30,7 +30,7 @@ from oarlock.machine import Trees
 MAX_PAGE_KEYS = 1000
 PAGE_BYTES = 1 << 20
 PAGE_STEPS = 2048
-"""The maximum number of keys that the read of one page examines. If many of those keys do not exist at the requested
+"""The maximum number of keys that are examined for one page. If many of those keys do not exist at the requested
 revision, the page ends early, so that the read cannot block the event loop."""
 
 
@@ -76,14 +76,14 @@ class Page(Struct, frozen=True, array_like=True):
 def get(trees: Trees, key: bytes, revision: int | None = None, changes: int | None = None) -> KeyValue | None:
     """Returns the current version of a key, or its version at `revision`. Returns None if the key does not exist.
 
-    If `changes` is set, the read sees only the first `changes` changes that were made at `revision`. Raises Compacted
-    or FutureRevision.
+    If `changes` is set to n, the read sees only the first n changes that were made at `revision`. Raises Compacted or
+    FutureRevision.
     """
     return version_from(trees, key, b"" if revision is None else _place(read_metadata(trees), revision, changes))
 
 
 def version_from(trees: Trees, key: bytes, place: bytes) -> KeyValue | None:
-    """Returns the newest version of a key that is not newer than the inverted revision `place`.
+    """Returns the newest version of a key at or before `place`, which is an inverted revision.
 
     Returns None if there is no such version, or if it is a tombstone.
     """
@@ -115,9 +115,9 @@ def list_page(
 ) -> Page:
     """Returns a page of the keys that start with `prefix` and sort after `after`, in byte order.
 
-    A page has at most `limit` keys and about PAGE_BYTES of keys and values, but it includes its first key even if that
-    key and its value exceed PAGE_BYTES. Neither limit applies with `count_only`. In all cases, a page ends after at
-    most PAGE_STEPS keys have been examined.
+    A page has at most `limit` keys and about PAGE_BYTES of keys and values. The first key is always included, even if
+    that key and its value exceed PAGE_BYTES. Neither limit applies with `count_only`. In all cases, a page ends after
+    at most PAGE_STEPS keys have been examined.
 
     Raises Compacted or FutureRevision, or ValueError if `limit` is out of range.
     """
@@ -177,7 +177,7 @@ def value_at(trees: Trees, found: bytes, key: bytes) -> bytes:
 
 
 def check_revision(trees: Trees, revision: int) -> None:
-    """Raises Compacted or FutureRevision if a read at `revision` would do so."""
+    """Raises Compacted or FutureRevision if the store cannot be read at `revision`."""
     _check_readable(read_metadata(trees), revision)
 
 

@@ -1,8 +1,8 @@
 """Chooses the compaction revision so that RETAIN_MS of history stays readable (safety rule 24, non-blocking apply).
 
 The `trail` tree maps cluster time to revisions. A sample (time, revision) records the store's revision at that time.
-Samples are taken immediately before a change, at most once every SAMPLE_MS. The store's revision at a time t is
-therefore at least the revision of the last sample taken at or before t.
+Samples are taken immediately before a change, at most once every SAMPLE_MS. For any time t, the last sample at or
+before t is therefore a lower bound for the store's revision at t.
 
 The samples are part of the replicated state, and there are at most RETAIN_MS / SAMPLE_MS + 2 of them.
 """

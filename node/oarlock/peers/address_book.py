@@ -1,8 +1,8 @@
 """Tracks the addresses at which a peer may be reached.
 
-The URL in the configuration is always tried first. If no member with the peer's node ID responds there, the URL that
-the peer has advertised is tried next, and then the additional peer URLs that this member was started with. These
-fallback addresses are not persisted, because only a configuration change moves a member permanently.
+The URL in the configuration is always tried first. If the peer does not respond there with its node ID, the peer's
+advertised URL is tried next. The additional peer URLs from this member's startup options are tried last. These fallback
+addresses are not persisted, because only a configuration change moves a member permanently.
 """
 
 from __future__ import annotations

@@ -5,7 +5,7 @@ Invariants:
   runtime.
 * The handshake is checked next, as safety rule 31 (peer handshake) requires: first its format, and then the identities
   of both members. Only then is the runtime asked whether to accept the sender.
-* Requests have no body, and any body is ignored.
+* A valid request has no body. If a body is sent, it is ignored.
 """
 
 from __future__ import annotations
@@ -56,14 +56,15 @@ _WHY = {
     ),
     HandshakeResult.WRONG_MACHINE: "this member runs a different state machine than the sender",
     HandshakeResult.WRONG_SCOPE: (
-        "the sender is in a different scope than this member; check --scope, or detach the copy"
+        "the sender is in a different scope (installation) than this member; check --scope on both members. If one of"
+        " them runs on copied data, detach that copy from the original cluster"
     ),
     HandshakeResult.DUPLICATE: (
         "another connected process has the same node ID as the sender; stop the process that runs on a copied data"
         " directory"
     ),
     HandshakeResult.REMOVED: "the sender was removed from this cluster, and its node ID cannot be used again",
-    HandshakeResult.TOO_MANY: "too many peers that are not in the configuration are connected; try again later",
+    HandshakeResult.TOO_MANY: "this member is connected to too many peers outside its configuration; try again later",
     HandshakeResult.NOT_READY: "this member is not ready yet; try again later",
 }
 
@@ -143,7 +144,7 @@ class RaftStreamApp:
         if verdict is HandshakeResult.OK:
             verdict = await self._served.judge(handshake)
         elif verdict is HandshakeResult.WRONG_TARGET and self._served.is_removed(handshake.node_id):
-            # A removed sender must learn of its removal even if every member that it knows has been replaced.
+            # A removed sender must learn of its removal, even if it addresses only members that have been replaced.
             verdict = HandshakeResult.REMOVED
         if verdict is HandshakeResult.OK:
             return handshake
@@ -177,7 +178,7 @@ class RaftStreamApp:
                 self._served.register_pump(outbox, timeout)
                 await outbox.pump(send)
         except TimeoutError:
-            # The peer is not reading. Returning without completing the response makes the server close the connection.
+            # The peer is not reading. The server closes the connection if this function leaves the response incomplete.
             self._served.counters.streams_stalled += 1
         finally:
             self._served.close_outbox(outbox)
@@ -242,7 +243,7 @@ class RaftStreamApp:
         handshake: Handshake | None = None,
         extra: list[tuple[bytes, bytes]] | None = None,
     ) -> None:
-        """Sends problem details (RFC 9457). If the sender's `handshake` is given, includes this member's handshake."""
+        """Sends problem details (RFC 9457). If `handshake` is given, the response carries this member's handshake."""
         if status == 401:
             self._served.counters.rejected["unauthorized"] += 1
         problem = {

@@ -106,7 +106,7 @@ class PeerClient:
         self._tokens = tokens
         self._tls = tls if tls is not None else trusting(None)
         self._http = _http(self._tls)
-        self._before: httpx.AsyncClient | None = None  # the previous client, kept for its requests in flight
+        self._before: httpx.AsyncClient | None = None  # the previous client, which may still have requests in flight
 
     def show(self, tls: ssl.SSLContext) -> None:
         """Uses this TLS context for new connections."""
@@ -122,7 +122,7 @@ class PeerClient:
     async def open_stream(
         self, address: DialAddress, path: str, handshake: Handshake
     ) -> AsyncIterator[tuple[StreamConnection, Handshake]]:
-        """Opens a stream. Yields the connection, whose response headers have been read, and the peer's handshake.
+        """Opens a stream and reads the response headers. Yields the connection and the peer's handshake.
 
         Raises HandshakeRejected, PeerGone or PeerUnreachable.
         """
@@ -158,7 +158,7 @@ class PeerClient:
     async def open(
         self, address: DialAddress, path: str, handshake: Handshake, headers: Mapping[str, str] | None = None
     ) -> AsyncIterator[tuple[httpx.Response, Handshake]]:
-        """Sends a GET. Yields the response (200 or 206), whose headers have been read, and the peer's handshake.
+        """Sends a GET and reads the response headers. Yields the response (200 or 206) and the peer's handshake.
 
         Raises HandshakeRejected or PeerUnreachable. The caller reads the body, and must limit its size.
         """
@@ -204,8 +204,7 @@ def _http(tls: ssl.SSLContext) -> httpx.AsyncClient:
 def check_response(asked: Handshake, answer: Handshake) -> None:
     """Raises HandshakeRejected (wrong_scope or wrong_target) unless a successful response is from the intended member.
 
-    The requester checks the scope too, because a member of a different scope accepts the request if that member runs an
-    older release.
+    The requester checks the scope too, because older releases accept requests from a different scope.
     """
     if in_other_scope(asked, answer):
         raise HandshakeRejected(409, HandshakeResult.WRONG_SCOPE, f"{answer.peer_url} is in a different scope", answer)
@@ -217,8 +216,8 @@ def check_response(asked: Handshake, answer: Handshake) -> None:
 def removed_by(asked: Handshake, rejection: HandshakeRejected) -> NodeId | None:
     """Returns the node ID of the member that reported this member's removal, or None if there is no valid report.
 
-    A report from any member of the same cluster and scope is valid, because all members that this member knows may have
-    been replaced. A 410 from any other server is ignored, because entering the state `Removed` cannot be undone.
+    Any member of the same cluster and scope may report the removal, because this member may know only members that have
+    since been replaced. A 410 from any other server is ignored, because entering the state `Removed` cannot be undone.
     """
     handshake = rejection.handshake
     if rejection.status != 410 or rejection.code != "removed" or handshake is None:
@@ -229,7 +228,7 @@ def removed_by(asked: Handshake, rejection: HandshakeRejected) -> NodeId | None:
 
 
 def stale_by(asked: Handshake, rejection: HandshakeRejected) -> bool:
-    """Returns True if the intended member itself rejected the request, and its handshake has a different cluster ID."""
+    """Returns True if the intended member itself rejected the request, and that member has a different cluster ID."""
     handshake = rejection.handshake
     return (
         rejection.code == HandshakeResult.WRONG_CLUSTER
@@ -275,7 +274,7 @@ def _refused(status: int, body: bytes, handshake: Handshake | None) -> Handshake
         problem = msgspec.json.decode(body, type=_Problem)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
         problem = _Problem()
-    # The accepted codes are limited, because they become metric labels and any server at the address can send arbitrary
-    # codes: rule 33 (bounded resources).
+    # Only known codes are accepted, as rule 33 (bounded resources) requires. The codes become metric labels, and any
+    # server at the address could send arbitrary codes.
     code = problem.code if problem.code in _CODES else f"http_{status}"
     return HandshakeRejected(status, code, problem.detail, handshake)

@@ -1,9 +1,10 @@
 """Detects a second process that uses a member's node ID, for safety rule 39 (duplicate processes).
 
-A process is rejected if another process with the same node ID is connected, but one rejection does not prove that it is
-a duplicate. It may be the restarted member, whose previous process lost power and left a stream open. Such a stream is
-closed for lack of data within one election timeout. If the stream is still open after two election timeouts, both
-processes were alive at the same time. Rejected members of other scopes are recorded here too.
+A process is rejected if another process with the same node ID is connected. One rejection does not prove that both
+processes are alive. The member may have restarted after a power failure that left its old stream open. Such a stream
+carries no data, so it is closed within one election timeout. If the stream is still open after two election timeouts,
+both processes were alive at the same time. This module also records members that were rejected for being in a different
+scope.
 
 Time is counted in the transport's ticks, which occur once per heartbeat interval.
 """
@@ -31,8 +32,8 @@ class _Suspect(NamedTuple):
 class Duplicates:
     """Tracks suspected and confirmed duplicate processes.
 
-    `connected(id)` returns the process from which a stream is open, if any. `on_found(handshake)` is called once for
-    each duplicate process, however often that process retries.
+    `connected(id)` returns the process that has an open stream to this member, if any. `on_found(handshake)` is called
+    once for each duplicate process, even if that process keeps retrying.
     """
 
     def __init__(
@@ -58,9 +59,11 @@ class Duplicates:
         """Returns True if the sender must be rejected, because a different process has its node ID.
 
         A known duplicate stays rejected while the first process restarts, because the duplicate lacks the entries that
-        the first process has acknowledged. An older release sends no process ID, so the record of such a duplicate also
-        matches any later process at the same address. That record is therefore renewed only while the first process is
-        connected, and otherwise expires.
+        the first process has acknowledged.
+
+        If the duplicate runs an older release, it sends no process ID. Its record then also matches any later process
+        at the same address. Such a record is therefore renewed only while the first process is connected, and otherwise
+        expires.
         """
         key = handshake.node_id, handshake.process
         first = self._connected(handshake.node_id)

@@ -2,13 +2,13 @@
 
 Invariants:
 * This module does no I/O.
-* A frame's length is checked before its payload is buffered, so a reader never holds more than one frame of
-  MAX_FRAME_BYTES and the latest chunk.
+* A frame's length is checked before its payload is buffered. A reader therefore holds at most the latest chunk plus one
+  frame of up to MAX_FRAME_BYTES.
 * After a FrameError, the frame boundaries are unknown. The caller must close the stream and discard the reader.
 
-An empty frame (length 0) only shows that the sender is alive. Frames have their own checksum because TCP's has only 16
-bits, and a flipped bit in a log entry would become durable on one member but not on the others. The checksum costs
-0.1 µs for a small frame. The handshake's `format_version` identifies the frame format.
+An empty frame (length 0) only shows that the sender is alive. Frames have their own checksum because the TCP checksum
+has only 16 bits. If a flipped bit went undetected, one member would store a different log entry than the others. The
+checksum costs 0.1 µs for a small frame. The handshake's `format_version` identifies the frame format.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ class FrameReader:
 
     def __init__(self) -> None:
         self._tail = bytearray()  # the start of an incomplete frame
-        self._missing = 0  # the bytes that `_tail` is known to lack; this avoids parsing a long frame for each chunk
+        self._missing = 0  # the bytes still missing from `_tail`, so that a long frame is not parsed for each chunk
 
     @property
     def buffered_bytes(self) -> int:

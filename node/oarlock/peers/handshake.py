@@ -51,9 +51,9 @@ class Handshake(Struct, frozen=True):
     * `cluster_id` is the effective cluster ID, or "" while the sender is Idle. See safety rule 16 (cluster ID binding).
     * `ip` is the sender's IP address, or "" if unknown. Peers try this address before the host name in `peer_url`.
     * `version` is the highest cluster version that the sender supports. See safety rule 34 (mixed versions).
-    * `known` has the IP addresses of the peers that are connected to the sender. `moved` has the advertised URLs of the
-      connected peers that are not at their configured URLs. Two members that have both moved can thus find each other
-      through a third member.
+    * `known` has the IP addresses of the peers that are connected to the sender. If such a peer is not at its
+      configured URL, `moved` has its advertised URL. Two members can thus find each other through a third member, even
+      if both have moved.
     * `machine` is the name of the state machine. `class_version` is the version of a custom state machine, or else 0.
     * `access_at` is the index of the latest entry that enabled or disabled authentication, or 0 if the sender knows of
       no such entry.
@@ -247,13 +247,15 @@ def is_duplicate(own: LocalIdentity | Handshake, other: Handshake) -> bool:
 
 
 def check_identity(local: LocalIdentity, handshake: Handshake) -> HandshakeResult:
-    """Checks a handshake against this member's identity. After OK, the runtime checks tombstones and readiness.
+    """Checks a handshake against this member's identity.
+
+    If the result is OK, the runtime goes on to check tombstones and readiness.
 
     The scope is compared first, so that a member of another scope is never told that its ID was removed.
 
-    The target node ID is compared next. An Idle member has no cluster ID and accepts any cluster, but only if the
-    request is addressed to that member's node ID: safety rule 16 (cluster ID binding). A sender without a cluster is
-    always rejected.
+    The target node ID is compared next. An Idle member has no cluster ID, so it accepts a sender from any cluster. The
+    request must still be addressed to that member's node ID (safety rule 16, cluster ID binding). A sender without a
+    cluster is always rejected.
     """
     if in_other_scope(local, handshake):
         return HandshakeResult.WRONG_SCOPE

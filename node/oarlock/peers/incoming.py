@@ -5,7 +5,8 @@ Invariants:
   message is dropped.
 * Every wait for the peer is limited. Opening has a timeout, and a stream is closed after `silence_seconds` without
   data.
-* That time is counted in the transport's ticks, so that a pause of this process is not mistaken for a silent peer.
+* The time without data is counted in the transport's ticks, so that a pause of this process is not mistaken for a
+  silent peer.
 """
 
 from __future__ import annotations
@@ -76,7 +77,7 @@ class Link:
         self._task = asyncio.create_task(self._run(), name=f"hear-{self.kind}-{self.peer}")
 
     def stop(self) -> asyncio.Task[None]:
-        """Stops the link, and returns the task to wait for. Calling this while the link delivers a message is safe."""
+        """Stops the link, and returns the task to wait for. This is safe even while a message is being delivered."""
         assert self._task is not None, "stop() follows start()"
         self._task.cancel()
         return self._task
@@ -121,8 +122,8 @@ class Link:
                 self._owner.counters.reconnects += 1
                 if loop.time() - self._opened_at > options.backoff_max_seconds:
                     backoff = options.backoff_min_seconds  # Only a long-lived stream resets the backoff.
-            # The jitter keeps members that were disconnected together from reconnecting in lockstep. `nudge` cannot
-            # skip the first sleep, so two members that break each other's streams do not do so in a tight loop.
+            # The jitter keeps members from reconnecting in lockstep after they were disconnected together. `nudge`
+            # cannot skip the first sleep. Otherwise two members could break each other's streams in a tight loop.
             await asyncio.sleep(options.backoff_min_seconds * rng.uniform(0.5, 1.0))
             with suppress(TimeoutError):
                 async with asyncio.timeout(backoff * rng.uniform(0.5, 1.0)):
@@ -203,7 +204,7 @@ class Link:
         self._owner.received_handshake(answer)
 
     def _take_chunk(self, chunk: bytes) -> None:
-        """Delivers the messages in a chunk, in the event loop iteration in which it arrived. Raises FrameError."""
+        """Delivers a chunk's messages in the event loop iteration in which the chunk arrived. Raises FrameError."""
         self._heard = True
         self._owner.counters.bytes_received += len(chunk)
         for payload in self._reader.feed(chunk):

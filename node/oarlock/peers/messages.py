@@ -16,7 +16,7 @@ from msgspec import Meta, Struct
 from oarlock.raft.messages import DATA_MESSAGES, RaftMessage
 from oarlock.raft.types import NodeId, SnapshotMeta
 
-StateHash: TypeAlias = Annotated[str, Meta(max_length=64)]  # limits the memory that a faulty peer can occupy
+StateHash: TypeAlias = Annotated[str, Meta(max_length=64)]  # keeps a faulty peer from using up this member's memory
 
 
 class StreamKind(StrEnum):
@@ -56,8 +56,8 @@ RESULT, ERROR = 0, 1
 class ForwardResult(Struct, frozen=True, array_like=True, gc=False):
     """The outcome of one forwarded command.
 
-    If `kind` is RESULT, `status`, `revision` and `body` are the command's result. If it is ERROR, `status` is an HTTP
-    status, and `code`, `outcome`, `why` and `retryable` describe the error.
+    If `kind` is RESULT, the command's result is in `status`, `revision` and `body`. If `kind` is ERROR, `status` is an
+    HTTP status. The error is then described by `code`, `outcome`, `why` and `retryable`.
     """
 
     kind: int
@@ -88,7 +88,7 @@ class Report(Struct, frozen=True, array_like=True, tag=16):
       no hashes yet.
     * `outgrown` is True if the follower's host has almost no address space left for a larger state.
     * `asks` is True if the follower wants to receive a Compared message.
-    * `origin` is the active version of a custom state machine, and the state hash when that version became active.
+    * `origin` has the active version of a custom state machine, and the state hash from the time of its activation.
 
     Older members ignore the fields that they do not know.
     """
@@ -130,8 +130,8 @@ class TakeState(Struct, frozen=True, array_like=True, tag=19):
     """Sent by the leader of `term` to a member whose `Report.origin` differs from the leader's.
 
     The member replaces its state with the snapshot that the message identifies, and then applies the later log entries.
-    Only members that run a custom state machine receive this message. Every release that supports custom state machines
-    can decode it.
+    Only members with a custom state machine receive this message. If a release supports custom state machines, it can
+    decode the message.
     """
 
     sender: NodeId
@@ -147,14 +147,14 @@ _decoder: msgspec.msgpack.Decoder[PeerMessage] = msgspec.msgpack.Decoder(PeerMes
 
 
 class Undecodable(Exception):
-    """A complete frame with a valid checksum does not contain a message that this member knows."""
+    """A frame is complete and has a valid checksum, but this member cannot decode it as any known message."""
 
 
 KINDS = {
     message: StreamKind.DATA if message in (*DATA_MESSAGES, Forward, ForwardReply) else StreamKind.CONTROL
     for message in get_args(PeerMessage)
 }
-"""The stream for each message type. Commands and their results use the data stream, and the rest the control stream."""
+"""The stream for each message type. Commands and their results use the data stream. The rest use the control stream."""
 
 
 encode_message: Callable[[PeerMessage], bytes] = _encoder.encode

@@ -34,8 +34,9 @@ class PeerCounters:
     """Monotonic counters, which are read when metrics are scraped.
 
     * `dropped` counts outgoing messages by reason: no_stream, window or oversized.
-    * `rejected` counts what this member rejected. The reason for a request is `unauthorized` or a HandshakeResult. The
-      reason for a frame or a message is oversized, damaged, undecodable, misaddressed or wrong_stream.
+    * `rejected` counts the requests, frames and messages that this member rejected, by reason. A request is counted as
+      `unauthorized` or as a HandshakeResult. A frame or a message is counted as oversized, damaged, undecodable,
+      misaddressed or wrong_stream.
     * `refused` counts this member's stream requests that a peer rejected, by error code.
     """
 

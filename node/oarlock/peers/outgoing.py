@@ -4,10 +4,10 @@ Invariants:
 * `put` never waits. It accepts a payload or drops it, as safety rule 33 (bounded resources) requires. An accepted
   payload is sent once or lost with the stream. It is never resent on another stream, because a forwarded command must
   not be duplicated.
-* While the queue is empty, a message is written to the connection immediately (`direct`). Waking a task to send it
-  would cost as much as the message itself, and would add an event loop iteration to every commit.
-* Messages that the connection cannot accept are queued, and later sent as one batch. The batch is split into pieces of
-  `chunk_bytes`, so that the connection's flow control applies between the pieces.
+* While the queue is empty, a message is written to the connection immediately (`direct`). Waking a task would cost as
+  much as sending the message, and would add an event loop iteration to every commit.
+* If the connection cannot accept messages, they are queued and later sent as one batch. The batch is split into pieces
+  of `chunk_bytes`, so that the connection's flow control applies between the pieces.
 * Time is counted in the transport's ticks, so that a pause of this process is not mistaken for a stalled peer.
 """
 
@@ -78,7 +78,7 @@ class Outbox:
         return self._closed
 
     def put(self, payload: bytes) -> bool:
-        """Sends or queues one message. An empty queue accepts even a frame that exceeds the window (its size limit).
+        """Sends or queues one message. If the queue is empty, the frame may exceed the queue's size limit (the window).
 
         Returns False, and drops the message, if the window is full, the message is too long, or the stream is closed.
         The Raft core detects the loss through its heartbeats.
@@ -121,7 +121,7 @@ class Outbox:
         self._queued_bytes += HEADER_BYTES
 
     def tick(self) -> int:
-        """Queues an empty frame if the stream is idle. Returns the number of ticks for which a write has blocked."""
+        """Queues an empty frame if the stream is idle. Returns how many ticks the current write has been blocked."""
         if self._sending:
             self._stalled_ticks += 1
         elif not self._wrote and not self._frames and not self._closed:

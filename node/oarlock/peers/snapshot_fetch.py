@@ -2,9 +2,9 @@
 
 Invariants:
 * The file's size comes from the snapshot offer. Data beyond that size is never written, whatever the peer sends.
-* The download resumes after any data that the destination file already has. That data is not validated until the digest
-  of the complete file is checked.
-* Writing and hashing run in threads, in pieces that release the GIL. Every wait for the peer has a timeout.
+* If the destination file already has data, the download resumes after that data. The existing data is not validated
+  until the digest of the complete file is checked.
+* The data is written and hashed in threads, in pieces that release the GIL. Every wait for the peer has a timeout.
 """
 
 from __future__ import annotations
@@ -55,8 +55,8 @@ async def fetch_file(
 ) -> None:
     """Downloads the snapshot `meta` to `destination`. After each write, `on_progress` receives the file's size.
 
-    The file is closed and verified, but not synced, because the snapshot store syncs it when publishing it. Raises
-    SnapshotFetchFailed, or OSError for the local disk.
+    The file is closed and verified. It is not synced, because the snapshot store syncs the file before publishing it.
+    Raises SnapshotFetchFailed, or OSError for the local disk.
     """
     loop = asyncio.get_running_loop()
     descriptor = await loop.run_in_executor(None, os.open, destination, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)

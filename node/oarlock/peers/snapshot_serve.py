@@ -34,8 +34,8 @@ class RangeResponse:
 def answer_range(size: int, digest: str, if_match: str | None, range_header: str | None) -> RangeResponse:
     """Evaluates `If-Match` and `Range`. The status is 200, 206, 412 or 416 (RFC 9110, sections 13.1.1 and 14.2).
 
-    Only a single range `a-b` or `a-` is supported. Any other range gets 416 instead of being ignored, because the only
-    clients are members, which do not expect the entire file in response to a range request.
+    Only a single range `a-b` or `a-` is supported. Any other range gets 416 instead of being ignored. The only clients
+    are members, and they do not expect the entire file in response to a range request.
     """
     if if_match is not None and if_match.strip() not in ("*", f'"{digest}"'):
         return RangeResponse(412)

@@ -1,10 +1,10 @@
 """Implements a minimal HTTP client for streams: one GET request whose endless response is parsed as it arrives.
 
 Invariants:
-* Bytes go from the socket to `on_chunk` in the event loop iteration in which they arrived, without a task in between.
-  After a pause of this process, one iteration therefore delivers everything that is waiting in the sockets before any
-  timer takes effect. See safety rule 11 (heartbeats before data).
-* Only the response headers, up to MAX_HEAD_BYTES, and the data that arrived with them are buffered.
+* Incoming bytes go from the socket to `on_chunk` within one event loop iteration, without a task in between. After a
+  pause of this process, all data in the sockets is therefore delivered in one iteration, before any timer takes effect.
+  See safety rule 11 (heartbeats before data).
+* The client buffers only the response headers (up to MAX_HEAD_BYTES) and any data that arrived with them.
 
 Streams do not use httpx, because they are on the path of every commit. Reading a frame with httpx costs about 35 µs and
 three task steps, compared with 5 µs and no task steps here.

@@ -10,14 +10,17 @@ import hmac
 
 
 class ClusterTokens:
-    """The tokens, shared by all code that sends or checks them, so that a change applies from the next request on."""
+    """The cluster tokens. The whole member shares this object, so a change takes effect with the next request."""
 
     def __init__(self, sent: str, *others: str) -> None:
         """Raises ValueError for an empty token, which would admit every request."""
         self.change(sent, *others)
 
     def change(self, sent: str, *others: str) -> None:
-        """Sends `sent`, and accepts `sent` and `others`. Raises ValueError for an empty token, and changes nothing."""
+        """Sends `sent` from now on, and accepts `sent` and `others`.
+
+        If a token is empty, raises ValueError and changes nothing.
+        """
         known = tuple(dict.fromkeys((sent, *others)))
         if not all(known):
             raise ValueError("the cluster's bearer token must not be empty")

@@ -3,9 +3,9 @@
 Invariants:
 * `send` never waits, and never raises because of a peer. A message is sent on the currently open stream, or dropped.
 * Callbacks run synchronously on the event loop, and may call back into the transport.
-* The peers are the members of the configuration, and guests. A guest is a member that has opened a stream, but is not
-  in the configuration that this member knows. This member receives from a guest for as long as the guest has a stream
-  open, because an Idle member must respond to a leader that it does not know yet.
+* A peer is either a member of the configuration or a guest. A guest has opened a stream, but is not in this member's
+  configuration. This member receives from a guest for as long as the guest has a stream open. An Idle member needs
+  this in order to respond to a leader that it does not know yet.
 
 The receiver opens each stream, and the messages flow in the response body:
 
@@ -61,7 +61,7 @@ class _Peer:
 
 @dataclass(frozen=True, slots=True)
 class PeerConnectionStatus:
-    """A peer's streams, for status and metrics. `hears` lists the open incoming streams, and `heard` the outgoing."""
+    """A peer's open streams, for status and metrics. `hears` has the incoming streams and `heard` the outgoing ones."""
 
     node_id: NodeId
     configured: bool
@@ -78,20 +78,20 @@ def _nothing(*_: object) -> None:
 class Transport:
     """The peer transport of one member. It can be created before the event loop runs, and runs from `start` to `close`.
 
-    `asgi` is the application for /raft/*. `further` lists additional URLs at which to look for configured members that
-    do not respond at their other addresses.
+    `asgi` is the application for /raft/*. `further` lists additional URLs, which are tried if a configured member does
+    not respond at its other addresses.
 
     Callbacks:
     * `local()` returns this member's current identity. `local_id()` returns only the node ID, and is called for every
       incoming message.
-    * `judge(handshake)` returns the runtime's decision on a request whose identity is valid, such as REMOVED for a
-      tombstoned sender. Before an Idle member accepts a stream, it persists `handshake.cluster_id`, as safety rule 16
-      (cluster ID binding) requires.
+    * `judge(handshake)` is called for a request with a valid identity. It returns the runtime's decision, such as
+      REMOVED for a tombstoned sender. Before an Idle member accepts a stream, it persists `handshake.cluster_id`, as
+      safety rule 16 (cluster ID binding) requires.
     * `is_removed(id)` returns whether the ID is tombstoned. It is called with the sender's ID if a request is addressed
       to a different member.
     * `on_message(message)` receives a message that is addressed to this member and comes from the stream's peer.
     * `on_connected(id)`: both streams to the peer are open. `on_disconnected(id)`: one of them has closed.
-    * `on_unheard(id)`: the data stream from the peer, which carries the replies to forwarded commands, has closed.
+    * `on_unheard(id)`: the data stream from the peer has closed. That stream carries the replies to forwarded commands.
     * `on_gone(id)`: all of the peer's addresses refuse connections, and no stream from the peer is open. The call is
       repeated after each attempt to connect.
     * `on_handshake(handshake)` receives every accepted handshake, from requests and from responses. The runtime needs
@@ -99,8 +99,8 @@ class Transport:
     * `on_removed(by)`: a member of the same cluster reports that this member's ID is tombstoned. See safety rule 10
       (membership never blocks votes).
     * `on_stale(by)`: the configured member `by` reports that its cluster ID differs from this member's.
-    * `on_double(handshake)`: a second process with a member's ID, or a member of another scope, was rejected. See
-      safety rule 39 (duplicate processes).
+    * `on_double(handshake)`: this member rejected a second process that uses a member's node ID, or rejected a member
+      of another scope. See safety rule 39 (duplicate processes).
     * `snapshot_file(digest)` returns the path of a complete snapshot to serve, or None.
     * `on_snapshot_progress(id, digest)`: a part of that snapshot was sent to the peer.
     """
@@ -165,7 +165,7 @@ class Transport:
     # --- called by the runtime --------------------------------------------------------------------------------------
 
     def start(self) -> None:
-        """Starts the tick timer on the running event loop. Requests get status 503 before this and after `close`."""
+        """Starts the tick timer on the running event loop. Before `start` and after `close`, every request gets 503."""
         self._ticker = asyncio.get_running_loop().call_later(self.options.heartbeat_seconds, self._tick)
 
     async def close(self) -> None:
@@ -185,8 +185,8 @@ class Transport:
     def set_peers(self, members: Iterable[Member]) -> None:
         """Sets the peers to the voters, outgoing voters and learners of the latest configuration, except this member.
 
-        The streams of a peer that has left the configuration are closed. If that peer's ID is tombstoned, the peer is
-        told of its removal when it reconnects.
+        If a peer has left the configuration, its streams are closed. If that peer's ID is tombstoned, the peer is told
+        of its removal when it reconnects.
         """
         own = self._local_id()
         wanted = {member.id: member for member in members if member.id != own}
@@ -208,8 +208,8 @@ class Transport:
     def send(self, message: PeerMessage) -> bool:
         """Queues a message for `message.to`. Returns False, and drops it, if no stream is open or the queue is full.
 
-        A Forward is also dropped unless the data stream from the peer is open, because the reply would be lost. A
-        restarted peer may already be receiving from this member before this member can receive from the peer.
+        A Forward is also dropped if the data stream from the peer is not open, because the reply would be lost. After a
+        peer restarts, the stream to the peer can open before the stream from the peer does.
         """
         peer = self._peers.get(message.to)
         outbox = peer.outboxes.get(KINDS[message.__class__]) if peer is not None else None
@@ -279,8 +279,8 @@ class Transport:
     async def runs_at(self, url: str) -> bool:
         """Returns True if a different process with this member's node ID and scope responds at `url`.
 
-        This serves safety rule 39 (duplicate processes). In every release, a member rejects a request from its own node
-        ID without side effects, and sends its handshake with the rejection.
+        This check is part of safety rule 39 (duplicate processes). In every release, a member rejects a request from
+        its own node ID. The rejection has no side effects, and includes that member's handshake.
         """
         own = self.local_identity()
         try:
@@ -314,19 +314,19 @@ class Transport:
         return make_handshake(self.local_identity(), peer, kind, known, moved)
 
     def admit_answer(self, answer: Handshake) -> None:
-        """Raises HandshakeRejected if the response is from a duplicate process.
+        """Raises HandshakeRejected if the response is from a second process that uses the peer's node ID.
 
         This check ensures that both streams from a peer come from the same process.
         """
         if self.duplicates.rejects(answer):
             raise HandshakeRejected(
-                409, HandshakeResult.DUPLICATE, f"{answer.peer_url} is a second process with this node ID", answer
+                409, HandshakeResult.DUPLICATE, f"{answer.peer_url} is a second process with the peer's node ID", answer
             )
         if (peer := self._peers.get(answer.node_id)) is not None and peer.process != answer.process:
             self._drop_outboxes(peer)
 
     def received_handshake(self, handshake: Handshake) -> None:
-        """Passes an accepted handshake to `on_handshake`, and takes from it the addresses of unconnected peers."""
+        """Learns the addresses of unconnected peers from an accepted handshake, and passes it to `on_handshake`."""
         for node_id in {**handshake.known, **handshake.moved}:
             peer = self._peers.get(node_id)
             if peer is None or peer.outboxes or self._hears(node_id):
@@ -382,7 +382,7 @@ class Transport:
         return HandshakeResult.OK
 
     def note_rejected(self, handshake: Handshake, verdict: HandshakeResult) -> None:
-        """Records a rejected sender as a duplicate if its identity alone shows that it is a copy of a member."""
+        """Records a rejected sender as a duplicate if its handshake alone proves that the sender is a member's copy."""
         own = self.local_identity()
         of_this_cluster = bool(own.cluster_id) and handshake.cluster_id == own.cluster_id
         if of_this_cluster and (verdict is HandshakeResult.WRONG_SCOPE or is_duplicate(own, handshake)):
@@ -436,7 +436,7 @@ class Transport:
     # --- internal ---------------------------------------------------------------------------------------------------
 
     def _places(self, member: Member) -> PeerAddresses:
-        """Returns the peer's known addresses. If they are missing or have a different URL, uses `member.peer_url`."""
+        """Returns the peer's known addresses, or new ones if the peer is unknown or its configured URL has changed."""
         peer = self._peers.get(member.id)
         if peer is not None and peer.places.peer_url == member.peer_url:
             return peer.places
@@ -449,7 +449,7 @@ class Transport:
     def _connected_process(self, node_id: NodeId) -> Process | None:
         """Returns the process that sends on an open stream from the peer, if any.
 
-        Only an incoming stream shows that a peer is alive, because a stream to a host without power stays open.
+        Only an incoming stream shows that a peer is alive. An outgoing stream stays open even if the peer loses power.
         """
         peer = self._peers.get(node_id)
         return next((link.process for link in peer.links.values() if link.connected), None) if peer else None

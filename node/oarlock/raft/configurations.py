@@ -16,7 +16,7 @@ from oarlock.raft.errors import RemoteError
 from oarlock.raft.types import Configuration, Entry, EntryKind, PlacedConfiguration
 
 NOTHING_PLACED = PlacedConfiguration(0, 0, Configuration())
-"""The configuration of a member whose log is empty. Such a member does not participate in any cluster."""
+"""The configuration of a member with an empty log. Such a member does not participate in any cluster."""
 
 _encoder = msgspec.msgpack.Encoder()
 _decoder = msgspec.msgpack.Decoder(Configuration)

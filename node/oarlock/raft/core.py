@@ -50,8 +50,8 @@ from oarlock.raft.state import RaftState, Role
 from oarlock.raft.types import NOBODY, Entry, EntryKind, HardState, Member, NodeId, SnapshotMeta
 
 MAX_NUMBER = 2**62
-"""The limit for an index, term or round in a message. Real values stay far below it, and larger values could not be
-stored."""
+"""The limit for an index, term or round in a message. Real values stay far below the limit, which protects against
+numbers that are too large to store."""
 
 HANDLERS: dict[type, Callable[[RaftState, Any], None]] = {
     PreVote: election.on_pre_vote,
@@ -82,7 +82,7 @@ class Core(Views):
     The recovered state must already be durable. It consists of `hard_state`, the newest `snapshot`, and the `entries`
     after that snapshot. `applied` is the last index that the state machine has applied, and defaults to the snapshot
     index. A member without recovered state does not participate until it receives entries from a leader. The first
-    member of a cluster starts with HardState(term=1, commit=1) and one CONFIGURATION entry at index 1 of term 1.
+    member of a cluster starts with HardState(term=1, commit=1) and one CONFIGURATION entry with index 1 and term 1.
 
     Raises LocalError if the recovered state is inconsistent.
     """
@@ -119,8 +119,8 @@ class Core(Views):
             durability=Durability(hard_state.term, hard_state.vote, log.last_index),
             term=hard_state.term,
             vote=hard_state.vote,
-            # Applied entries are always committed. The stored commit index is capped at the last index, because it can
-            # be ahead of the log if a torn tail was truncated.
+            # Applied entries are always committed. After a torn tail is truncated, the stored commit index can be ahead
+            # of the log, so it is capped at the last index.
             commit=max(min(hard_state.commit, log.last_index), applied),
             handed_out=applied,
             applied=applied,
@@ -172,9 +172,9 @@ class Core(Views):
         The write takes effect only if an entry with that index and term is committed (safety rule 8, write outcomes).
 
         Raises NotLeader if this member is not the leader, and Busy during a leadership transfer. Also raises Busy if
-        the entries that are uncommitted, or not yet on this member's disk, would exceed their size limit (safety
-        rule 6, segment deletion). That limit applies only to client commands, and never to the first pending entry.
-        Raises LocalError for a CONFIGURATION entry, which only `change_configuration` may append.
+        the new entry would exceed the size limit for uncommitted entries, or for entries not yet on this member's disk
+        (safety rule 6, segment deletion). That limit applies only to client commands, and never to the first pending
+        entry. Raises LocalError for a CONFIGURATION entry, which only `change_configuration` may append.
         """
         state = self._state
         state.now = now
@@ -258,8 +258,8 @@ class Core(Views):
     def snapshot_taken(self, meta: SnapshotMeta) -> None:
         """Records that a local snapshot is durable.
 
-        The leader offers the snapshot with the highest index. Of two snapshots with the same index, the leader offers
-        the more recent. Raises LocalError if the snapshot covers entries that have not been applied.
+        The leader offers the snapshot with the highest index. If two snapshots have the same index, the leader offers
+        the newer snapshot. Raises LocalError if the snapshot covers entries that have not been applied.
         """
         state = self._state
         if meta.index > state.applied:
@@ -327,9 +327,9 @@ class Core(Views):
     def _settle(self) -> None:
         """Takes every action that the current state allows.
 
-        Each step examines the current state rather than the latest change, so a step that was blocked earlier runs as
-        soon as it becomes possible. This method runs after every input, so the `if` statements around the steps skip
-        calls that would do nothing.
+        Each step examines the current state rather than the latest change, so a blocked step runs as soon as it becomes
+        possible. This method runs after every input and must be fast. The `if` statements around the steps therefore
+        skip calls that would do nothing.
         """
         state = self._state
         if state.role is not Role.LEADER:
@@ -364,7 +364,7 @@ class Core(Views):
         )
 
     def ready(self, now: float) -> Ready:
-        """Returns all pending work and clears it. See effects.py for the order in which it must be carried out."""
+        """Returns all pending work and clears it. See effects.py for the order in which to carry out the work."""
         state = self._state
         state.now = now
         durability = state.durability

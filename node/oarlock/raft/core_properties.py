@@ -126,7 +126,10 @@ class Views:
 
     @property
     def outline(self) -> Outline:
-        """The values that rarely change. The caller checks them for changes after each event loop iteration."""
+        """The leader, term, configurations, peer count and `removed` flag, all of which rarely change.
+
+        The caller checks these values for changes after each event loop iteration.
+        """
         state = self._state
         placed = committed = state.configurations.latest
         if placed.index > state.commit:
@@ -204,9 +207,9 @@ class Views:
     def participants(self) -> dict[NodeId, Member]:
         """Returns the members to stay connected to, including this member.
 
-        These are the members of the committed configuration and of every later configuration, plus removed members
-        that the leader has not yet notified of their removal. The result changes only when `placed` or
-        `committed_placed` changes, or when a peer is deleted from `peers`.
+        The result includes the members of the committed configuration and of every later configuration. It also
+        includes removed members until the leader has notified them of their removal. The result changes only when
+        `placed` or `committed_placed` changes, or when a peer is deleted from `peers`.
         """
         return self._state.participants()
 

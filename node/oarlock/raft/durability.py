@@ -3,8 +3,8 @@
 Invariants (safety rule 7, ordered persistence):
 * Tokens are cumulative and are acknowledged in order.
 * A token from an older term is ignored.
-* A truncation caps the log index that each outstanding token can confirm. This prevents an ABA problem: if entries 5..9
-  are written under token 1 and a new leader replaces 6..9, then token 1 must not mark the new 6..9 as durable.
+* A truncation caps the log index that each outstanding token can confirm. This prevents an ABA problem. For example,
+  entries 5..9 are written under token 1, and a new leader replaces 6..9. Token 1 must not mark the new 6..9 as durable.
 """
 
 from __future__ import annotations
@@ -54,8 +54,8 @@ class Durability:
     def owed_since(self) -> float | None:
         """The time since which this member has been waiting for the disk, or None if no write is outstanding.
 
-        Time that a write spent queued behind earlier writes does not count, because a disk that keeps completing writes
-        is slow rather than hung.
+        The clock restarts whenever the disk completes a write, so time in the queue behind earlier writes does not
+        count. A disk is slow rather than hung as long as it keeps completing writes.
         """
         if not self._outstanding:
             return None

@@ -24,8 +24,8 @@ class PersistToken(Struct, frozen=True):
 class ReadReady(Struct, frozen=True):
     """The result of a read index request.
 
-    The reads with this `context` may be served once the state machine has applied `index`. An index of -1 means that
-    the request failed and should be retried.
+    Once the state machine has applied `index`, the member may serve the reads with this `context`. An index of -1 means
+    that the request failed and should be retried.
     """
 
     context: int

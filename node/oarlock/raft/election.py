@@ -22,10 +22,11 @@ from oarlock.raft.types import NOBODY, NodeId
 def may_campaign(state: RaftState) -> bool:
     """Returns whether this member is a voter, is not installing a snapshot, and has a working disk.
 
-    In a joint configuration, both old and new voters may campaign. A voter must also be able to campaign if the
-    configuration that removes it is still *uncommitted* (thesis 4.2.2). For example, the only voter A is being replaced
-    by B. A has appended the configuration that lists only B, B has not, and both restart. B needs the vote of A, but A
-    denies it because B's log is shorter. Only A can win and commit the configuration that removes A.
+    In a joint configuration, both old and new voters may campaign. A voter must also be able to campaign while its
+    removal is still *uncommitted* (thesis 4.2.2). For example, suppose that the only voter A is being replaced by B.
+    A has appended the configuration that lists only B, but B has not appended it yet. Then both members restart. B
+    needs the vote of A, but A denies the vote because B's log is shorter. Only A can win the election and commit the
+    configuration that removes A.
     """
     committed = quorum.halves(state.configurations.at(state.commit).configuration)
     has_seat = state.is_voter(state.id) or any(state.id in half for half in committed)
@@ -46,9 +47,9 @@ def on_timeout(state: RaftState) -> None:
 def on_gone(state: RaftState, peer: NodeId) -> None:
     """Brings the election forward if `peer` was this member's leader and its process has exited.
 
-    Safety does not depend on waiting for the election timeout. After a false alarm, the leader's next heartbeat arrives
-    or the other voters deny the pre-vote. This function is called repeatedly while the peer is down, because voters
-    that deny the pre-vote now may detect the failure later.
+    Safety does not depend on waiting for the election timeout. If the leader is in fact alive, its next heartbeat
+    arrives or the other voters deny the pre-vote. This function is called repeatedly while the peer is down, because
+    the other voters may deny the pre-vote at first and detect the failure later.
     """
     if state.role is Role.FOLLOWER and state.leader == peer:
         become_follower(state, state.term, NOBODY)
@@ -112,8 +113,8 @@ def _is_up_to_date(state: RaftState, message: PreVote | Vote) -> bool:
 def on_pre_vote(state: RaftState, message: PreVote) -> None:
     """Responds to a pre-vote without changing this member's term, vote or election timer.
 
-    A grant carries the requested term. A denial carries this member's term, so that an outdated candidate can catch up
-    to that term.
+    If the pre-vote is granted, the reply carries the requested term. Otherwise the reply carries this member's term, so
+    that an outdated candidate can catch up to that term.
     """
     granted = (
         not state.has_leader_lease

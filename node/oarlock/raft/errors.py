@@ -46,8 +46,8 @@ class ConfigurationRefused(LocalError):
 
     `code` is stable and machine-readable:
     * `bad_request`: there are no voters, or a node ID is duplicated or malformed.
-    * `precondition_failed`: the latest configuration is not the expected one, is uncommitted or is joint, or the leader
-      has not yet committed an entry in its term.
+    * `precondition_failed`: the latest configuration is uncommitted, is joint, or is not the expected configuration.
+      This code is also used if the leader has not yet committed an entry in its term.
     * `not_caught_up`: a requested voter is neither a current voter nor a caught-up learner.
     * `tombstoned`: a node ID belongs to a member that was removed earlier.
     * `address_taken`: another voter has the same peer URL.

@@ -5,7 +5,7 @@ Invariants:
   that were acknowledged.
 * An entry at or below the commit index is never replaced. If a leader sends a conflicting entry for such an index, the
   member becomes `Corrupt`.
-* A message advances the commit index only as far as that message proves that the two logs match.
+* A message advances the commit index only over entries that the message proves to be the same in both logs.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ def on_append(state: RaftState, message: Append) -> None:
     state.hear_of_commit(message.commit)
     previous, previous_term, entries = message.prev_index, message.prev_term, message.entries
     if previous < state.commit:
-        # The append is duplicated or delayed. Its committed entries must match the log, and only the rest can be new.
+        # The append is duplicated or delayed. Entries up to the commit index must match the log. Later ones may be new.
         skipped = entries[: state.commit - previous]
         _must_match(state, skipped)
         if len(skipped) < state.commit - previous or len(entries) == len(skipped):

@@ -3,7 +3,7 @@
 Invariants:
 * Log indexes are contiguous from `start_index` + 1.
 * Entries at or below `start_index` are discarded. Only the term and cluster time at `start_index` are kept.
-* Each index is returned for persisting once, unless a truncation replaces its entry.
+* Each index is passed to the driver for persisting only once, unless a truncation replaces its entry.
 
     start_index          next_to_persist        last_index
         |  e  e  e  e  e  e  |  e  e  e  e  e  e  |
@@ -63,7 +63,7 @@ class Log:
         return self.term_at(index) == term
 
     def last_not_above(self, index: int, term: int) -> tuple[int, int]:
-        """Returns the (index, term) of the last entry up to `index` whose term is at most `term`.
+        """Returns the (index, term) of the last entry that has an index <= `index` and a term <= `term`.
 
         The returned term is 0 if that entry has been compacted.
 
@@ -86,7 +86,7 @@ class Log:
         return self._entries[low - self.start_index - 1 : high - self.start_index]
 
     def batch(self, low: int, max_bytes: int) -> tuple[Entry, ...]:
-        """Returns up to `max_bytes` of consecutive entries from `low`. The first is included even if it is larger."""
+        """Returns up to `max_bytes` of consecutive entries from `low`. The first entry may exceed that limit."""
         offset = low - self.start_index - 1
         if low == self.last_index:  # The common case is a single new entry.
             return (self._entries[offset],)

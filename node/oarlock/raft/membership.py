@@ -127,8 +127,8 @@ def _check_precondition(state: RaftState, if_config: str) -> None:
 def _shared_addresses(voters: Iterable[Member], learners: Iterable[Member]) -> set[frozenset[NodeId]]:
     """Returns the pairs of members that share a peer URL, counting only voters and learners marked for promotion.
 
-    One process cannot serve as two voters. A learner that is not marked for promotion may share the URL of the voter
-    that it will replace.
+    One process cannot serve as two voters. A replacement learner may share the URL of the voter that it will replace,
+    as long as the learner is not marked for promotion.
     """
     at: dict[str, list[NodeId]] = {}
     for member in (*voters, *(learner for learner in learners if learner.promote)):
@@ -139,8 +139,8 @@ def _shared_addresses(voters: Iterable[Member], learners: Iterable[Member]) -> s
 def _check_addresses(old: Configuration, voters: Sequence[Member], learners: Sequence[Member]) -> None:
     """Raises ConfigurationRefused if a new voter, or a learner newly marked for promotion, has a duplicate peer URL.
 
-    Duplicates that an older version accepted may remain, because otherwise no further change would be possible.
-    Existing voters may also share a URL, because two members that swap addresses are updated in separate changes.
+    If an older version accepted a duplicate URL, the duplicate may remain. Otherwise no further change would be
+    possible. Existing voters may also share a URL, because swapping the addresses of two members takes two changes.
     """
     present = {*_ids(old.voters), *(learner.id for learner in old.learners if learner.promote)}
     for pair in _shared_addresses(voters, learners) - _shared_addresses(old.voters, old.learners):
@@ -149,8 +149,8 @@ def _check_addresses(old: Configuration, voters: Sequence[Member], learners: Seq
         newcomer, there = sorted(pair, key=lambda id: id in _ids(old.voters))
         url = next(member.peer_url for member in (*voters, *learners) if member.id == there)
         why = (
-            f"{there} already has the peer URL {url}. If {newcomer} is its replacement, for example because its disk"
-            f" was lost, run: oarlock member replace {there} {url}"
+            f"{there} already has the peer URL {url}. If {newcomer} replaces that member, for example after a disk"
+            f" failure, run: oarlock member replace {there} {url}"
         )
         raise ConfigurationRefused("address_taken", why)
 
@@ -224,9 +224,10 @@ def advance(state: RaftState) -> bool:
 
 
 def _promote(state: RaftState, old: Configuration) -> bool:
-    """Promotes all learners that have `promote` set in one change, to avoid passing through an even number of voters.
+    """Promotes all learners that have `promote` set.
 
-    See safety rule 13 (unique peer URLs and promotion).
+    They are promoted in one change, so that the cluster does not pass through an even number of voters. See safety
+    rule 13 (unique peer URLs and promotion).
     """
     ready = tuple(learner for learner in old.learners if learner.promote)
     if not ready or not all(is_caught_up(state, learner.id) for learner in ready):
@@ -247,7 +248,7 @@ def _best_voter(state: RaftState) -> NodeId:
 def _say_farewell(state: RaftState) -> None:
     """Stops tracking a removed member once it knows of its removal.
 
-    The leader stops trying to notify the member one election timeout after the removal is committed.
+    If the member does not respond, the leader gives up one election timeout after the removal is committed.
     """
     for node, peer in list(state.peers.items()):
         if not peer.leaving or peer.leaving > state.commit:

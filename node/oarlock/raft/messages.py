@@ -39,7 +39,7 @@ class PreVoteReply(Message, frozen=True, tag=2):
 class Vote(Message, frozen=True, tag=3):
     """The RequestVote RPC (paper, figure 2).
 
-    `transfer` means that the leader requested this election, so the receiver considers the request even if it has
+    `transfer` means that the leader requested this election. The receiver then considers the request even if it has
     recently been in contact with the leader (thesis 3.10).
     """
 
@@ -90,7 +90,7 @@ class HeartbeatReply(Message, frozen=True, tag=8):
 
 
 class SnapshotOffer(Message, frozen=True, tag=9):
-    """Asks a follower to fetch and install a snapshot, because the entries that the follower needs are compacted."""
+    """Asks a follower to fetch and install a snapshot, because the follower needs entries that have been compacted."""
 
     meta: SnapshotMeta
 
@@ -112,7 +112,7 @@ class ReadIndex(Message, frozen=True, tag=12):
 
 
 class ReadIndexReply(Message, frozen=True, tag=13):
-    """The reply to a ReadIndex. `index` must be applied before reading; -1 means that the follower should retry."""
+    """The reply to a ReadIndex. The follower must apply `index` before it reads, or retry if `index` is -1."""
 
     context: int
     index: int

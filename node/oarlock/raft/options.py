@@ -12,15 +12,15 @@ MIB = 1024 * KIB
 class Options:
     election_timeout_seconds: float = 1.0
     """The minimum election timeout T. Each actual timeout is chosen randomly from [T, 2T). T is also the check-quorum
-    window, the time limit of a leadership transfer, and the duration of the leader lease, during which a member that
-    has had contact with a leader rejects vote requests."""
+    window, the time limit of a leadership transfer, and the duration of the leader lease. The leader lease is the
+    period after contact with a leader in which a member rejects vote requests."""
 
     heartbeat_seconds: float = 0.1
 
     commit_notice_seconds: float = 0.01
-    """The delay after which the leader sends an extra heartbeat to announce a commit that no append has carried. Under
-    load, appends carry the commit index, so no extra message is sent. In an idle cluster, the extra heartbeat lets
-    followers learn of the commit without waiting for the next regular heartbeat."""
+    """The delay before the leader announces a new commit index with an extra heartbeat. Under load, Append messages
+    carry the commit index, so no extra heartbeat is sent. In an idle cluster, the extra heartbeat lets followers learn
+    of the commit without waiting for the next regular heartbeat."""
 
     max_append_bytes: int = 256 * KIB
     """The size limit of one Append. An entry that exceeds the limit is sent alone."""

@@ -2,7 +2,7 @@
 
     PROBE      The leader sends one append at a time until it finds the index at which the logs match.
     REPLICATE  The leader pipelines appends. `next` runs ahead of the acknowledgments, limited by a window.
-    SNAPSHOT   The entries that the peer needs are compacted. The leader offers a snapshot and pauses appends.
+    SNAPSHOT   The peer needs entries that have been compacted. The leader offers a snapshot and stops sending appends.
 
 Invariant: 0 <= match < next, and all entries up to `match` are durable on the peer.
 """
@@ -38,7 +38,7 @@ class PeerProgress:
     declined: SnapshotMeta | None = None  # The last snapshot that the peer failed to fetch or verify.
     declined_at: float = 0.0
     leaving: int = 0  # The log index of the configuration that removed the peer, or 0 if it is still a member.
-    farewell_round: int = 0  # The heartbeat round that told the peer that its removal is committed.
+    farewell_round: int = 0  # The heartbeat round in which the peer was notified that its removal is committed.
     leave_at: float | None = None  # The time at which the leader stops trying to notify the removed peer.
     stalled: bool = False  # The peer is behind and made no progress between the last two regular heartbeats.
     match_at_heartbeat: int = 0

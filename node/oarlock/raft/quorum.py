@@ -37,7 +37,7 @@ def agreed(groups: Halves, agrees: Callable[[NodeId], bool]) -> bool:
 
 
 def tolerance(groups: Halves, agrees: Callable[[NodeId], bool]) -> int:
-    """Returns how many more voters can stop agreeing without a half losing its majority.
+    """Returns how many more voters could stop agreeing while every half still keeps its majority.
 
     The result is negative if a half already lacks a majority.
     """

@@ -4,7 +4,7 @@ Invariants:
 * A leader only appends to its log, and never overwrites or truncates it.
 * Only an entry of the leader's own term is committed by counting replicas. Earlier entries are committed along with it
   (paper, figure 8).
-* A member counts toward a majority only in the halves of the active configuration that list it as a voter.
+* A member counts toward the majority of the new voters, or of the old voters, only if it is one of those voters.
 """
 
 from __future__ import annotations
@@ -33,7 +33,10 @@ def append_entry(state: RaftState, kind: int, data: bytes) -> Entry:
 
 
 def send_appends(state: RaftState) -> None:
-    """Sends each peer the entries that it can take. This runs after every input, so the idle case must be fast."""
+    """Sends each peer as many entries as flow control allows.
+
+    The idle case must be fast, because this function runs after every input.
+    """
     for peer in state.peers.values():
         if peer.state is ProgressState.REPLICATE:
             if peer.next <= state.log.last_index:
@@ -99,7 +102,7 @@ def regular_heartbeat(state: RaftState) -> None:
 
 
 def notice_commit(state: RaftState) -> None:
-    """Sends an extra round of heartbeats if a follower holds entries that it has not been told are committed."""
+    """Sends an extra round of heartbeats if a follower has not yet been told that some of its entries are committed."""
     state.notice_at = None
     if state.owes_notice():
         send_heartbeats(state)
@@ -149,14 +152,14 @@ def on_append_reply(state: RaftState, message: AppendReply) -> None:
     peer.contact_at = state.now
     if not message.accepted:
         # The hint is the last entry at which the follower's log could match. The leader also skips its own entries
-        # with a higher term than the hint, so that a repair needs only one probe per term.
+        # if their term is higher than the hint's term. A repair then needs only one probe per term.
         try_at, _ = state.log.last_not_above(message.hint_index, message.hint_term)
         peer.refused(message.index, try_at)
         return
     news = peer.accepted(message.index)
     found = peer.state is ProgressState.PROBE and (news or message.index == peer.match)
-    # The peer does not have to reach the offered snapshot. Any match index from which the leader's log continues is
-    # enough to resume appends.
+    # The peer does not have to reach the offered snapshot. The leader resumes sending appends as soon as its log has
+    # all entries after the peer's match index.
     arrived = peer.state is ProgressState.SNAPSHOT and peer.match >= state.log.start_index
     if found or arrived:
         peer.become_replicate()
@@ -179,7 +182,8 @@ def on_heartbeat_reply(state: RaftState, message: HeartbeatReply) -> None:
         snapshots.repeat_offer(state, peer)
     elif peer.stalled and peer.state is ProgressState.REPLICATE:
         # The peer responds to heartbeats but acknowledges no entries, so the appends in flight may have been lost. If
-        # the window is full or all entries were sent, nothing else would be sent. An empty append triggers a reply.
+        # the window is full or no entries are left to send, the leader would send no further append. It therefore sends
+        # an empty append, which triggers a reply.
         peer.stalled = False
         _send_append(state, peer, with_entries=False)
 

@@ -2,8 +2,8 @@
 
 Invariants:
 * Entering a new term always discards the vote of the previous term.
-* Becoming a follower, pre-candidate or candidate picks a new random election timeout, so that a split vote is unlikely
-  to repeat (paper 5.2).
+* A member picks a new random election timeout whenever it becomes a follower, pre-candidate or candidate. A split vote
+  is therefore unlikely to repeat (paper 5.2).
 """
 
 from __future__ import annotations
@@ -78,7 +78,7 @@ def become_leader(state: RaftState) -> None:
 
 
 def _inherit_farewells(state: RaftState) -> None:
-    """Tracks the members that an earlier leader's uncommitted configuration removes, to notify them of the removal."""
+    """Tracks the members whose removal an earlier leader left uncommitted, so that this leader can notify them."""
     latest, previous = state.configurations.latest, state.configurations.previous
     if latest.index <= state.commit:
         return

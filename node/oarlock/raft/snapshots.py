@@ -23,8 +23,8 @@ from oarlock.raft.types import NOBODY, SnapshotMeta
 def offer(state: RaftState, peer: PeerProgress) -> None:
     """Offers the newest snapshot to a peer that needs compacted entries. Does nothing if there is no usable snapshot.
 
-    A snapshot that the peer rejected is not offered again for one election timeout, because the peer's disk may be full
-    or the leader's file may be damaged.
+    If the peer rejects a snapshot, the leader waits one election timeout before offering it again. The peer's disk may
+    be full, or the leader's file may be damaged.
     """
     meta = state.snapshot
     if meta is None or meta.index < state.log.start_index or peer.leaving:
@@ -38,7 +38,7 @@ def offer(state: RaftState, peer: PeerProgress) -> None:
 def repeat_offer(state: RaftState, peer: PeerProgress) -> None:
     """Repeats an offer in case it was lost.
 
-    The snapshot stays the same, because offering a newer snapshot would make the peer restart its download.
+    The leader offers the same snapshot again, because a newer snapshot would make the peer restart its download.
     """
     if peer.offer is not None and not state.within_election_timeout(peer.offered_at):
         peer.offered_at = state.now
@@ -92,7 +92,7 @@ def install(state: RaftState, meta: SnapshotMeta) -> bool:
         acknowledge(state, min(meta.index, state.commit))
         return False
     # The entries before the snapshot index are discarded too, because a log that conflicts at that index may conflict
-    # earlier. Committed entries remain valid, so outstanding writes still count up to the commit index.
+    # earlier. Committed entries remain valid, so outstanding persist tokens can still confirm up to the commit index.
     state.durability.cap(state.commit)
     state.log.restart(meta.index, meta.term, meta.time_ms)
     state.configurations.restart(meta.placed)

@@ -36,7 +36,7 @@ class Role(StrEnum):
 
 
 class Read(Struct, frozen=True):
-    """A read on the leader that awaits a heartbeat round. `origin` is the requesting member, possibly the leader."""
+    """A read that is waiting on the leader for a heartbeat round. `origin` is the requester, possibly the leader."""
 
     origin: NodeId
     context: int
@@ -108,7 +108,7 @@ class RaftState:
     # Output for the next Ready
     messages: list[RaftMessage] = field(default_factory=list)
     promises: list[RaftMessage] = field(default_factory=list)  # Messages that depend on durable state.
-    # Messages from `promises` that wait for an outstanding persist token, each with that token's sequence number.
+    # Messages from `promises` that are waiting for a persist token. Each is paired with that token's sequence number.
     held: list[tuple[int, RaftMessage]] = field(default_factory=list)
     reads: list[ReadReady] = field(default_factory=list)
     fetch: tuple[NodeId, SnapshotMeta] | None = None
@@ -127,7 +127,7 @@ class RaftState:
         self.messages.append(message)
 
     def promise(self, message: RaftMessage) -> None:
-        """Queues a message to be sent once the term, the vote and the entries that it acknowledges are durable."""
+        """Queues a message that is held back until the term, the vote and any acknowledged entries are durable."""
         self.promises.append(message)
 
     # -- time -----------------------------------------------------------------------------------------------------
@@ -162,7 +162,7 @@ class RaftState:
 
     @property
     def has_leader_lease(self) -> bool:
-        """Whether a leader was in contact so recently that vote requests are treated as disruptive (thesis 4.2.3)."""
+        """Whether a leader was in contact recently. If so, vote requests are treated as disruptive (thesis 4.2.3)."""
         if self.role is Role.LEADER:
             return True  # Check-quorum makes a leader step down if it loses contact with a majority.
         return self.leader != NOBODY and self.within_election_timeout(self.leader_contact_at)
@@ -206,7 +206,7 @@ class RaftState:
         return found
 
     def configuration_changed(self) -> None:
-        """Updates derived state. Call this after an append, truncation or snapshot changes the latest configuration."""
+        """Updates derived state. Call this when the latest configuration changes (append, truncation or snapshot)."""
         self.halves = quorum.halves(self.configurations.latest.configuration)
         self.fewest = min([quorum.majority(len(half)) for half in self.halves], default=0)
         self.at_rest = False
@@ -257,7 +257,7 @@ class RaftState:
             self.notice_removal()
 
     def owes_notice(self) -> bool:
-        """Returns whether a follower could advance its commit index and has not been sent `notice_commit` yet."""
+        """Returns whether any follower still needs to be sent `notice_commit` in order to advance its commit index."""
         for peer in self.peers.values():
             if peer.sent_commit < self.notice_commit and peer.sent_commit < peer.match:
                 return True

@@ -36,7 +36,7 @@ def admit(state: RaftState, message: RaftMessage) -> bool:
         if isinstance(message, PreVoteReply) and message.granted:
             return True  # A granted pre-vote echoes the requested term, which has not started yet.
         if isinstance(message, Vote) and not message.transfer and state.has_leader_lease:
-            return False  # Its term is not adopted either, so that a partitioned member cannot depose a healthy leader.
+            return False  # The term is not adopted either, so that a partitioned member cannot depose a healthy leader.
         become_follower(state, message.term, message.sender if isinstance(message, FROM_LEADERS) else NOBODY)
     elif message.term < state.term:
         _answer_old(state, message)
@@ -67,4 +67,4 @@ def _answer_old(state: RaftState, message: RaftMessage) -> None:
         case ReadIndex():
             state.send(ReadIndexReply(me, to, term, message.context, -1))
         case _:
-            pass  # Replies to this member's requests from an earlier term are ignored.
+            pass  # The message is a reply from an earlier term, so it is ignored.

@@ -1,7 +1,7 @@
 """Defines the value types of the consensus core: entries, hard state, configurations and snapshot metadata.
 
-All values are immutable. Every value that is written to disk or sent to a peer is a msgspec Struct that is encoded as
-an array, so a field can be added at the end but must never be moved or removed.
+All values are immutable. Values on disk and on the network are msgspec Structs, which are encoded as arrays. A field
+can therefore be added at the end, but must never be moved or removed.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ NOBODY: NodeId = ""
 
 
 class EntryKind(IntEnum):
-    """The type of an entry's `data`. A member stops at an entry of an unknown kind (safety rule 34, mixed versions)."""
+    """The type of an entry's `data`. A member stops applying at an unknown kind (safety rule 34, mixed versions)."""
 
     COMMANDS = 0  # A batch of state machine commands, which the core does not interpret.
     NOOP = 1  # A leader's first entry in its term. `data` is the leader's node ID in UTF-8.
@@ -32,7 +32,8 @@ class EntryKind(IntEnum):
 class Entry(Struct, frozen=True, array_like=True, gc=False):
     """A log entry.
 
-    `kind` is a plain integer, so that an entry of a newer kind can be decoded and is rejected only when it is applied.
+    `kind` is a plain integer, so that an older member can decode an entry of a newer kind. The member rejects such an
+    entry only when applying it.
     `time_ms` is in milliseconds, never decreases, and is not wall-clock time (safety rule 28, cluster time).
     """
 
@@ -44,7 +45,7 @@ class Entry(Struct, frozen=True, array_like=True, gc=False):
 
 
 class HardState(Struct, frozen=True, array_like=True, gc=False):
-    """The state that must be durable before a message that depends on it is sent (paper, figure 2).
+    """The state that a member must make durable before it sends any message that depends on it (paper, figure 2).
 
     Raft does not require `commit` to be durable. It is stored so that a restarted member knows which entries to apply.
     """
@@ -86,7 +87,7 @@ class Configuration(Struct, frozen=True, array_like=True):
 class PlacedConfiguration(Struct, frozen=True, array_like=True):
     """A configuration with the index and term of its log entry.
 
-    The next change must give `id` as its precondition (safety rule 12, conditional membership changes).
+    The next membership change must pass this `id` as its precondition (safety rule 12, conditional membership changes).
     """
 
     index: int

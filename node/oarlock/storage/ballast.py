@@ -14,7 +14,10 @@ from oarlock.storage.filesystem import FileSystem
 
 
 class Ballast:
-    """The ballast file at `path`. Methods may block. Any thread may call them, because `release` can be urgent."""
+    """The ballast file at `path`. Its methods may block.
+
+    Any thread may call the methods, because `release` can be urgent.
+    """
 
     def __init__(self, path: Path, files: FileSystem) -> None:
         self._path = path

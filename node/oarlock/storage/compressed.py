@@ -58,7 +58,7 @@ class Compression:
         self._digest.update(zstd.decompress(frame))  # Hash the bytes that a reader will get.
         with closing(_File(self._path, self._files)) as file:
             self._files.write(file.handle, (frame,), self._written)
-            self._files.sync(file.handle)  # Syncing each step keeps log writes from waiting behind a large sync.
+            self._files.sync(file.handle)  # Sync after each step, so that the log never waits behind one large sync.
         self._read += len(part)
         self._written += len(frame)
         return len(part) == STEP_BYTES

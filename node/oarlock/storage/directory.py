@@ -4,7 +4,7 @@
 
 Invariants:
 * Only one process uses the directory at a time.
-* Data without an identity file is never adopted. A wiped directory gets a new incarnation, and so a new node ID.
+* A member never uses data that has no identity file. A wiped directory gets a new incarnation, and so a new node ID.
 * Data is removed only by moving it to a quarantine directory. quarantine.py defines which quarantines may be deleted.
 * The clean-stop marker is valid for only one start (safety rule 21, state file reuse).
 """
@@ -144,10 +144,10 @@ class DataDirectory:
         """Moves all data into quarantine and starts a new incarnation without a cluster. Returns the quarantine path.
 
         The log and the LMDB environment must be closed. If `request_id` is given, the new identity records the reset.
-        The operation is crash-safe: the old node ID is permanently replaced before the first file is moved, and the
-        next `open` moves any remaining files. Raises OSError.
+        The operation is crash-safe, because the old node ID is permanently replaced before the first file is moved.
+        After a crash, the next `open` moves any remaining files. Raises OSError.
         """
-        # The flag is cleared even if the reset fails, because the caller may have closed LMDB without syncing it.
+        # Clear the flag even if the reset fails, because the caller may have closed LMDB without syncing it.
         self._stopped_cleanly = False
         with self._moving:
             return self._quarantine(request_id, why, detail)
@@ -190,7 +190,9 @@ class DataDirectory:
         self.identity = _finish_quarantine(self.path, self.files, fresh)
 
     def succeed(self, request_id: str, node_id: NodeId, cluster_id: str, access_at: int, scope: str = "") -> None:
-        """Quarantines all data and becomes `node_id`, the first member of a new cluster, with the data in `successor`.
+        """Quarantines all data, and replaces it with the data in `successor`.
+
+        The directory then belongs to `node_id`, which is the first member of a new cluster.
 
         The log and the LMDB environment must be closed, and the data in `successor` must be durable. Like `quarantine`,
         the operation is crash-safe. Raises OSError.
@@ -232,7 +234,7 @@ class DataDirectory:
             return tuple(before.get(name) or quarantine.look(self.path, name, self.files) for name in found)
 
     def discard_quarantine(self, name: str) -> None:
-        """Deletes an expendable quarantine. Raises OSError, or ValueError if the quarantine is not expendable."""
+        """Deletes a quarantine. Raises OSError, or ValueError if the quarantine may not be deleted automatically."""
         with self._moving:
             quarantine.discard(self.path, name, self.files)
 

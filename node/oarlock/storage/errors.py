@@ -13,9 +13,9 @@ class StorageError(Exception):
 
 
 class Corrupt(StorageError):
-    """Data that was durable is damaged.
+    """Data was damaged after it had become durable.
 
-    The member must not vote or count toward a quorum. It must be replaced, and the damage must never be repaired by
+    The member must not vote or count toward a quorum, and must be replaced. The damage must never be repaired by
     truncating the log (safety rule 2, torn tail or corruption).
     """
 
@@ -30,12 +30,12 @@ class WalFailed(StorageError):
 class OutOfSpace(StorageError):
     """The disk is full.
 
-    Nothing from the call was acknowledged, so the caller can retry later (safety rule 5, disk failures and full disks).
+    None of the data was acknowledged, so the caller can retry later (safety rule 5, disk failures and full disks).
     """
 
 
 class NewerFormat(StorageError):
-    """The data was written by a newer version of Oarlock, and is not modified (safety rule 34, mixed versions)."""
+    """A newer version of Oarlock wrote the data. This version leaves it unchanged (safety rule 34, mixed versions)."""
 
 
 class DirectoryInUse(StorageError):
@@ -52,7 +52,7 @@ def out_of_space(error: OSError, path: Path) -> OutOfSpace | None:
 
 
 def is_full_disk(error: BaseException) -> bool:
-    """Returns whether `error` reports a full disk, or was caused by an error that does."""
+    """Returns whether `error`, or any error that caused it, reports a full disk."""
     if isinstance(error, OSError):
         return error.errno in SPACE_ERRNOS
     return isinstance(error, OutOfSpace) or (error.__cause__ is not None and is_full_disk(error.__cause__))

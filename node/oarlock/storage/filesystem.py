@@ -5,8 +5,8 @@ All storage I/O goes through this interface, so that the production code can als
 Invariants:
 * A write either completes or raises OSError.
 * File contents are durable only after `sync` returns, and file names only after `sync_directory` returns.
-* The only operation that is retried is opening a file or a directory. It is retried for as long as the kernel is out of
-  file descriptors or memory. The retry is safe because a failed open has not written anything that could be lost.
+* Only opening a file or a directory is ever retried. The retries continue for as long as the kernel is out of file
+  descriptors or memory. Retrying is safe because a failed open has not written anything that could be lost.
 """
 
 from __future__ import annotations
@@ -24,12 +24,12 @@ from oarlock.event_logging import log
 
 CHUNK_BYTES = 1024 * 1024
 WRITE_BYTES = 64 << 10
-"""The size of each write when filling a file that small writes will modify later. Linux caches a file in units as large
-as the writes that created it, and each later write or sync processes a whole unit. If the file is filled in writes of
-1 MiB, a later sync takes 50% longer."""
+"""The size of each write that initially fills a file. It matters for files that later receive small writes. Linux
+caches a file in units, and each unit is as large as the write that created it. Each later write or sync processes a
+whole unit. If the file is filled in writes of 1 MiB, a later sync takes 50% longer."""
 FREE_BYTES = 4 << 20  # The number of bytes that are freed in one step when a large file is deleted.
-# The time limit for deleting a file in steps. The rest of the file is then freed in one step, because a shutdown, a
-# transfer or a write to a full disk may be waiting for the deletion.
+# The time limit for deleting a file in steps. After this time, the rest of the file is freed in one step. The limit
+# exists because the deletion may be delaying a shutdown, a transfer, or a write to a full disk.
 FREE_SECONDS = 2.0
 _NO_FILE = frozenset((errno.EMFILE, errno.ENFILE, errno.ENOMEM))  # The process or the host cannot open more files.
 _NO_FILE_SECONDS = 0.1  # The delay between attempts to open a file.
@@ -52,7 +52,10 @@ class FileSystem(Protocol):
         ...
 
     def lock(self, path: Path) -> int:
-        """Creates or opens `path` and locks it until it is closed. Raises BlockingIOError if it is already locked."""
+        """Creates or opens `path`, and locks the file until the handle is closed.
+
+        Raises BlockingIOError if the file is already locked.
+        """
         ...
 
     def close(self, handle: int) -> None: ...

@@ -4,8 +4,8 @@ Invariants:
 * A frame is valid only if its header contains its own location: the segment's nonce, the segment's sequence number and
   the offset. Neither client data nor a misplaced disk block can therefore pass as a frame (safety rule 2, torn tail or
   corruption).
-* Every frame carries the complete hard state and the watermark, which is the position up to which the log was durable
-  when the frame was written (safety rule 1, durability watermark).
+* Every frame carries the complete hard state and the watermark. The watermark is the position up to which the log was
+  durable when the frame was written (safety rule 1, durability watermark).
 * Any change to the layout requires a new FORMAT_VERSION (safety rule 34, mixed versions).
 
     header (96 bytes)                                         payload            padding
@@ -55,8 +55,8 @@ class Frame(Struct, frozen=True, array_like=True, gc=False):
     """The data that one Ready persists.
 
     Replay first applies `marker`, which restarts the log at a snapshot. It then applies `entries`, which replace the
-    log from entries[0].index onward. A frame that has only the hard state records a vote, or advances the watermark
-    (safety rule 3, no silent truncation).
+    log from entries[0].index onward. A frame can also contain only the hard state, in order to record a vote or to
+    advance the watermark (safety rule 3, no silent truncation).
     """
 
     hard_state: HardState
@@ -66,7 +66,7 @@ class Frame(Struct, frozen=True, array_like=True, gc=False):
 
 class Header(NamedTuple):
     place: LogPosition  # The position of the header's first byte.
-    follows: LogPosition  # The end of the previous frame, which is in an earlier segment for a segment's first frame.
+    follows: LogPosition  # The end of the previous frame. For a segment's first frame, this is in an earlier segment.
     watermark: LogPosition  # All earlier data was durable when this frame was written (rule 1, durability watermark).
     previous_crc: int  # The header CRC of the previous frame, or 0 for the first frame of a new log.
     keeps_tail: bool  # Whether the frame's snapshot marker keeps the entries after the snapshot index.

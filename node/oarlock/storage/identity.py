@@ -5,8 +5,8 @@ The file is small, human-readable, protected by a CRC, and replaced atomically.
 Invariants:
 * A node ID is generated once for a data directory (safety rule 15, IDs are never reused).
 * An identity file with a newer format is not read (safety rule 34, mixed versions). FROZEN_FORMAT relies on this check
-  to keep an older version from running a frozen member (safety rule 37, quorum recovery), and from bootstrapping an
-  empty cluster when the cluster should be restored from a backup.
+  to keep an older version from running a member that is frozen for a quorum recovery (safety rule 37). The check also
+  keeps an older version from bootstrapping an empty cluster instead of restoring a backup.
 """
 
 from __future__ import annotations
@@ -46,20 +46,20 @@ class RestoreRecord(Struct, frozen=True):
 
 
 class BootstrapRecord(Struct, frozen=True):
-    """The bootstrap request that generated the cluster ID on this member.
+    """The bootstrap request for which this member generated the cluster ID.
 
     `done` is set once the log has been initialized, so that the log is never initialized twice.
     """
 
     request_id: str
-    cluster_id: str  # The requested cluster ID, without the random suffix that the effective cluster ID has.
+    cluster_id: str  # The requested cluster ID. The effective cluster ID is this ID plus a random suffix.
     min_voters: int
     done: bool = False
     restored: RestoreRecord | None = None
 
 
 class SuccessionRecord(Struct, frozen=True):
-    """The quorum recovery that made this member the first of a new cluster. The record identifies a retried request."""
+    """The quorum recovery that created a new cluster on this member. It is recorded to recognize a retried request."""
 
     request_id: str
     old_node_id: NodeId
@@ -71,14 +71,14 @@ class FreezeRecord(Struct, frozen=True):
     """The durable record that this member is frozen for a quorum recovery."""
 
     request_id: str  # The request that most recently froze the member.
-    survivor: NodeId = ""  # The member whose data was chosen for the new cluster, which may already exist.
+    survivor: NodeId = ""  # The member whose data was chosen for the new cluster. That cluster may already exist.
 
 
 class Identity(Struct, frozen=True, kw_only=True):
     """The content of the identity file.
 
-    `format` is the format version of the whole data directory, and is computed when the file is written. Fields that a
-    later version adds must have defaults.
+    `format` is the format version of the whole data directory, and is computed when the file is written. If a later
+    version adds a field, that field must have a default.
     """
 
     format: int = FORMAT_VERSION

@@ -17,8 +17,8 @@ from oarlock.storage.segment import SEGMENT_HEADER_BYTES, decode_segment_header,
 def scan(directory: Path, files: FileSystem | None = None) -> Iterator[tuple[int, int, Frame]]:
     """Yields (segment sequence number, byte offset, frame) for the log in `directory`, in on-disk order.
 
-    This includes frames that were superseded or overwritten, and frames after a damaged region. A segment that a
-    running member deletes during the scan is skipped.
+    This includes frames that were superseded or overwritten, and frames after a damaged region. If a running member
+    deletes a segment during the scan, that segment is skipped.
 
     Raises NewerFormat, OSError, or Corrupt if a segment header is damaged.
     """

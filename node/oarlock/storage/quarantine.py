@@ -1,9 +1,9 @@
 """Manages the `quarantine-N/` directories, which hold a member's old data, its old identity and the reason why the data
 was quarantined.
 
-A quarantine may be the only correct copy of a cluster's data. It may be deleted automatically only if a committed
-configuration removed the member, and the state hashes of all members were known to be equal. A quarantine whose reason
-file is missing or damaged is never deleted automatically.
+A quarantine may be the only correct copy of a cluster's data. It may therefore be deleted automatically only if two
+conditions hold. A committed configuration must have removed the member, and the state hashes of all members must have
+been known to be equal. If the reason file is missing or damaged, the quarantine is never deleted automatically.
 
 A quarantine is renamed before it is deleted, so that a crash cannot leave a partial quarantine behind.
 """
@@ -31,7 +31,7 @@ class QuarantineCause(StrEnum):
     REMOVED = "removed"  # A committed configuration removed the member.
     CORRUPT = "corrupt"  # The data is damaged, or the state has diverged.
     STALE = "stale"  # The members at the configured addresses belong to a different cluster.
-    NOT_A_MEMBER = "not-a-member"  # The member was not in the latest configuration that it knew.
+    NOT_A_MEMBER = "not-a-member"  # The member's latest configuration did not list the member itself.
     RECOVERED = "recovered"  # The cluster lost its quorum and was recovered as a new cluster.
 
 
@@ -70,7 +70,8 @@ class Quarantine(NamedTuple):
 def names(home: Path, files: FileSystem) -> list[str]:
     """Returns the quarantine names, oldest first.
 
-    An incomplete directory that a failed reset left behind is skipped, because the next reset reuses that directory.
+    A failed reset can leave an incomplete directory behind. That directory is skipped, because the next reset reuses
+    it.
     """
     found = [n for n in files.listdir(home) if n.startswith(_PREFIX) and n.removeprefix(_PREFIX).isdigit()]
     return sorted((n for n in found if files.exists(home / n / "identity")), key=_number)
@@ -99,7 +100,7 @@ def look(home: Path, name: str, files: FileSystem) -> Quarantine:
 
 
 def discard(home: Path, name: str, files: FileSystem) -> None:
-    """Deletes an expendable quarantine. Raises OSError, or ValueError if the quarantine is not expendable."""
+    """Deletes a quarantine. Raises OSError, or ValueError if the quarantine may not be deleted automatically."""
     if not look(home, name, files).expendable:
         raise ValueError(f"cannot delete {name}, because it may be the only correct copy of its data")
     files.rename(home / name, home / f"{_DISCARDED}{name}")

@@ -1,14 +1,14 @@
 """Reads the write-ahead log at startup, and distinguishes a torn tail from corruption. This module never writes.
 
-A frame is *confirmed* if a later valid frame has a watermark beyond it, which proves that the earlier frame was
-durable. A frame or segment is *live* if it belongs to the log and has not been superseded.
+A frame is *confirmed* if the watermark of a later valid frame is past its end. That watermark proves that the earlier
+frame was durable. A frame or segment is *live* if it belongs to the log and has not been superseded.
 
 Invariants:
-* An invalid frame is corruption if it is confirmed. Otherwise it marks the end of the log (safety rule 2, torn tail or
-  corruption). Later frames are found by scanning for aligned headers that carry the segment's nonce.
-* Links alone determine which segments belong to the log. A link is the position at which the preceding frame ends, as
-  recorded in the first frame of a segment. All data between that position and the segment is superseded, whether or
-  not the data is valid. Recovery can therefore replace an unconfirmed tail by publishing one file, and a crash at any
+* If an invalid frame is confirmed, the log is corrupt. Otherwise that frame marks the end of the log (safety rule 2,
+  torn tail or corruption). Later frames are found by scanning for aligned headers that carry the segment's nonce.
+* The first frame of each segment records a *link*, which is the position at which the preceding frame ends. Only the
+  links determine which segments belong to the log. All data between a segment and its link is superseded, whether or
+  not the data is valid. Recovery can therefore replace an unconfirmed tail by publishing one file. A crash at any
   point leaves either the old tail or the new tail:
 
       segment 4 [ a b c | d e     ]    Before: d and e are readable but not confirmed.
@@ -45,8 +45,9 @@ from oarlock.storage.segment import SEGMENT_HEADER_BYTES, Segment, decode_segmen
 class RecoveredLog:
     """The log after recovery.
 
-    `entries` are contiguous, and follow the snapshot marker if the marker's segment still exists. If the oldest
-    segments were deleted, the entries can start at any index. `cut_bytes` is the size of the dropped torn tail.
+    `entries` are contiguous. If the segment with the snapshot marker still exists, they start right after the marker.
+    If the oldest segments were deleted, the entries can start at any index. `cut_bytes` is the size of the torn tail
+    that was dropped.
     """
 
     hard_state: HardState
@@ -57,7 +58,7 @@ class RecoveredLog:
 
 @dataclass(slots=True)
 class LogScan:
-    """The result of scanning the log. `segments` lists the live segments, each with `end` after its last live frame."""
+    """The result of scanning the log. In each of the live `segments`, `end` is the end of the last live frame."""
 
     recovered: RecoveredLog
     segments: list[Segment]
@@ -123,7 +124,7 @@ def _read_head(directory: Path, files: FileSystem, sequence: int) -> _Head:
 
 
 def _chain(heads: dict[int, _Head]) -> list[int]:
-    """Returns the live segments, oldest first, by following the links back from the newest segment with a frame."""
+    """Returns the live segments, oldest first. Follows the links backward from the newest segment that has a frame."""
     newest = max((sequence for sequence, head in heads.items() if head.first is not None), default=None)
     chain: list[int] = []
     link = newest
@@ -234,8 +235,8 @@ MARK_BYTES = 256 * 1024
 def add_mark(marks: list[tuple[int, int]], first: int, last: int, total: int) -> None:
     """Adds a mark, which records that the log had `total` bytes after entry `last` was written.
 
-    Marks are at least MARK_BYTES apart. The write replaced any entries from `first` onward, so their marks are removed
-    to keep the indexes ascending.
+    Marks are at least MARK_BYTES apart. The latest write replaced any entries from `first` onward. The marks of those
+    entries are removed, so that the indexes stay in ascending order.
     """
     while marks and marks[-1][0] >= first:
         marks.pop()

@@ -4,12 +4,12 @@ Invariants:
 * A frame with entries replaces the log from its first index onward, even if that index is covered by a snapshot. A
   truncated entry therefore never reappears.
 * A snapshot marker keeps the later entries only if the log has an entry with the snapshot's index and term (paper,
-  figure 13). The writer checks this while it knows the whole log, and stores the decision with the marker. Recovery
-  could not repeat the check, because the segment with that entry may have been deleted:
+  figure 13). The writer checks this condition while it knows the whole log, and stores the result with the marker.
+  Recovery could not repeat the check, because the segment with that entry may have been deleted:
 
     segment 1 [ 1 2 3 4 ]   segment 2 [ 5 6 | marker 4 | ... ]
 
-  Without segment 1 or the stored decision, it is impossible to tell whether entries 5 and 6 are valid.
+  If segment 1 were deleted and the result were not stored, recovery could not tell whether entries 5 and 6 are valid.
 """
 
 from __future__ import annotations
@@ -82,7 +82,7 @@ class Outline:
         self.last_index = entries[-1].index
 
     def forget(self, index: int) -> None:
-        """Drops the ranges of equal terms that end at or below `index`, because they will not be needed again."""
+        """Forgets each term whose entries end at or below `index`, because that term will not be needed again."""
         while len(self._runs) > 1 and self._runs[1][0] <= index + 1:
             del self._runs[0]
 
@@ -129,8 +129,8 @@ class Replay:
     def _restart_after(self, marker: SnapshotMeta, keeps_tail: bool) -> None:
         last = self.last_index
         self.entries = [entry for entry in self.entries if entry.index > marker.index] if keeps_tail else []
-        # If the kept entries began in a deleted segment, the known log does not start at the marker, so the marker is
-        # dropped. A later snapshot covers the deleted entries.
+        # The entries right after the marker may have been in a deleted segment. In that case the known log does not
+        # start at the marker, so the marker is dropped. A later snapshot covers the deleted entries.
         hidden = keeps_tail and (last is None or bool(self.entries and self.entries[0].index > marker.index + 1))
         self.marker = None if hidden else marker
 

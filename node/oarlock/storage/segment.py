@@ -79,8 +79,8 @@ class Segment:
     size_bytes: int  # The size of the file.
     end: int = SEGMENT_HEADER_BYTES  # The offset at which the last frame ends.
     max_index: int = 0  # The highest index of any entry or marker in the segment, including overwritten entries.
-    # Whether the segment has entries, or a snapshot marker that discards the log. Either shows which index the log has
-    # reached, without relying on earlier segments.
+    # Whether the segment contains entries, or a snapshot marker that discards the log. In both cases, the segment alone
+    # shows which index the log has reached.
     anchored: bool = False
     handle: int | None = None  # None if the file is not open.
 
@@ -110,7 +110,7 @@ class Preparation:
         self._written = 0
 
     def advance(self, max_bytes: int | None = None) -> Segment | None:
-        """Writes and syncs about `max_bytes` more (by default, the rest). Returns the segment once it is complete."""
+        """Writes and syncs about `max_bytes` of zeros, or all that remain. Returns the segment once it is complete."""
         size = self._segment.size_bytes
         stop = size if max_bytes is None else min(size, self._written + max_bytes)
         try:

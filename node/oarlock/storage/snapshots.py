@@ -7,8 +7,8 @@ Invariants:
 * A damaged snapshot is renamed and does not count toward retention, so it never causes a valid snapshot to be deleted.
 * The two newest snapshots and all pinned snapshots are kept (safety rule 19, snapshot retention).
 
-The methods of SnapshotStore may block and must be called from the snapshot thread. The exceptions are `pin`, `unpin`
-and `path`, which any thread may call and which never wait for the disk.
+The methods of SnapshotStore may block and must be called from the snapshot thread. Only `pin`, `unpin` and `path` may
+be called from any thread, and they never wait for the disk.
 """
 
 from __future__ import annotations
@@ -140,7 +140,7 @@ class SnapshotStore:
     def metas(self) -> list[SnapshotMeta]:
         """Returns the metadata of all published snapshots, in ascending order of (term, index).
 
-        A snapshot whose `meta` file is damaged or missing is marked as damaged and skipped. Raises NewerFormat.
+        If a `meta` file is damaged or missing, its snapshot is marked as damaged and skipped. Raises NewerFormat.
         """
         found = []
         for name in self._files.listdir(self._directory):
@@ -180,8 +180,8 @@ class SnapshotStore:
     def staging(self, meta: SnapshotMeta) -> Path:
         """Returns the path at which to write a snapshot before it is published.
 
-        An interrupted download can resume at the same path. For a local snapshot, whose digest is not known yet,
-        `meta.digest` is "".
+        An interrupted download can resume at the same path. For a local snapshot, `meta.digest` is "" because the
+        digest is not known yet.
         """
         home = self._directory / f"{_PARTIAL}{meta.term}-{meta.index}-{meta.digest[:16] or 'local'}"
         self._files.mkdir(home)
@@ -251,7 +251,7 @@ class SnapshotStore:
         """Deletes all snapshots except the newest `kept` and those that are pinned. Returns the deleted snapshots.
 
         Damaged snapshots are also deleted if at least `kept` other snapshots remain. The newest snapshot is always
-        kept. A caller that keeps only that snapshot must have verified it first.
+        kept. To keep only the newest snapshot, the caller must verify it first.
         """
         assert kept > 0
         metas = self.metas()

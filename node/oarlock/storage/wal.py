@@ -5,8 +5,8 @@ Invariants:
   therefore be torn, and a frame's watermark is the end of the previous append (safety rule 1, durability watermark).
 * After a failed write or sync, nothing more is written or acknowledged (safety rule 5, disk failures and full disks).
   A full disk does not count as such a failure, because it leaves the log unchanged.
-* Frames that recovery can read, but that no watermark confirms, are written again and synced before they are used
-  (safety rule 4, rewrite after recovery).
+* Recovery may find readable frames that no watermark confirms as durable. These frames are written again and synced
+  before they are used (safety rule 4, rewrite after recovery).
 
 Except for the read-only views, all methods may block and must be called from a single thread.
 """
@@ -80,7 +80,7 @@ class Wal:
         segment_bytes: int = SEGMENT_BYTES,
         new_nonce: NewNonce = random_nonce,
     ) -> tuple[Wal, RecoveredLog]:
-        """Reads the log in `directory` and makes everything that it read durable (rule 4, rewrite after recovery).
+        """Reads the log in `directory`, and makes all recovered frames durable (rule 4, rewrite after recovery).
 
         The directory is created if it does not exist. Raises Corrupt, NewerFormat, WalFailed or OutOfSpace. After
         OutOfSpace, no data is lost, and the caller can free some space and retry.
@@ -109,9 +109,9 @@ class Wal:
     def append(self, frames: Sequence[Frame]) -> int:
         """Appends `frames` durably with one write and one sync. Returns the number of bytes written.
 
-        Raises OutOfSpace if the disk is full; nothing was appended, and the caller can retry with the same frames.
-        Raises WalFailed, which is fatal, if the disk fails. Raises ValueError without changing anything if the frames
-        do not continue the log, which is a bug in the caller.
+        Raises OutOfSpace if the disk is full. In that case nothing was appended, and the caller can retry with the same
+        frames. Raises WalFailed, which is fatal, if the disk fails. If the frames do not continue the log, the caller
+        has a bug, and this method raises ValueError without changing anything.
         """
         self._refuse_if_failed()
         if not frames:
@@ -137,10 +137,10 @@ class Wal:
             self.append([Frame(self._hard_state)])
 
     def settle(self) -> None:
-        """Confirms the last append by writing an empty frame after it (safety rule 3, no silent truncation).
+        """Writes an empty frame whose watermark proves the last append durable (safety rule 3, no silent truncation).
 
-        Does nothing if the last append is already confirmed. Raises WalFailed, or OutOfSpace on a copy-on-write file
-        system.
+        Does nothing if a watermark already covers the last append. Raises WalFailed, or OutOfSpace on a copy-on-write
+        file system.
         """
         self._refuse_if_failed()
         if not self._settled:
@@ -150,14 +150,15 @@ class Wal:
     def prepare(self, max_bytes: int | None = None) -> bool:
         """Writes up to about `max_bytes` of the next segment in advance. Returns True once that segment is complete.
 
-        Calling this between appends with a small limit keeps zero-filling off the append path (safety rule 5, disk
-        failures and full disks). Raises WalFailed, or OutOfSpace if the caller should retry later.
+        Call this method between appends with a small limit, so that an append does not have to fill a segment with
+        zeros (safety rule 5, disk failures and full disks). Raises WalFailed, or OutOfSpace if the caller should retry
+        later.
         """
         self._refuse_if_failed()
         if self._next is not None:
             return True
         if self._preparation is None:
-            # Starting a segment that cannot fit would temporarily use up space that other writers need.
+            # If the segment cannot fit on the disk, starting it would temporarily take space from other writers.
             if self._files.free_bytes(self._directory) < self._segment_bytes:
                 raise OutOfSpace(f"not enough disk space for another log segment in {self._directory}")
             self._preparation = self._new_segment(self._segment_bytes)
@@ -251,7 +252,7 @@ class Wal:
             self._files.write_durably(handle, buffers, segment.end)
         except OSError as error:
             # A copy-on-write file system can run out of space even in a preallocated segment. A partial write is
-            # harmless, because it is beyond the end of the log, and the next attempt writes all of the data again.
+            # harmless, because it is beyond the end of the log. The next attempt writes all of the data again.
             if space := out_of_space(error, segment.path):
                 raise space from error
             raise self._poisoned(f"cannot write {segment.path}: {error}") from error

@@ -1,8 +1,8 @@
 """Defines the request and response bodies of the admin API (`/admin/*` on the peer port, 2380).
 
-Requests are validated strictly. Unknown fields are rejected so that a misspelled field is not silently ignored, and
-`true` is not accepted as a number. Unknown fields in responses are ignored, so that an older operator can read the
-responses of a newer member.
+The member validates requests strictly. It rejects unknown fields, so that a misspelled field is not silently ignored.
+It also does not accept `true` as a number. Unknown fields in responses are ignored, so that an older operator can read
+the responses of a newer member.
 """
 
 from __future__ import annotations
@@ -29,8 +29,8 @@ class State(StrEnum):
     # The log or a snapshot has damage other than a torn tail, or the state has diverged. The member must be replaced.
     CORRUPT = "Corrupt"
     OUTDATED = "Outdated"  # The log contains data that only a newer version can read. The member must be upgraded.
-    # The data is a copy from a different scope (installation of the cluster). The member contacts no peers until a
-    # quorum recovery detaches the copy from the original cluster.
+    # The data was copied from a different installation of the cluster (a different scope). The member contacts no peers
+    # until a quorum recovery turns the copy into an independent cluster.
     COPIED = "Copied"
     FROZEN = "Frozen"  # The member is frozen for a quorum recovery. It does not vote or serve requests.
     DRAINING = "Draining"  # The member is shutting down. It transfers leadership and accepts no new writes.
@@ -76,8 +76,8 @@ class RestoreModel(_Request):
     """The backup from which a new cluster is restored.
 
     `digest` is the hexadecimal SHA-256 of a backup that was uploaded to this member. If `prefix` is set, only keys with
-    that prefix are restored. If `keep_tokens` is true, the client tokens in the backup remain valid. Otherwise they are
-    all invalidated, and authentication stays enabled if it was enabled in the backup.
+    that prefix are restored. If `keep_tokens` is true, the client tokens in the backup remain valid. Otherwise all of
+    those tokens are invalidated. If authentication was enabled in the backup, it stays enabled.
     """
 
     digest: Annotated[str, Field(pattern=r"^[0-9a-f]{64}$")]
@@ -100,7 +100,7 @@ class BootstrapRequest(_Request):
 class RestoredModel(_Answer):
     """The content of a restored cluster.
 
-    `content_hash` equals the hash that `oarlock snapshot inspect` shows for the backup with the same prefix.
+    `content_hash` equals the hash that `oarlock snapshot inspect` shows when given the same backup and prefix.
     """
 
     revision: int
@@ -170,7 +170,7 @@ class ResetResponse(_Answer):
 class FreezeRequest(_Request):
     """A request to freeze a member, in order to perform or cancel a quorum recovery.
 
-    The most recent request owns the freeze, and only its `request_id` can unfreeze or recover the member.
+    The most recent freeze request owns the freeze. Only its `request_id` can be used to unfreeze or recover the member.
     """
 
     request_id: Annotated[str, Field(min_length=1, max_length=128)]
@@ -186,7 +186,10 @@ class UnfreezeRequest(_Request):
 
 
 class NotesRequest(_Request):
-    """The Pod and PVC UIDs that the operator sends to a member before it joins. The member stores and reports them."""
+    """The UIDs of a member's Pod and PVC. The operator sends them before the member joins.
+
+    The member stores the UIDs and reports them.
+    """
 
     pod_uid: str | None = None
     volume_uid: str | None = None
@@ -233,7 +236,7 @@ class QuarantineModel(_Answer):
     why: str | None = None  # removed | corrupt | stale | not-a-member | recovered, or None if no reason was recorded.
     detail: str = ""
     node_id: str | None = None  # The node ID that the data belonged to.
-    # If true, the member deletes the quarantine before the disk is full. Otherwise only an administrator deletes it.
+    # If true, the member deletes the quarantine before the disk fills up. Otherwise an administrator must delete it.
     expendable: bool = False
 
 
@@ -308,17 +311,18 @@ class StatusResponse(_Answer):
     certificate: CertificateModel | None = None  # None if the member does not use TLS or runs an older version.
     frozen_by: str | None = None  # The ID of the request that froze this member.
     recovered_from: str | None = None  # The old effective cluster ID, if the cluster was recovered on this member.
-    tokens: list[str] = []  # The `token_id` of the token that the member sends, then of other tokens that it accepts.
+    tokens: list[str] = []  # The `token_id` of each token that the member accepts. The token that it sends is first.
     # The member's scope, which is NAMESPACE/NAME under the operator. None if it has no scope or runs an older version.
     scope: str | None = None
     # The origin of the data, if the data is a copy. This field is also set if the state is Frozen or Corrupt.
     copied_from: str | None = None
-    duplicates: list[str] = []  # The node IDs of recently rejected duplicate processes and members of other scopes.
+    # The node IDs of recently rejected peers. Each was a second process with a member's node ID, or in another scope.
+    duplicates: list[str] = []
 
     def peer_urls(self) -> list[tuple[str, str]]:
         """Returns the node ID and peer URL of each configured member that a tool may contact.
 
-        Members whose URLs are in a different scope are omitted (safety rule 38, copy isolation).
+        A member is omitted if its URL belongs to a different installation (safety rule 38, copy isolation).
         """
         known = self.configuration
         members = (*known.voters, *known.learners, *known.outgoing) if known is not None else ()

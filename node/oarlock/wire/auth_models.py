@@ -15,9 +15,9 @@ Digest = Annotated[str, Field(pattern=r"^[0-9a-f]{64}$")]
 class PermissionsModel(BaseModel):
     """The permissions of a token.
 
-    `read`, `write` and `lock` list prefixes of keys and lock names, and an empty prefix matches everything. Write
-    permission includes lock permission. `call` lists commands and queries of a custom state machine, and `*` matches
-    all of them. `admin` grants every permission, including token management.
+    `read`, `write` and `lock` are lists of prefixes for keys and lock names. An empty prefix matches everything. The
+    `write` permission includes the `lock` permission. `call` lists commands and queries of a custom state machine, and
+    `*` matches all of them. `admin` grants every permission, including token management.
     """
 
     model_config = ConfigDict(extra="forbid", frozen=True, strict=True)
@@ -62,8 +62,8 @@ class TokensResponse(BaseModel):
 class AuthRequest(BaseModel):
     """A request to enable or disable authentication.
 
-    Every request that enables authentication also issues an administrator token, even if authentication is already
-    enabled. An existing token with the same name is revoked.
+    A request to enable authentication always issues an administrator token, even if authentication is already enabled.
+    An existing token with the same name is revoked.
     """
 
     model_config = ConfigDict(extra="forbid", frozen=True, strict=True)

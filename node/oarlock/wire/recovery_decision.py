@@ -4,13 +4,13 @@ This module implements the checks of safety rule 37 (quorum recovery), and perfo
 
 A recovery freezes all members twice. If every response of the second round has `before` set, no other recovery has
 frozen a member in between. `decide_recovery` evaluates these responses. Before the new cluster is created, every frozen
-member is told whose data was chosen. recovery_steps.py implements these steps.
+member is told which member's data was chosen. recovery_steps.py implements these steps.
 
 Invariants:
-* Every member of every configuration that may be active is either frozen or permanently gone. No members are therefore
-  left that could form a quorum or be used for a second recovery.
-* The chosen member has every acknowledged write that any surviving member has.
-* No cluster is started alongside a cluster that an earlier recovery may have created.
+* In every configuration that may be active, each member is either frozen or permanently gone. No remaining members can
+  therefore form a quorum or be used for a second recovery.
+* If any surviving member has an acknowledged write, the chosen member has that write too.
+* If an earlier recovery may have created a cluster, no second cluster is started.
 """
 
 from __future__ import annotations
@@ -26,9 +26,10 @@ class RecoveryDecision(NamedTuple):
     returned: tuple[str, ...]  # The IDs of members that were declared gone but responded.
     contested: tuple[str, ...]  # The IDs of members that another recovery had frozen. Freeze all members again.
     silent: tuple[str, ...]  # The URLs that did not respond and that are not in any possibly active configuration.
-    # The IDs of members that are not frozen, and from whose data an earlier recovery may have created a cluster.
+    # The IDs of members that an earlier recovery chose, but that are not frozen. That recovery may have created a
+    # cluster from their data.
     chosen: tuple[str, ...]
-    unreadable: tuple[FrozenResponse, ...]  # Members with unreadable logs, which may have contained later writes.
+    unreadable: tuple[FrozenResponse, ...]  # Members with unreadable logs. Those logs may have contained later writes.
     survivor: FrozenResponse | None  # The member whose data will be used, or None if no member's data is readable.
 
     @property
@@ -38,18 +39,18 @@ class RecoveryDecision(NamedTuple):
 
     @property
     def outdated(self) -> tuple[FrozenResponse, ...]:
-        """The members whose logs are intact and may contain later writes, but can be read only by a newer version."""
+        """The members whose logs only a newer version can read. Those logs are intact, and may contain later writes."""
         return tuple(one for one in self.unreadable if one.outdated)
 
 
 def decide_recovery(
     frozen: Sequence[FrozenResponse], gone: Collection[str], silent: Iterable[str] = (), *, start_over: bool = False
 ) -> RecoveryDecision:
-    """Chooses the survivor, which is the frozen member whose data is used, and lists whatever blocks the recovery.
+    """Chooses the frozen member whose data will be used (the survivor), and lists anything that blocks the recovery.
 
-    `gone` lists the IDs of members that will never run again, either because their disks are lost or because an
-    administrator says so. `silent` lists the peer URLs that did not respond. `start_over` is an administrator's
-    confirmation that no earlier recovery created a cluster, or that any such cluster is also lost.
+    `gone` lists the IDs of members that will never run again. Either their disks are lost, or an administrator has
+    declared them gone. `silent` lists the peer URLs that did not respond. With `start_over`, an administrator confirms
+    that no earlier recovery created a cluster, or that any such cluster is also lost.
 
     Raises ValueError if the members belong to different clusters.
     """
@@ -71,7 +72,10 @@ def decide_recovery(
 
 
 def in_force(frozen: Iterable[FrozenResponse]) -> list[ConfigurationModel]:
-    """Returns the latest configuration that any member knows to be committed, and all later configurations in any log.
+    """Returns the configurations that may be active.
+
+    The result includes the latest configuration that any member knows to be committed. It also includes all later
+    configurations in any member's log.
 
     An earlier configuration cannot form a quorum anymore, because a majority of its voters has received the
     configuration that replaced it.
@@ -85,7 +89,7 @@ class Clusters(NamedTuple):
     """The clusters that a set of members belongs to, identified by effective cluster ID."""
 
     oldest: tuple[str, ...]  # The clusters that were not recovered from another cluster in the set.
-    successors: dict[str, str]  # Maps each old cluster that still has members in the set to its recovered cluster.
+    successors: dict[str, str]  # Maps an old cluster to the cluster recovered from it, if both have members in the set.
 
 
 def clusters_of(statuses: Sequence[StatusResponse]) -> Clusters:
@@ -103,7 +107,8 @@ def members_of(configuration: ConfigurationModel) -> tuple[MemberModel, ...]:
 def _up_to_date(one: FrozenResponse) -> tuple[int, int, str]:
     """Returns a sort key that orders logs by Raft's election restriction (paper 5.4.1).
 
-    The commit index is not used, because an acknowledged write may be beyond every frozen member's commit index.
+    The commit index is not used, because an acknowledged write may have a higher index than any frozen member's commit
+    index.
     """
     return one.last_term, one.last_index, one.node_id
 

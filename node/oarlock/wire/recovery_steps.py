@@ -71,7 +71,7 @@ class StepResults(NamedTuple):
 
 
 def survey(urls: Iterable[str]) -> RecoverySteps[dict[str, StatusResponse | AdminFailure]]:
-    """Returns the status of the members at `urls`, and of the members that their configurations list."""
+    """Returns the status of the members at `urls`, and of all other members in their configurations."""
     found: dict[str, StatusResponse | AdminFailure] = {}
     queue = list(urls)
     while queue:
@@ -88,7 +88,7 @@ def survey(urls: Iterable[str]) -> RecoverySteps[dict[str, StatusResponse | Admi
 
 
 def freeze(request_id: str, cluster_id: str, urls: Iterable[str]) -> RecoverySteps[StepResults]:
-    """Freezes the cluster's members at `urls`, and the members that their logs list.
+    """Freezes the cluster's members at `urls`, and all other members that are listed in their logs.
 
     This step then freezes all of them again, to detect whether another recovery has frozen a member in the meantime
     (see `decide_recovery`).
@@ -116,7 +116,10 @@ def freeze(request_id: str, cluster_id: str, urls: Iterable[str]) -> RecoverySte
 
 
 def confirmed_leader(found: Mapping[str, StatusResponse | AdminFailure]) -> RecoverySteps[str | None]:
-    """Returns the node ID of a leader that a quorum confirms, or None. With such a leader, no recovery is needed."""
+    """Returns the leader's node ID if a quorum confirms its leadership, and None otherwise.
+
+    If a leader is confirmed, the cluster needs no recovery.
+    """
     for url, status in found.items():
         if isinstance(status, StatusResponse) and status.role is Role.LEADER:
             said = yield AdminCall(url, f"/admin/barrier?timeout_seconds={BARRIER_SECONDS}", None, BarrierResponse)
@@ -167,9 +170,9 @@ def cancel(
 ) -> RecoverySteps[dict[str, AdminFailure]]:
     """Unfreezes the members, unless their cluster may already have been recovered. Returns the failures by peer URL.
 
-    If a leader has a quorum without the frozen members, they are unfrozen directly. Otherwise this request first takes
-    over the freeze on every member, so that no other request can still recover a member. Such a recovery would create a
-    new cluster that runs alongside the unfrozen members.
+    If a leader has a quorum without the frozen members, those members are unfrozen directly. Otherwise this request
+    first takes over the freeze on every member, so that no other request can complete a recovery. Such a recovery would
+    create a new cluster that runs alongside the unfrozen members.
     """
     found = yield from survey(urls)
     statuses = {url: one for url, one in found.items() if isinstance(one, StatusResponse)}
