@@ -23,7 +23,7 @@ from oarlock.service.auth import Caller
 from oarlock.typed import TypedMachine
 
 FOR_EVERYBODY = ("/v1/status", "/v1/cluster")
-"""The FastAPI routes that accept any valid token. The other ones require an administrator's token."""
+"""The FastAPI routes that accept any valid token. All other FastAPI routes require an administrator's token."""
 
 
 class ClientApp:
@@ -54,8 +54,8 @@ class ClientApp:
 
     def knows_caller(self, scope: Scope) -> bool:
         """Returns False if authentication is enabled and the token is missing or unknown. Such a request takes the
-        ASGI path instead of the fast path, because the token may be new and only the ASGI path can wait for this
-        member to apply the token's creation."""
+        ASGI path instead of the fast path. The token may be new, and only the ASGI path can wait until this member has
+        applied the log entry that creates the token."""
         if not self._node.auth.state.on:
             return True
         for name, value in scope["headers"]:

@@ -29,7 +29,8 @@ from oarlock.wire.client_models import ClientStatusResponse, ClusterResponse
 
 DESCRIPTION = (
     "A durable, linearizable key-value store. Any member can serve any request. Errors are returned as problem details"
-    " (RFC 9457), whose `outcome` is `not_applied` if the request will never take effect, and `unknown` if it may."
+    " (RFC 9457). An error's `outcome` is `not_applied` if the request will never take effect. It is `unknown` if the"
+    " request may take effect."
 )
 TAGS = {
     "Status": "Inspect the state of a member and the membership of its cluster.",
@@ -90,7 +91,8 @@ def client_app(node: Node, limits: Limits, common: Callable[[], Headers]) -> Fas
         dependencies=[no_parameters],
     )
     async def cluster() -> Response:
-        """Returns the voters and learners with their URLs, and the leader, as currently known to this member."""
+        """Returns this member's current view of the cluster: the leader, and the voters and learners with their
+        URLs."""
         return json_response(cluster_response(node.status()), _as_text(common()))
 
     @app.get(
@@ -139,7 +141,8 @@ def client_app(node: Node, limits: Limits, common: Callable[[], Headers]) -> Fas
 
 
 def other_machine(name: str) -> str:
-    """Returns the error message for a route of a different state machine. `name` is empty for the key-value store."""
+    """Returns the error message for a route that belongs to a different state machine than the cluster runs. `name` is
+    empty if the cluster runs the key-value store."""
     if name:
         return (
             f"this cluster runs the state machine {name}, not the key-value store;"

@@ -187,8 +187,8 @@ _REDIRECT = _query(
 _CONSISTENCY = _query(
     "consistency",
     {"type": "string", "enum": ["linearizable", "stale"], "default": "linearizable"},
-    "A `linearizable` read sees every write that was acknowledged before it started. A `stale` read uses this member's"
-    " local state, which may be out of date.",
+    "A `linearizable` read sees every write that was acknowledged before the read started. A `stale` read uses this"
+    " member's local state, which may be out of date.",
 )
 _REVISION = _query("revision", {"type": "integer", "minimum": 1}, "Read the store as it was at this revision.")
 _MIN_REVISION = _query(
@@ -205,7 +205,7 @@ _IDEMPOTENCY = _header(
 _TOKEN = _header("If-Match", 'The fencing token, in quotes, such as `"42"`.')
 _FENCE = _header(
     "Oarlock-Fence",
-    "A lock's name and fencing token, as `NAME;TOKEN`. The write fails with 412 unless that token holds the lock.",
+    "A lock's name and fencing token, as `NAME;TOKEN`. The write fails with 412 unless that is the holder's token.",
 )
 _PROBLEM = {"description": PROBLEM_DESCRIPTION, "content": {PROBLEM: _json("Problem")["application/json"]}}
 
@@ -229,7 +229,7 @@ _DELETE_BELOW: Schema = {
 }
 _HEARTBEAT = _header(
     "Oarlock-Heartbeat",
-    "The longest time, from 1 to 60 seconds, for which the member may send nothing. After this time, a stream sends a"
+    "The longest time, from 1 to 60 seconds, for which the member may stay silent. After this time, a stream sends a"
     " progress message, and a waiting request returns 202.",
 )
 _WAITING = (
@@ -257,7 +257,7 @@ CALLS = (
         tag="Leases",
         summary="Grant a lease",
         description="Creates a lease and returns its ID. The lease expires after `ttl_seconds` unless it is renewed"
-        " with keepalives. Keys that are attached to the lease are then deleted.",
+        " with keepalives. When the lease expires, its keys are deleted.",
         returns="The lease's ID and time to live.",
         body=GrantBody,
         parameters=(_IDEMPOTENCY,),
@@ -326,7 +326,7 @@ CALLS = (
         "/v1/compact",
         tag="Keys",
         summary="Compact the history",
-        description="Discards the history before `revision`. Reads and watches of earlier revisions then return 410."
+        description="Discards the history before `revision`. A read or a watch of an earlier revision then returns 410."
         " With authentication, this requires an administrator's token.",
         returns="The new compaction revision.",
         body=CompactBody,
@@ -348,8 +348,8 @@ CALLS = (
         tag="Locks",
         summary="Acquire a lock",
         description="Acquires the lock and returns a fencing token, which increases with each holder. If the lock is"
-        " held, the request waits in a first-in, first-out queue for up to `wait_seconds`, and then"
-        " returns 409.",
+        " held, the request waits in a first-in, first-out queue. It returns 409 if the lock is not acquired within"
+        " `wait_seconds`.",
         returns="The lock was acquired. The body contains the fencing token and the lease ID.",
         body=LockBody,
         parameters=_WAITING,
@@ -360,8 +360,8 @@ CALLS = (
         "/v1/locks/{name}",
         tag="Locks",
         summary="Get the holder and queue of a lock",
-        description="Returns the current holder of the lock, or null if the lock is free, and the clients that are"
-        " waiting for it.",
+        description="Returns the current holder of the lock, and the clients that are waiting for the lock. The holder"
+        " is null if the lock is free.",
         returns="The holder and the queue.",
         parameters=(_CONSISTENCY,),
     ),
@@ -391,8 +391,8 @@ CALLS = (
         tag="Elections",
         summary="Campaign in an election",
         description="Makes the client the leader of the election, and publishes its `value`. If there is already a"
-        " leader, the request waits in a queue for up to `wait_seconds`, and then returns 409. To remain"
-        " the leader, renew the returned lease.",
+        " leader, the request waits in a queue. It returns 409 if the client is not elected within `wait_seconds`. To"
+        " remain the leader, renew the returned lease.",
         returns="The client is the leader. The body contains the fencing token and the lease ID.",
         body=CampaignBody,
         parameters=_WAITING,
@@ -448,7 +448,7 @@ def _key_operations() -> Schema:
     octets = {"application/octet-stream": {"schema": {"type": "string", "format": "binary"}}}
     found = {"description": "The key's value.", "headers": etag, "content": {**octets, **_json("KeyResponse")}}
     written = {"headers": etag, "content": _json("PutResponse")}
-    none_match = _header("If-None-Match", "With `*`, only create the key, and return 412 if it already exists.")
+    none_match = _header("If-None-Match", "With `*`, create the key only if it does not exist. Otherwise return 412.")
     unchanged = _header("If-None-Match", "Return 304 if the key's current ETag is one of these ETags.")
     wait = _query(
         "wait_revision",
@@ -471,7 +471,8 @@ def _key_operations() -> Schema:
             "tags": ["Keys"],
             "summary": "Write a key",
             "description": "Creates or replaces a key. The request body is stored unchanged as the value, and can be up"
-            " to 1.5 MiB. Use `If-Match` for a compare-and-swap, and `If-None-Match: *` to only create the key.",
+            " to 1.5 MiB. Use `If-Match` for a compare-and-swap. Use `If-None-Match: *` to create the key only if it"
+            " does not exist.",
             "operationId": "put_key",
             "parameters": [_KEY_B64, _REDIRECT, lease, ttl, _IF_MATCH, none_match, _IDEMPOTENCY, _FENCE],
             "requestBody": {"required": True, "content": octets},
@@ -522,9 +523,9 @@ def _list_operation() -> Schema:
     return {
         "tags": ["Keys"],
         "summary": "List keys",
-        "description": "Returns one page of keys in byte order. While `more` is true, the URL in `next` and in the"
-        " `Link` header continues the list at the same revision. With `Accept: application/x-ndjson`, the response"
-        " streams all keys, one per line.",
+        "description": "Returns one page of keys in byte order. While `more` is true, the URL in `next` continues the"
+        " list at the same revision. The `Link` header contains the same URL. With `Accept: application/x-ndjson`, the"
+        " response streams all keys, one per line.",
         "operationId": "list_keys",
         "parameters": [
             _query("prefix", {"type": "string"}, "List only keys with this prefix. The default is all keys."),

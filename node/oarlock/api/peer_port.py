@@ -30,7 +30,8 @@ STATUS: Final = "/admin/status"
 
 
 class PeerApp:
-    """Dispatches requests on the peer port: `/raft/*` to the transport, and most others to the admin application."""
+    """Dispatches requests on the peer port. `/raft/*` goes to the transport, and most other paths go to the admin
+    application."""
 
     def __init__(self, node: Node, limits: Limits, counts: HttpCounts, *, certified: bool = False) -> None:
         """If `certified` is True, a peer must present its own certificate to use `/raft/*`."""
@@ -72,8 +73,8 @@ class _Status:
 
 
 class RequireCertificate:
-    """Requires a peer's certificate to be valid for the host that the peer advertises in its peer handshake. A
-    certificate that the same CA issued to a client is therefore not sufficient."""
+    """Requires a peer's certificate to be valid for the host that the peer advertises in its peer handshake. A client's
+    certificate is therefore not sufficient, even if the same CA issued it."""
 
     def __init__(self, app: App) -> None:
         self._app = app
@@ -99,7 +100,7 @@ class _Split:
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if scope["path"].startswith("/raft/"):
-            scope[UNTIL_CLOSED] = True  # A crashed peer closes its connection, which must be detected immediately.
+            scope[UNTIL_CLOSED] = True  # When a peer crashes, its closed connection must be detected immediately.
             scope[DIRECT_KEY] = scope[SCOPE_KEY].write if SCOPE_KEY in scope else None
             await self._raft(scope, receive, send)
         elif scope["path"].startswith(BACKUPS) and scope["method"] == "PUT":

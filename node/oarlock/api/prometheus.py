@@ -60,7 +60,7 @@ class MemberCollector(Collector):
         yield from _peers(self._node)
         if isinstance(self._node.machine, TypedMachine):
             yield from _commands(self._node.machine)
-        text = "Log lines that were dropped because the log output was not being read or a disk was full"
+        text = "Log lines that were dropped because nothing was reading the log output, or because a disk was full"
         yield _counter("oarlock_log_lines_dropped", text, stdio.dropped_lines())
 
 
@@ -92,7 +92,7 @@ def _raft(node: Node, status: NodeStatus) -> Iterator[Metric]:
     text = "1 for the member's current state, 0 for the other states"
     yield _one_hot("oarlock_member_state", text, "state", [s.value for s in State], status.state)
     yield _gauge("oarlock_member_ready", "1 if the readiness probe succeeds", float(status.ready))
-    text = "Node IDs for which a duplicate process or a member of another scope was rejected in the last five minutes"
+    text = "Node IDs rejected in the last five minutes because of a second process with that ID, or a different scope"
     yield _gauge("oarlock_peer_duplicates", text, len(status.duplicates))
     yield _gauge("oarlock_raft_term", "The member's current Raft term", status.term)
     text = "1 for the member's current Raft role, 0 for the other roles"
@@ -132,7 +132,7 @@ def _raft(node: Node, status: NodeStatus) -> Iterator[Metric]:
     yield _histogram(
         "oarlock_raft_commit_latency_seconds", "Time from proposal to commit, on the leader", counters.commit_latency
     )
-    text = "Messages received from peers that violate the Raft protocol"
+    text = "Peer messages that violated the Raft protocol"
     seen = core.remote_errors if core else {}
     yield _reasons("oarlock_raft_remote_errors", text, "kind", dict.fromkeys(REMOTE_ERRORS, 0) | seen)
     yield _gauge("oarlock_store_revision", "The current revision of the store", status.revision)
@@ -145,7 +145,7 @@ def _raft(node: Node, status: NodeStatus) -> Iterator[Metric]:
         yield _gauge("oarlock_certificate_expires_timestamp_seconds", text, node.credentials.shown.until.timestamp())
     yield _gauge("oarlock_access_rights", "1 if authentication is enabled", float(node.auth.state.on))
     yield _gauge("oarlock_tokens", "Number of client tokens", len(node.auth.state.tokens))
-    yield _gauge("oarlock_commands_in_flight_bytes", "Bytes of writes that await a result, including overhead", waiting)
+    yield _gauge("oarlock_commands_in_flight_bytes", "Bytes of pending write requests, including overhead", waiting)
     yield _counter("oarlock_commands_refused", "Commands that were rejected and not applied", counters.commands_refused)
     yield _counter("oarlock_reads", "Linearizable reads that this member has received", counters.reads)
     waiting = node.driver.replica.waiting_reads if node.driver is not None else 0
@@ -156,7 +156,7 @@ def _raft(node: Node, status: NodeStatus) -> Iterator[Metric]:
 
 
 def _quorum(node: Node, status: NodeStatus) -> Iterator[Metric]:
-    """Yields the leader's view of the quorum, which also covers members that can no longer be scraped."""
+    """Yields the leader's view of the quorum. This view also covers members that can no longer be scraped."""
     answers = GaugeMetricFamily(
         "oarlock_raft_peer_in_contact", "On the leader: 1 if the peer responds, otherwise 0", labels=["peer"]
     )
@@ -180,7 +180,7 @@ def _quorum(node: Node, status: NodeStatus) -> Iterator[Metric]:
 def _leader_contact_age(node: Node, status: NodeStatus) -> float:
     """Returns the time since the last contact with a leader, or NaN before Raft has started.
 
-    If there was no contact, the time counts from the start of Raft, so that an alert also fires for a member that has
+    If there was no contact, the time counts from the start of Raft. An alert therefore also fires for a member that has
     never found a leader.
     """
     if status.leader_contact_age_seconds is not None:
@@ -200,7 +200,7 @@ def _storage(node: Node, status: NodeStatus) -> Iterator[Metric]:
     )
     yield _gauge(
         "oarlock_wal_cut_bytes",
-        "Bytes of an incomplete write that were removed from the log at the last startup",
+        "Bytes removed from the log at the last startup because a write was incomplete",
         storage.cut_bytes,
     )
     yield _gauge("oarlock_storage_free_bytes", "Free space on the volume, excluding reserved space", storage.free_bytes)
@@ -298,8 +298,8 @@ def _peers(node: Node) -> Iterator[Metric]:
     yield _counter(
         "oarlock_peer_streams_stalled", "Streams closed because a peer stopped reading", counters.streams_stalled
     )
-    yield _reasons("oarlock_peer_messages_dropped", "Messages to peers that were not sent", "reason", counters.dropped)
-    text = "Connections and frames from peers that this member rejected"
+    yield _reasons("oarlock_peer_messages_dropped", "Peer messages dropped before sending", "reason", counters.dropped)
+    text = "Peer connections and frames that this member rejected"
     yield _reasons("oarlock_peer_rejected", text, "reason", counters.rejected)
     yield _reasons("oarlock_peer_refused", "Connections that a peer rejected", "code", counters.refused)
 
@@ -307,8 +307,8 @@ def _peers(node: Node) -> Iterator[Metric]:
 def _reasons(name: str, text: str, label: str, counts: Mapping[str, int]) -> Metric:
     """Returns a counter with one series for each reason. Reasons are constants in this code, never text from a peer.
 
-    Reasons that should never occur are exported as zero from the start, because `rate()` misses the first event of a
-    series that appears only with that event.
+    Some reasons should never occur, and their series are exported as zero from the start. If a series appeared only
+    with its first event, `rate()` would miss that event.
     """
     family = CounterMetricFamily(name, text, labels=[label])
     for reason, times in sorted(counts.items()):

@@ -1,7 +1,7 @@
 """Runs the HTTP servers of the client port, the peer port and the metrics port in one event loop.
 
-* The sockets are bound before the member starts. A port that is in use is therefore detected immediately, and the
-  startup probe succeeds while the log is still being replayed.
+* The sockets are bound before the member starts, so a port conflict is detected immediately. The startup probe can also
+  succeed while the log is still being replayed.
 * uvicorn's signal handling is disabled, because the program that runs the member decides how to handle signals.
 """
 
@@ -30,8 +30,8 @@ from oarlock.runtime.node import Node
 from oarlock.tls import Mode
 
 BACKLOG = 2048
-GRACE_SECONDS = 2  # How long responses in progress may take to finish at shutdown.
-# Accepted connections inherit TCP keepalive from their listener. A client that vanished is noticed after two minutes.
+GRACE_SECONDS = 2  # At shutdown, a response in progress has this long to finish.
+# Accepted connections inherit TCP keepalive from their listener. A vanished client is detected after two minutes.
 KEEPALIVE = {"idle_seconds": 60, "interval_seconds": 15, "probes": 4}
 
 
@@ -49,7 +49,8 @@ class Listeners:
 
 
 def bind(host: str, port: int) -> socket.socket:
-    """Returns a listening TCP socket. An empty `host` means all addresses. Raises OSError, which names the address."""
+    """Returns a listening TCP socket. An empty `host` means all addresses. On failure, raises an OSError that names the
+    address."""
     everywhere = "::" if socket.has_dualstack_ipv6() else "0.0.0.0"
     try:
         family, kind, protocol, _, address = socket.getaddrinfo(
@@ -99,7 +100,7 @@ class _Server(uvicorn.Server):
         self.started = True
 
     async def shutdown(self, sockets: list[socket.socket] | None = None) -> None:
-        """Hands newly accepted connections to uvicorn first, because it closes only the connections that it tracks."""
+        """First hands newly accepted connections to uvicorn, because uvicorn closes only connections that it tracks."""
         for acceptor in self.servers:
             acceptor.close()
             await acceptor.wait_closed()
@@ -117,7 +118,7 @@ class _Server(uvicorn.Server):
 
 
 class Servers:
-    """The servers of the three ports. `stop` gives responses in progress a short time to finish, then closes them."""
+    """The servers of the three ports. `stop` waits briefly for any responses in progress, then closes the servers."""
 
     def __init__(self, servers: list[tuple[_Server, socket.socket]]) -> None:
         self._servers = servers

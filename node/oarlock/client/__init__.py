@@ -9,8 +9,8 @@
         with store.lock("nightly", ttl=10) as lock: ...                          # renewed in the background
         store.do("transfer", source="ann", target="bob", amount=5)               # a custom state machine's command
 
-`AsyncClient` has the same methods for asyncio. Every write carries an idempotency key, so the client can retry it on
-other members until the timeout expires without applying it twice. A failed call raises `oarlock.Error`. This package
+`AsyncClient` has the same methods for asyncio. The client retries a write on other members until the timeout expires.
+Every write carries an idempotency key, so it is never applied twice. A failed call raises `oarlock.Error`. This package
 imports none of the server's modules.
 """
 

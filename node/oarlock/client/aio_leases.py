@@ -1,7 +1,7 @@
 """Implements the leases, locks and elections of `AsyncClient`.
 
-The release of a lease or a lock runs in its own task. If the task that runs the `async with` block is canceled, the
-cancellation is delayed until the release is complete, but for no longer than INTERRUPTED_SECONDS.
+The release of a lease or a lock runs in its own task. If an `async with` block is canceled, the cancellation is delayed
+until the release is complete. The delay is at most INTERRUPTED_SECONDS.
 """
 
 from __future__ import annotations
@@ -112,9 +112,10 @@ class Lease(LeaseBlock):
 class Lock(Lease, LockBlock):
     """A lock that is held during an `async with` block. `AsyncClient.lock` creates it.
 
-    The lock is renewed like a `Lease`, and leaving the block raises `Lost` if the lock was lost in the meantime. The
-    block is not interrupted when that happens, so protect each write: pass `fence=lock` to writes to this cluster, and
-    pass `token` to an external system that rejects tokens lower than the highest one that it has seen.
+    The lock is renewed like a `Lease`, and leaving the block raises `Lost` if the lock was lost in the meantime. Losing
+    the lock does not interrupt the block, so you must protect each write. When you write to this cluster, pass
+    `fence=lock`. When you write to an external system, pass `token`. That system must reject any token that is lower
+    than the highest token it has seen.
     """
 
     def __init__(

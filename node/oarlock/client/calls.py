@@ -25,10 +25,11 @@ from oarlock.client.retries import Retrier, Steps, WriteIdentity, sent_at, uuid7
 __all__ = ["JSON", "TIMEOUT_SECONDS", "Calls", "FenceSource", "KeyListing", "LockEntry", "uuid7"]
 
 TIMEOUT_SECONDS = 10.0
-# A keepalive or a release has time for this many attempts per TTL, to reach a healthy member before the lease expires.
+# A keepalive or a release gets this many attempts per TTL, so that it reaches a healthy member before the lease
+# expires.
 ATTEMPTS_PER_TTL = 8
-# A keepalive is retried for the duration of a Raft election even if the TTL is shorter, because a new leader restarts
-# the TTL.
+# A keepalive is retried for the duration of a Raft election, even if the TTL is shorter. The retry can still succeed,
+# because a new leader restarts the TTL.
 ELECTION_SECONDS = 4.0
 JSON = {"content-type": "application/json"}
 
@@ -174,7 +175,7 @@ class Calls:
         return (yield from self.send(method, last, content, headers, **options))
 
     def leave(self, kind: str, place: LockEntry, write: WriteIdentity, ttl: float) -> Steps[bool]:
-        """Releases a lock. Returns False if the fencing token in `place` no longer held the lock."""
+        """Releases a lock. Returns False if the lock was no longer held with the fencing token in `place`."""
         options = {"write": write, "longest": ttl / ATTEMPTS_PER_TTL}
         answer = yield from self.send_to_lock("DELETE", kind, place.name, b"", _if_token(place), **options)
         return found(answer, "stale_fence")

@@ -1,14 +1,14 @@
 """Defines the client that the `oarlock` CLI commands use. It is not part of the public API.
 
-`CommandClient` is a `Client`, and the calls that it inherits retry until their timeout. Its methods `read` and `write`
-instead follow the retry rules that docs/guides/command-line.md documents for `get`, `put`, `delete`, `list` and
+`CommandClient` is a `Client`, and its inherited methods retry until their timeout. Its own methods `read` and `write`
+follow different retry rules. docs/guides/command-line.md documents these rules for `get`, `put`, `delete`, `list` and
 `token`:
 
 * A write goes to the next member only if it was never sent, has an idempotency key, or was certainly not applied
   according to safety rule 8 (write outcomes).
-* A request that is safe to repeat gets a fixed number of rounds. Each round tries every endpoint.
+* If a request is safe to repeat, it gets a fixed number of rounds. Each round tries every endpoint.
 * With several endpoints, members are probed first, so an unresponsive member delays the request by only a second.
-* A wrong URL is reported immediately, because neither time nor another member corrects it.
+* A wrong URL is reported immediately, because waiting or trying another member would not correct it.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ ROUNDS = 4  # how often all endpoints are tried for a request that may be repeat
 PAUSE_SECONDS = 0.5  # multiplied by the number of failed rounds
 RETRY_SECONDS = 30.0  # No further round starts after this time.
 PROBE_SECONDS = (1.0, 3.0)  # Probe timeouts. The second is for slow networks, and is used only if no member responded.
-RECORDED = (404, 409, 412)  # A repeated write gets these errors only if its first attempt changed nothing either.
+RECORDED = (404, 409, 412)  # If a retried write gets one of these errors, its first attempt also changed nothing.
 TEMPORARY = (429, *GATEWAY)  # Another member, or a later attempt, may succeed.
 
 
@@ -76,7 +76,8 @@ class CommandClient(Client):
         headers: Mapping[str, str] | None = None,
         idempotent: bool = False,
     ) -> httpx.Response:
-        """Sends a write. An unknown outcome is retried only if the write is `idempotent` or has an idempotency key."""
+        """Sends a write. After an unknown outcome, retries only if the write is `idempotent` or has an idempotency
+        key."""
         headers = headers or {}
         repeat = idempotent or "idempotency-key" in headers
         return self._request(method, path, content, headers, write=True, repeat=repeat)
@@ -93,7 +94,7 @@ class CommandClient(Client):
                 unused.close()
 
     def ordered_urls(self) -> list[str]:
-        """Returns the URLs in the given order, but with those that failed the initial probe or timed out at the end."""
+        """Returns the URLs in the given order. A URL moves to the end if it failed the initial probe or timed out."""
         if self._ordered is None:
             with self.connection() as http:
                 self._ordered = _responsive_first(self._urls, http)
@@ -146,8 +147,8 @@ class CommandClient(Client):
 def _responsive_first(urls: list[str], client: httpx.Client) -> list[str]:
     """Returns the URLs in the given order, except that URLs which fail a probe come last.
 
-    A member whose process is suspended accepts connections but never responds. A request to that member would wait for
-    its whole timeout, and a write would end with an unknown outcome.
+    If a member's process is suspended, the member accepts connections but never responds. A request to that member
+    would wait for its whole timeout, and a write would end with an unknown outcome.
     """
     for seconds in PROBE_SECONDS if len(urls) > 1 else ():
         failed: list[str] = []

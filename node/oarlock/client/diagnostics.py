@@ -50,8 +50,8 @@ def _problem(response: httpx.Response) -> dict[str, Any] | None:
 def check_port(url: str, response: httpx.Response, *, admin: bool = False, write: bool = False) -> None:
     """Raises WrongEndpoint if the response shows that `url` is the wrong port of a member, or not a member at all.
 
-    Raises CallError for the error page of a proxy that cannot reach the member. With `admin`, `url` should be a peer
-    port, whose responses have no Oarlock-Member header. Otherwise it should be a client port.
+    Raises CallError for the error page of a proxy that cannot reach the member. `url` should be a peer port if `admin`
+    is True, and a client port otherwise. The responses of a peer port have no Oarlock-Member header.
     """
     problem = _problem(response) if response.status_code >= 400 else None
     code = problem["code"] if problem is not None else ""
@@ -60,7 +60,7 @@ def check_port(url: str, response: httpx.Response, *, admin: bool = False, write
         text = f"{url} is the wrong port of a member: this command takes {wanted}"
         if (path := httpx.URL(url).path) != "/":
             surplus = "/v1" if path.endswith("/v1") else path
-            text = f"{url} has no such route: remove {surplus} from the URL, or check that the proxy removes it"
+            text = f"{url} has no such route: remove {surplus} from the URL, or check that the proxy removes that path"
         elif not admin and problem is not None:
             text += f". The member reports: {problem.get('detail')}"
         raise WrongEndpoint(text, reason="wrong_url")
@@ -71,7 +71,7 @@ def check_port(url: str, response: httpx.Response, *, admin: bool = False, write
 
 
 def foreign_server(url: str, response: httpx.Response, *, write: bool) -> CallError:
-    """Returns the error for a response that does not come from a member, but from a web server or a proxy."""
+    """Returns the error for a response that comes from a web server or a proxy instead of a member."""
     kind = response.headers.get("content-type", "no content type").partition(";")[0]
     text = f"{url} did not respond like an Oarlock member: it returned HTTP {response.status_code} with {kind}"
     if "location" in response.headers:
@@ -101,7 +101,7 @@ def connect_failed(url: str, error: httpx.HTTPError, *, write: bool = False) -> 
 
 
 def no_response(url: str, error: httpx.HTTPError, *, write: bool = False) -> CallError:
-    """Returns the error for a request that was sent but got no response, so that its outcome is unknown."""
+    """Returns the error for a request that was sent but got no response. The outcome of such a request is unknown."""
     end = f". {UNKNOWN_SENTENCE}" if write else ""
     text = f"{url} did not respond: {_why(error)}"
     if isinstance(error, (httpx.ReadError, httpx.RemoteProtocolError)) and speaks_tls(url):

@@ -1,7 +1,7 @@
 """Encodes the user's keys, names and values for URLs, headers and JSON so that they arrive unchanged.
 
-Proxies decode and normalize paths, and httpx removes dot segments. A key or name that a proxy or httpx would change is
-sent as base64 in the query instead.
+Proxies decode and normalize paths, and httpx removes dot segments. If a proxy or httpx would change a key or name in
+the path, it is sent as base64 in the query instead.
 """
 
 from __future__ import annotations
@@ -23,7 +23,8 @@ _LEASE = re.compile(r"[0-9A-Fa-fXx]+")
 
 
 def to_bytes(value: str | bytes | bytearray | memoryview) -> bytes:
-    """Surrogate escapes, which Python uses for undecodable file names and arguments, become the original bytes."""
+    """Converts a value to bytes. Python represents undecodable file names and arguments with surrogate escapes, and
+    these escapes become the original bytes."""
     if isinstance(value, str):
         return value.encode("utf-8", "surrogateescape")
     if not isinstance(value, (bytes, bytearray, memoryview)):

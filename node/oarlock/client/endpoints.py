@@ -13,7 +13,7 @@ from oarlock.urls import is_base_url
 
 DEFAULT_ENDPOINTS = "http://127.0.0.1:2379"
 AVOID_SECONDS = 30.0
-"""An endpoint that let a request time out is tried last for this long, even if it is the leader."""
+"""After a request times out, its endpoint is tried last for this long, even if that endpoint is the leader."""
 
 _CREDENTIALS = re.compile(r"(?<=//)[^/]*@|^[^/]*@")
 
@@ -46,7 +46,7 @@ class Endpoints:
 
     @property
     def confirmed(self) -> bool:
-        """True if a member has ever responded, which means that a failure is an outage rather than a wrong address."""
+        """True if a member has ever responded. A failure then indicates an outage rather than a wrong address."""
         return bool(self._members)
 
     def is_member(self, url: str) -> bool:

@@ -3,7 +3,7 @@
 One such acquisition is called a claim. Invariants:
 
 * An acquisition may be interrupted at any step. A claim records each write before sending it, so `release` can always
-  undo the write. `release` repeats the write with the same idempotency key to learn the lease ID, and then revokes that
+  undo the write. To learn the lease ID, `release` repeats the write with the same idempotency key. It then revokes that
   lease.
 * A lease's TTL is counted from the moment at which the request was sent, never from the response.
 * A claim belongs to the process that created it. In a forked child it counts as lost.
@@ -35,19 +35,21 @@ from oarlock.errors import Error, Held, Lost
 log = logging.getLogger("oarlock.client")
 
 INTERRUPTED_SECONDS = 3.0
-"""How long a cancellation, Ctrl-C or `close` waits for a release, which then continues in the background."""
+"""How long a cancellation, Ctrl-C or `close` waits for a release. After this time, the release continues in the
+background."""
 RETRY_RELEASE_SECONDS = 60.0
 MAX_WAIT_SECONDS = 7 * 24 * 3600
-# The smallest `wait_seconds` that a waiting request sends. With 0, the member would treat a retry as a different
+# The smallest `wait_seconds` that a waiting client sends. With 0, the member would treat a retry as a different
 # request under the same idempotency key.
 LEAST_WAIT_SECONDS = 0.001
 # How long a request stays open on an older member, which sends no heartbeats. Such a member renews the queue entry only
 # after the request has waited for 3 s.
 OLD_MEMBER_WAIT_SECONDS = 4.0
-# The total request rate of all lock waiters of a client. With more waiters, each asks for a longer heartbeat interval.
+# The total request rate of all lock waiters of a client. To stay at this rate, each waiter asks for a longer heartbeat
+# interval as the number of waiters grows.
 POLLS_PER_SECOND = 25
 LONGEST_HEARTBEAT_SECONDS = 60
-KEY_LIFETIME_SECONDS = 240.0  # members reject a younger idempotency key as expired only if a clock is wrong
+KEY_LIFETIME_SECONDS = 240.0  # an idempotency key below this age is rejected as expired only if a clock is wrong
 
 
 class LeaseLifecycle:
@@ -131,7 +133,8 @@ class LeaseLifecycle:
         return INTERRUPTED_SECONDS if interrupted or self._lost or not self.acquired else self._calls.timeout
 
     def release(self) -> Steps[None]:
-        """Releases any lease or lock that the claim may hold. It is safe to repeat, and stores errors in `failure`."""
+        """Releases any lease or lock that the claim may hold. The call is idempotent, and stores errors in
+        `failure`."""
         try:
             if not self.lease and self._acquiring.may_be_applied:
                 yield from self._find_lease()
@@ -142,8 +145,8 @@ class LeaseLifecycle:
             self.failure = error
 
     def retry_release(self) -> Steps[None]:
-        """Retries a failed release during an outage. A suspended member may have received the request that acquires
-        the lease or lock, and may still apply that request when it resumes."""
+        """Retries a failed release during an outage. A suspended member may have received the request for the lease or
+        lock. That member may still apply the request when it resumes."""
         deadline = time.monotonic() + RETRY_RELEASE_SECONDS
         while self.failure is not None and is_temporary(self.failure) and time.monotonic() < deadline:
             yield PauseStep(LAST_PAUSE_SECONDS)
@@ -162,10 +165,11 @@ class LeaseLifecycle:
         return (yield from self._calls.revoke(self.lease, self._release_write(), self._ttl))
 
     def check_ended_well(self, *, released: bool) -> None:
-        """Raises the error that leaving the block must report. `released` is False if the release is in progress."""
+        """Raises the error, if any, to report at the end of the block. `released` is False if the release is still in
+        progress."""
         if self._lost:
             what = "lock" if self.token else "lease"
-            raise Lost(f"the {what} was lost, or may have been, during the block, so the work was not protected")
+            raise Lost(f"the {what} was lost or may have been lost during the block, so the work was not protected")
         if not released:
             why = "no member confirmed the release within the timeout; the lease expires after its TTL"
             raise Error(why, code="unreachable", outcome="unknown", retryable=True, status=503)
@@ -174,7 +178,7 @@ class LeaseLifecycle:
 
 
 class LockLifecycle(LeaseLifecycle):
-    """The claim on a lock or an election. It corresponds to one queue entry, whose lease the member creates."""
+    """The claim on a lock or an election. It corresponds to one queue entry. The member creates that entry's lease."""
 
     def __init__(
         self, calls: Calls, ttl: float, kind: str, name: str, fields: dict[str, Any], wait: float | None
@@ -198,7 +202,7 @@ class LockLifecycle(LeaseLifecycle):
 
     def _obtain(self) -> Steps[None]:
         """Repeats the lock request until the lock is acquired. A healthy member returns 202 after each heartbeat
-        interval, so a member that stays silent for longer is treated as unresponsive."""
+        interval. If a member stays silent for longer, it is treated as unresponsive."""
         self._calls.waiters.add(self)
         while not self.ending:
             try:
@@ -264,8 +268,8 @@ class LockLifecycle(LeaseLifecycle):
         yield PauseStep(min(left, LAST_PAUSE_SECONDS))
 
     def _cluster_responds(self, seconds: float) -> Steps[bool]:
-        """Returns True if a member responds to a read of the lock. This distinguishes an outage from older members,
-        which send no heartbeats while a request waits."""
+        """Returns True if a member responds to a read of the lock. Older members send no heartbeats while a request
+        waits, so this read is needed to distinguish their silence from an outage."""
         try:
             timeout = min(seconds, PATIENCE_SECONDS, self._calls.timeout / 3)
             yield from self._calls.send_to_lock("GET", self._kind, self._name, timeout=timeout)

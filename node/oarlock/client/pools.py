@@ -1,12 +1,13 @@
 """Pools the idle HTTP connections of a client, separately for each process and event loop.
 
-Each attempt borrows an httpx client of its own, and closes it unless the attempt completes. Requests do not share one
-httpx client, because httpx's connection pool takes quadratic time, leaks connections on cancellation, and can deadlock
-in a finalizer.
+Each attempt borrows an httpx client of its own, and closes that client if the attempt does not complete. Sharing one
+httpx client would be unsafe and slow. httpx's connection pool takes quadratic time, leaks connections on cancellation,
+and can deadlock in a finalizer.
 
 A forked child shares its parent's sockets, so it must not read, write or close them. It must not let the garbage
-collector close them either: an event loop would unregister them from the parent's poller, and a daemon may have reused
-their descriptor numbers. The child therefore keeps inherited objects forever, and opens its own connections.
+collector close them either. An event loop would then unregister the sockets from the parent's poller. In addition, a
+daemon may have reused their descriptor numbers. The child therefore keeps inherited objects forever, and opens its own
+connections.
 """
 
 from __future__ import annotations
@@ -38,7 +39,7 @@ def default_headers(token: str | None) -> dict[str, str]:
 
 
 class Pools(Generic[H]):
-    """The idle httpx clients. This class uses no lock, because a lock that another thread holds during a fork would
+    """The idle httpx clients. This class uses no lock. If another thread held a lock during a fork, that lock would
     never be released in the child."""
 
     def __init__(self, create: Callable[[], H]) -> None:
@@ -47,7 +48,8 @@ class Pools(Generic[H]):
         self._by_process: dict[int, dict[Hashable, deque[tuple[float, H]]]] = {}
 
     def own(self) -> dict[Hashable, deque[tuple[float, H]]]:
-        """Returns the pools of this process. The PID is compared because forks in C code run no Python hooks."""
+        """Returns the pools of this process. It detects a fork by the PID, because a fork in C code runs no Python
+        hooks."""
         pid = os.getpid()
         if pid not in self._by_process:
             for other in [*self._by_process]:

@@ -104,7 +104,7 @@ def item_of(key: str, answer: httpx.Response) -> Item | None:
     try:  # a proxy that compresses the response marks the ETag as weak
         revision, version = int(headers["etag"].removeprefix("W/").strip('"')), int(headers["oarlock-version"])
     except (KeyError, ValueError):
-        why = f"the response from {_base_url(answer)} has no usable ETag; configure the proxy to pass that header on"
+        why = f"the response from {_base_url(answer)} has no usable ETag; configure the proxy to forward that header"
         raise Error(why, code="http_error", status=502) from None
     return Item(key, answer.content, revision, version, headers.get("oarlock-lease", ""))
 
@@ -127,7 +127,7 @@ def change_in(event: dict[str, Any]) -> Change:
 
 
 def text_in(holder: dict[str, Any], name: str) -> str:
-    """Returns the field `name`, or `name_b64` with surrogate escapes for the bytes that are not UTF-8."""
+    """Returns the field `name`, or else decodes `name_b64`. Bytes that are not UTF-8 become surrogate escapes."""
     return _bytes(holder, name).decode("utf-8", "surrogateescape")
 
 
@@ -181,11 +181,10 @@ def _tls_remedy(error: BaseException | None) -> str:
 
 
 def error_of(answer: httpx.Response) -> Error:
-    """Returns the `Error` that an unsuccessful `httpx.Response` describes, for programs that call the HTTP API
-    directly.
+    """Returns the `Error` for an unsuccessful `httpx.Response`. Use it in programs that call the HTTP API directly.
 
     The error is returned, not raised. Depending on its code, it may be a `Conflict`, `Held`, `Lost` or `Compacted`.
-    Its code is `http_error` if the response does not come from a member, for example a proxy's error page.
+    Its code is `http_error` if the response does not come from a member. An example is a proxy's error page.
     """
     try:
         error = error_in(answer.json(), answer.status_code)

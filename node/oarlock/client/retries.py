@@ -5,7 +5,7 @@ This module does no I/O: it yields steps, which `sync.py` and `aio.py` perform.
 * The timeout covers all attempts. If a member stays silent, the next attempt starts while the first one stays open. An
   unresponsive member therefore cannot use up the timeout, and a slow member can still respond.
 * All attempts of a write carry the same idempotency key, so the write is applied at most once.
-* An error has the outcome `not_applied` only if none of the attempts can have been applied.
+* An error has the outcome `not_applied` only if it is certain that no attempt was applied.
 """
 
 from __future__ import annotations
@@ -37,20 +37,20 @@ attempts do not pile up."""
 PATIENCE_GROWTH = 1.5
 LONGEST_SECONDS = 24 * 3600.0  # the limit for any single wait, because the timeout may be infinite
 LATE_SECONDS = 0.05  # extra time after the deadline, in which open attempts can report whether they were sent at all
-LAST_ATTEMPT_SECONDS = 0.5  # a write that was certainly not applied is retried only if this much time is left
+LAST_ATTEMPT_SECONDS = 0.5  # if a write was certainly not applied, a retry starts only if this much time is left
 FIRST_PAUSE_SECONDS = 0.05
 LAST_PAUSE_SECONDS = 1.0
 
 HEARTBEAT_SECONDS = 1
-"""A member is asked to send something at this interval while a watch is idle or a lock is not yet granted."""
+"""The client asks a member to send something at this interval, while a watch is idle or a lock is not yet granted."""
 
 _BEFORE_THE_LOG = (401, 403, 507)
-"""A member returns these statuses without looking up the idempotency key, so they do not reveal whether another attempt
-of the write was applied."""
+"""A member returns these statuses without looking up the idempotency key. They therefore do not reveal whether another
+attempt of the write was applied."""
 
 
 class AttemptStep(NamedTuple):
-    """Starts an attempt, and waits for at most `seconds` until any open attempt of the same `call` ends."""
+    """Starts an attempt, and waits until any open attempt of the same `call` ends. The wait is at most `seconds`."""
 
     method: str
     url: str
@@ -115,14 +115,14 @@ class Retrier:
         """Returns a member's response, which may be an error. Raises Error if no member gives a final response.
 
         `content` may be a function, which is called for each attempt. `wait` is how long a healthy member may hold the
-        request. `longest` limits how long a member may stay silent beyond `wait` before the next attempt starts.
+        request. If a member is still silent after `wait`, the next attempt starts at most `longest` seconds later.
         `timeout` replaces the client's timeout.
         """
         timeout = self.timeout if timeout is None else timeout
         deadline = time.monotonic() + timeout + wait
         headers = {**(headers or {}), **({"idempotency-key": write.key} if write else {})}
         patience = min(PATIENCE_SECONDS, timeout / 4, longest / 2)
-        # A single URL may be a load balancer, which can pick the same unresponsive member repeatedly, so retry sooner.
+        # Retry sooner if there is only one URL. It may be a load balancer that keeps picking an unresponsive member.
         if len(self.endpoints.urls) == 1:
             patience = min(patience, PATIENCE_SECONDS / 2)
         call, pause = _Call(self.endpoints, write, patience), FIRST_PAUSE_SECONDS
@@ -142,7 +142,7 @@ class Retrier:
                     call.silent(url)
                 elif (response := call.ended(reply)) is not None:
                     return response
-            # A retry that the deadline cuts off would turn the outcome "not_applied" into "unknown".
+            # If the deadline interrupted a retry, the outcome would change from "not_applied" to "unknown".
             margin = min(LAST_ATTEMPT_SECONDS, timeout / 4) if write and not write.may_be_applied else 0.0
             if time.monotonic() + pause + margin >= deadline or not any(map(is_temporary, call.errors.values())):
                 break
@@ -240,9 +240,9 @@ def jittered(seconds: float) -> float:
 def uuid7() -> str:
     """Returns a new version 7 UUID (RFC 9562, section 5.7) as a string, for use as an `Idempotency-Key`.
 
-    The UUID contains its creation time. If a retry is so old that the cluster may have forgotten its key, a member can
-    therefore reject the retry instead of applying the write twice. The clients generate such a key for each write
-    automatically.
+    The UUID contains its creation time, so a member can tell if a retry is too old for the cluster to remember its key.
+    The member then rejects the retry instead of applying the write twice. The clients generate such a key for each
+    write automatically.
     """
     number = (time.time_ns() // 1_000_000) << 80 | secrets.randbits(80)
     number = number & ~(0xF << 76) | 7 << 76

@@ -76,9 +76,9 @@ class Client:
         self.close()
 
     def close(self) -> None:
-        """Closes the connections, after waiting up to 3 seconds for pending releases of locks and leases.
+        """Waits up to 3 seconds for locks and leases that are being released, and then closes the connections.
 
-        Leases and locks that are still held are not renewed afterward, so they expire. Further calls raise
+        If a lease or a lock is still held, it is not renewed afterward, so it expires. Any further call raises
         `RuntimeError`.
         """
         finish_releases(lambda keeper: keeper.client is self and keeper.claim.ending)
@@ -106,7 +106,8 @@ class Client:
         * `fence`: a held `Lock` or `Term`. The write is applied only if that lock or leadership is still held.
 
         Raises `Conflict` if `if_revision` does not match, and `Lost` if `lease` or `fence` has been lost. Raises
-        `ValueError` if the `with` block of `lease` has never been entered, and `TypeError` in that case for `fence`.
+        `ValueError` if the `with` block of `lease` has never been entered. Raises `TypeError` if the `with` block of
+        `fence` has never been entered.
         """
         return self.run(self._calls.put(key, value, lease_id(lease), ttl, if_revision, fence_of(fence)))
 
@@ -121,16 +122,16 @@ class Client:
     def delete(self, key: str, *, if_revision: int | None = None, fence: FenceSource | None = None) -> bool:
         """Deletes a key. Returns True if it was deleted, and False if it did not exist.
 
-        With `if_revision`, raises `Conflict` unless the key was last modified at that revision. With `fence`, which is
-        a held `Lock` or `Term`, raises `Lost` unless that lock or leadership is still held.
+        With `if_revision`, raises `Conflict` unless the key was last modified at that revision. `fence` takes a held
+        `Lock` or `Term`. If that lock or leadership is no longer held, the call raises `Lost`.
         """
         return self.run(self._calls.delete(key, if_revision, fence_of(fence)))
 
     def delete_prefix(self, prefix: str, *, fence: FenceSource | None = None) -> int:
         """Atomically deletes all keys that start with `prefix`, and returns how many were deleted.
 
-        An empty prefix deletes every key. With `fence`, which is a held `Lock` or `Term`, raises `Lost` unless that
-        lock or leadership is still held.
+        An empty prefix deletes every key. `fence` takes a held `Lock` or `Term`. If that lock or leadership is no
+        longer held, the call raises `Lost`.
         """
         return self.run(self._calls.delete_below(prefix, fence_of(fence)))
 
@@ -154,18 +155,19 @@ class Client:
     ) -> Iterator[Change]:
         """Yields every change to `key`, or to the keys that start with `prefix`. The iteration never ends by itself.
 
-        Changes arrive in revision order, and none is skipped or repeated, even if the client has to reconnect to a
+        The changes arrive in revision order. No change is skipped or repeated, even if the client has to reconnect to a
         different member. The watch starts when the iteration starts.
 
         * `since`: the first revision to report. By default, the watch starts with the next change.
-        * `current`: first reports each existing key as a put, and ignores `since`. If history that the watch needs is
-          later compacted, or the cluster is replaced, the watch reads the keys again, reports what has changed, and
-          continues.
+        * `current`: first reports each existing key as a put, and ignores `since`. The watch then also survives a
+          compaction of revisions that it needs, or a replacement of the cluster. In both cases, it reads the keys again
+          and reports what has changed.
         * `previous`: sets `Change.previous` to the value that the key had before the change.
 
         Raises `TypeError` unless exactly one of `key` and `prefix` is given. Without `current`, raises `Compacted` if a
-        needed revision has been compacted or the cluster has been replaced. Once any member has responded to this
-        client, the watch retries through outages. Until then, the watch raises `Error` after the client's timeout.
+        needed revision has been compacted. The same applies if the endpoints now belong to a different cluster, for
+        example after a restore. Once any member has responded to this client, the watch retries through outages. Until
+        then, the watch raises `Error` after the client's timeout.
         """
         watch = WatchState(self._calls, key, prefix, since, previous, current)
         while True:
@@ -202,8 +204,9 @@ class Client:
         returns the result of `work`. All reads see the same revision, and all writes are committed atomically when
         `work` returns. If `work` raises an exception, nothing is written.
 
-        If a key that was read has changed before the commit, `work` runs again, as often as necessary. It must
-        therefore have no other side effects. A transaction that writes may read up to 128 keys and write up to 128.
+        If the transaction reads a key and that key changes before the commit, `work` runs again, as often as
+        necessary. `work` must therefore have no other side effects. If a transaction writes anything, it may read up to
+        128 keys and write up to 128 keys.
         """
 
         @functools.wraps(work)
@@ -222,8 +225,9 @@ class Client:
     def lease(self, ttl: float = 10.0) -> Lease:
         """Returns a `Lease` to use in a `with` block. Entering the block grants the lease.
 
-        `ttl` is in seconds, from one second to 366 days. Keys that are written with `put(..., lease=lease)` are deleted
-        when the block ends, or about `ttl` seconds after the last keepalive if the program dies.
+        `ttl` is in seconds, from one second to 366 days. Attach a key to the lease with `put(..., lease=lease)`. The
+        key is deleted when the block ends. If the program dies, the key is deleted about `ttl` seconds after the last
+        keepalive.
         """
         return Lease(self, ttl)
 
@@ -241,7 +245,7 @@ class Client:
         return Lock(self, "locks", name, {"owner": owner}, ttl, wait)
 
     def election(self, name: str, value: str, ttl: float = 10.0, wait: float | None = None) -> Term:
-        """Returns a `Term` to use in a `with` block. Entering the block waits to win the election `name`.
+        """Returns a `Term` for a `with` block. The block starts when this client wins the election `name`.
 
         While this client is the leader, the method `leader` returns `value`, which could be this program's address.
         `ttl` and `wait` work as for `lock`. Entering the block raises `Held` if another client still leads after `wait`
@@ -262,8 +266,8 @@ class Client:
         applied at most once, even if the client retries.
 
         Raises `Rejected` if the command rejects the call. Raises `Error` with the code `machine_error` if the command
-        raises any other exception, `no_such_command` if it does not exist, and `invalid_argument` if the arguments do
-        not match its parameters.
+        raises any other exception. The code is `no_such_command` if the command does not exist, and `invalid_argument`
+        if the arguments do not match its parameters.
         """
         return self.run(self._calls.do(command, arguments))
 
@@ -284,7 +288,7 @@ class Client:
 
 
 class Transaction:
-    """The view of the store that a function decorated with `Client.transaction` receives.
+    """A transaction's view of the store. `Client.transaction` passes it to the function that it decorates.
 
     It works like a dictionary of strings, and its reads see the transaction's own writes:
 
@@ -300,8 +304,8 @@ class Transaction:
     def get(self, key: str, default: str | None = None) -> str | None:
         """Returns the value of a key as UTF-8 text, or `default` if the key does not exist.
 
-        The first read fixes the revision of the transaction. A later read raises `Compacted` if that revision has been
-        compacted in the meantime.
+        The first read determines the revision at which the transaction reads. A later read raises `Compacted` if that
+        revision has been compacted in the meantime.
         """
         draft = self.draft
         if not draft.known(key):

@@ -2,7 +2,7 @@
 
 Each claim (one acquisition of a lease or a lock) has a background thread that renews and releases it. Ctrl-C cannot
 interrupt that thread, because Python raises KeyboardInterrupt only in the main thread. The `with` block notifies the
-background thread through a SimpleQueue, whose operations are atomic even if a signal handler interrupts them.
+background thread through a SimpleQueue. That queue's operations are atomic even if a signal handler interrupts them.
 """
 
 from __future__ import annotations
@@ -53,7 +53,7 @@ class RenewalThread:
         self.wake()
 
     def wait(self, seconds: float) -> None:
-        """Waits until the first attempt to release has a result."""
+        """Waits until the first release attempt has succeeded or failed."""
         if self.claim.needs_release and not self.released:
             with contextlib.suppress(queue.Empty):
                 self._done.put(self._done.get(timeout=min(max(0.0, seconds), threading.TIMEOUT_MAX)))
@@ -94,8 +94,8 @@ def finish_releases(ends: Callable[[RenewalThread], bool]) -> None:
         keeper.wait(deadline - time.monotonic())
 
 
-# At exit, a lock that a daemon thread still holds is not released, because that thread may still be doing protected
-# work. The lock expires instead.
+# If a daemon thread still holds a lock at exit, the lock is left to expire. It is not released, because that thread may
+# still be doing protected work.
 atexit.register(finish_releases, lambda keeper: keeper.claim.ending or not keeper.claim.acquired)
 
 
@@ -154,9 +154,10 @@ class Lease(LeaseBlock):
 class Lock(Lease, LockBlock):
     """A lock that is held during a `with` block. `Client.lock` creates it.
 
-    The lock is renewed like a `Lease`, and leaving the block raises `Lost` if the lock was lost in the meantime. The
-    block is not interrupted when that happens, so protect each write: pass `fence=lock` to writes to this cluster, and
-    pass `token` to an external system that rejects tokens lower than the highest one that it has seen.
+    The lock is renewed like a `Lease`, and leaving the block raises `Lost` if the lock was lost in the meantime. Losing
+    the lock does not interrupt the block, so you must protect each write. When you write to this cluster, pass
+    `fence=lock`. When you write to an external system, pass `token`. That system must reject any token that is lower
+    than the highest token it has seen.
     """
 
     def __init__(

@@ -1,7 +1,7 @@
 """Performs the steps of a call (`retries.py`) for `Client`.
 
-An attempt can stay open alongside the next attempt only if it has its own thread. While responses are fast, the first
-attempt runs in the calling thread instead, and is closed if the member stays silent.
+An attempt needs its own thread to stay open alongside the next attempt. As long as responses are fast, the first
+attempt runs in the calling thread instead. Such an attempt is closed if the member stays silent.
 """
 
 from __future__ import annotations
@@ -92,7 +92,8 @@ def _next(replies: queue.SimpleQueue[AttemptResult | Exception], seconds: float)
 
 
 def _exchange(http: httpx.Client, request: AttemptStep, seconds: float | None) -> httpx.Response:
-    """Sends a request and reads the response. httpx limits only each read, so the deadline is checked between reads."""
+    """Sends a request and reads the response. httpx's timeout applies to each read separately, so the deadline is
+    checked between reads."""
     answer, pieces = http.send(request.build(http, seconds), stream=True), []
     for piece in answer.iter_raw():
         pieces.append(piece)

@@ -6,9 +6,9 @@ _BYTE_ORDER_MARKS = ("\ufeff", "\udcef\udcbb\udcbf")  # the second is how an ASC
 
 
 def clean_token(text: str) -> str:
-    """Returns the token without a byte-order mark and surrounding whitespace, or "" if the text holds nothing else.
+    """Returns the token without a byte-order mark or surrounding whitespace. The result may be empty.
 
-    Raises ValueError if the rest cannot be sent in an HTTP header.
+    Raises ValueError if the token cannot be sent in an HTTP header.
     """
     for mark in _BYTE_ORDER_MARKS:
         text = text.removeprefix(mark)

@@ -30,7 +30,8 @@ class TxnBuffer:
         self.written[key] = to_bytes(value if isinstance(value, (bytes, bytearray, memoryview)) else _text(value))
 
     def body(self) -> dict[str, Any]:
-        """Returns the request body that applies all writes if none of the keys that were read has changed."""
+        """Returns the body of the commit request. That request applies all writes, unless a key has changed since the
+        transaction read it."""
         compares = [
             {"key_b64": _name(key), "mod_revision": item.revision if item else 0} for key, item in self.read.items()
         ]

@@ -44,8 +44,8 @@ log = logging.getLogger("oarlock.client")
 
 QUIET_SECONDS = 3.0 * HEARTBEAT_SECONDS
 LONGEST_QUIET_SECONDS = 25.0
-"""The time that a watch tolerates a silent stream doubles up to this value, because older members report progress only
-every ten seconds."""
+"""A watch's timeout for a silent stream keeps doubling until it reaches this value. The timeout must grow because older
+members report progress only every ten seconds."""
 HEADERS = {"accept": "application/x-ndjson", "oarlock-heartbeat": str(HEARTBEAT_SECONDS)}
 
 
@@ -109,7 +109,7 @@ class WatchState:
         return Compacted(f"{why}; read the keys again and start a new watch", code="cluster_changed")
 
     def _forget_revisions(self) -> None:
-        """Marks all known keys as changed, because in another cluster a key may have the same revision but a different
+        """Marks all known keys as changed. In a different cluster, a key may have the same revision but a different
         value."""
         if self._known is not None:
             self._known = dict.fromkeys(self._known, 0)
@@ -161,7 +161,8 @@ class WatchState:
         self._cluster = cluster or self._cluster
 
     def take(self, data: bytes) -> Iterator[Change]:
-        """Yields the changes that a piece of the stream completes. Each byte is copied and searched only once."""
+        """Adds a piece of the stream, and yields the changes that are complete. Each byte is copied and searched only
+        once."""
         *ends, rest = data.split(b"\n")
         for end in ends:
             line, self._partial = self._partial, bytearray()

@@ -14,7 +14,7 @@ from oarlock.client.lease_lifecycle import LeaseLifecycle, log
 from oarlock.errors import Lost
 
 _entered: ContextVar[tuple[tuple[LeaseBlock, LeaseLifecycle], ...]] = ContextVar("oarlock_blocks", default=())
-"""The `with` blocks that enclose the running code. A task that is created within a block inherits them."""
+"""The `with` blocks that enclose the running code. A task inherits them if it is created within a block."""
 
 
 class LeaseBlock:
@@ -35,8 +35,8 @@ class LeaseBlock:
     def lost(self) -> bool:
         """True if the lease has expired or been revoked, or could not be renewed in time.
 
-        Stop the work that depends on the lease when this becomes true. It stays true for the rest of the block. It is
-        also true before the block is first entered, and in a forked child.
+        When this property becomes true, stop any work that depends on the lease. The property stays true for the rest
+        of the block. It is also true before the block is first entered, and in a forked child.
         """
         claim = self._claim()
         return claim is None or claim.lost

@@ -1,8 +1,10 @@
 """Finds the cluster of an embedded member, and joins or bootstraps it.
 
-A member with an empty data directory joins any cluster that it finds at the URLs in its `join` list. To keep two
-members from each bootstrapping a cluster, a member bootstraps only if the list is empty, or if it is first in the list
-and every other member has reported that it does not belong to a cluster.
+A member with an empty data directory joins any cluster that it finds at the URLs in its `join` list. Two members must
+not each bootstrap a cluster, so a member bootstraps in only two cases:
+
+* Its list is empty.
+* It is first in the list, and every other member has reported that it does not belong to a cluster.
 """
 
 from __future__ import annotations
@@ -97,7 +99,7 @@ async def _step(node: Node, url: str, others: Sequence[str], client: httpx.Clien
 
 
 async def _stay(mine: StatusResponse, client: httpx.Client, over: Event) -> bool:
-    """Handles a member that already has a cluster. If its URL has changed, stores the new URL in the configuration."""
+    """Handles a member that already has a cluster. If the member's URL has changed, updates the configuration."""
     configuration = mine.configuration
     if configuration is None or mine.state not in (State.PARTICIPATING, State.LAGGING, State.ISOLATED):
         return mine.state is not State.ISOLATED

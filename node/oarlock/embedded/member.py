@@ -79,9 +79,9 @@ class Member(Generic[M]):
         app = FastAPI(lifespan=member.lifespan)
         app.mount("/raft", member.asgi)
 
-    Run only one process for each data directory, and use the member only from the event loop that started it. Methods
-    and properties that need a running member raise `Error` with the code `not_started` before `start`, and with the
-    code `member_failed` after a fatal error such as a disk failure.
+    Run only one process for each data directory, and use the member only from the event loop that started it. Some
+    methods and properties need a running member. Before `start`, they raise `Error` with the code `not_started`. After
+    a fatal error such as a disk failure, they raise `Error` with the code `member_failed`.
 
     The constructor takes these arguments:
 
@@ -151,7 +151,7 @@ class Member(Generic[M]):
         `asgi`. To wait until it has joined, call `ready`.
 
         Raises `Error` with the code `data_directory` if the directory cannot be used, for example because another
-        process has it open, and with the code `already_started` on a second call.
+        process has it open. A second call raises `Error` with the code `already_started`.
         """
         if self._node is not None:
             raise Error(f"the member {self._settings.name} has already been started", code="already_started")
@@ -176,7 +176,7 @@ class Member(Generic[M]):
         """Stops the member. It transfers leadership if it is the leader, and closes its streams and data directory.
 
         The member stays in the cluster's configuration, unless you call `leave` first. Repeated or concurrent calls
-        wait for the same shutdown, which continues even if the caller is cancelled.
+        wait for the same shutdown. That shutdown continues even if the caller is cancelled.
         """
         if self._stopping is None:
             self._stopping = asyncio.create_task(self._stop())
@@ -200,7 +200,7 @@ class Member(Generic[M]):
             await asyncio.sleep(PAUSE_SECONDS)
 
     async def leave(self) -> None:
-        """Permanently removes this member from the cluster. Its data directory can be deleted after `stop`.
+        """Permanently removes this member from the cluster. The member's data directory can be deleted after `stop`.
 
         Raises `Error` if the removal is rejected or is not confirmed within 30 seconds.
         """
@@ -212,10 +212,10 @@ class Member(Generic[M]):
         self._joined.set()
 
     async def _watch_host(self, node: Node) -> None:
-        """Stops the member as soon as nothing listens at its own URL.
+        """Stops the member as soon as nothing is listening at the member's URL.
 
-        A server such as uvicorn closes its port first, and then waits for open responses before it ends the lifespan.
-        The streams to the other members are such responses, and they end only when the member stops.
+        A server such as uvicorn first closes its port. It then waits for open responses to finish before it ends the
+        lifespan. The streams to the other members are such responses, and they end only when the member stops.
         """
         place = urlsplit(self._url)
         while not node.stopping:
@@ -338,11 +338,12 @@ class Member(Generic[M]):
                 balance = bank.balance("ann")
 
         The read is linearizable, so it sees every command that was acknowledged before the block was entered. With
-        `stale=True`, it sees this member's local state instead, which works without a leader but may be out of date.
+        `stale=True`, the read sees this member's local state instead. A stale read works without a leader, but may be
+        out of date.
 
-        Do not `await` inside the block. The view closes when control returns to the event loop, and reading a table or
-        a value after that raises `RuntimeError`. Entering the block raises `Error` if the member has no cluster or the
-        read cannot be confirmed within the timeout.
+        Do not `await` inside the block, because the instance is closed when control returns to the event loop. Reading
+        a table or a value after that raises `RuntimeError`. Entering the block raises `Error` if the member has no
+        cluster, or if the read cannot be confirmed within the timeout.
         """
 
         async def confirmed() -> Environment:
@@ -380,7 +381,7 @@ class Member(Generic[M]):
         return [Peer(m.id, m.peer_url, votes, m.id == status.leader) for group, votes in groups for m in group]
 
     async def events(self) -> AsyncIterator[Event]:
-        """Yields member events: first those that describe the current status, and then one for each change.
+        """Yields member events. The first events describe the current status, and each later event describes a change.
 
         Events are computed by comparing successive statuses, so changes in quick succession may be merged. The
         iteration ends when the member stops.
@@ -445,8 +446,8 @@ class Once(Generic[M]):
         """Works like `Member.do`, but returns the first result if the key was used within the last five minutes.
 
         It also raises `Error` with the code `idempotency_key_reused` if the key was used for a different command or
-        different arguments, and `idempotency_expired` if the key is a UUIDv7 that is too old to be checked. The command
-        is rejected with the code `result_too_large` if its encoded result exceeds 64 KiB.
+        different arguments. The code is `idempotency_expired` if the key is a UUIDv7 that is too old to be checked. The
+        command is rejected with the code `result_too_large` if its encoded result exceeds 64 KiB.
         """
         result: R = await self._member._do(self._key, command, *arguments, **named)
         return result

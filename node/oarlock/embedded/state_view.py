@@ -1,4 +1,4 @@
-"""Provides the view of the state for `Member.read`, which lasts for one iteration of the event loop.
+"""Provides the view of the state for `Member.read`. The view lasts for one iteration of the event loop.
 
 The view is backed by an LMDB read transaction, and the state file keeps every page that an open transaction could see.
 To uphold safety rule 25 (short read transactions), the view closes automatically in the next iteration of the event

@@ -48,8 +48,8 @@ class TypedMachine:
     ) -> None:
         """Wraps the class `cls`.
 
-        `skip` contains the indexes (`Context.index`) of commands that fail with `machine_error` instead of running, as
-        with `oarlock serve --skip`. `work_clock` returns the time in seconds for measuring the duration of commands.
+        `skip` contains the indexes (`Context.index`) of commands to skip, as with `oarlock serve --skip`. A skipped
+        command fails with `machine_error`. `work_clock` returns the time in seconds, and is used to time commands.
         """
         self.cls, self.skip = cls, skip
         self.name = cls.__name__
@@ -77,7 +77,8 @@ class TypedMachine:
             self.check_version(in_force, metadata.read_schema(trees))
 
     def check_version(self, version: int, schema: Mapping[str, str]) -> None:
-        """Raises `CannotApply` unless this member's class can apply the commands of `version`, which has `schema`."""
+        """Raises `CannotApply` unless this member's class can apply the commands of `version`. `schema` describes that
+        version."""
         mine = self.cls.version
         if version > mine:
             raise CannotApply(

@@ -1,12 +1,13 @@
 """Applies the commands of a custom state machine within one write transaction. Each command is atomic.
 
 Invariants:
-* A command that raises any exception changes nothing, and the next command is still applied. Only a storage error may
+* If a command raises any exception, it changes nothing, and the next command is still applied. Only a storage error may
   stop the member.
-* A result is identical on every member, so it contains no traceback, and no exception text except that of `Rejected`.
-  Results are kept in idempotency records, so the messages in results must also be identical across releases. The same
-  applies to the message of any exception that a command can catch, because the command may put it into its result.
-* Each command gets a new instance of the class, so a command cannot see anything that an earlier one left in memory.
+* A result must be identical on every member. It therefore contains no traceback, and no exception text except the
+  message of `Rejected`. Results are kept in idempotency records, so the messages in results must also be identical
+  across releases. The same applies to any exception that a command can catch, because the command may put the
+  exception's message into its result.
+* Each command gets a new instance of the class, so it cannot see anything that an earlier command left in memory.
 """
 
 from __future__ import annotations
@@ -110,7 +111,7 @@ class TypedSession:
         return body, self._rows.changes()
 
     def _known(self, called: CommandEntry) -> bytes:
-        """Returns the encoded arguments, omitting any for which the active version of the class has no parameter."""
+        """Returns the encoded arguments. An argument is omitted if the active version of the class does not take it."""
         schema = self._schema.get(called.name)
         if schema is None or self._version == self._machine.cls.version:
             return called.arguments

@@ -16,7 +16,7 @@ class Context:
       is not the log index.
     * `version`: the active version of the class. During a rolling update, it can be lower than `Machine.version`.
 
-    In a query or a read, `time` and `index` are those of the applied state, and `wall_time` is 0.
+    In a query or a read, `time` and `index` come from the applied state, and `wall_time` is 0.
     """
 
     __slots__ = ("_random", "_seed", "index", "time", "version", "wall_time")

@@ -202,11 +202,11 @@ class Machine:
     def migrate(self, from_version: int) -> Any:
         """Converts the state from `from_version` to the next version. Override it if a new version needs a migration.
 
-        Every member calls this method when a higher `version` becomes active, once for each step: an upgrade from 1 to
-        3 calls `migrate(1)` and then `migrate(2)`. The leader also calls the method beforehand as a dry run. The method
-        is not called for a new cluster, and its return value is ignored.
+        Every member calls this method when a higher `version` becomes active, once for each step. For example, an
+        upgrade from 1 to 3 calls `migrate(1)` and then `migrate(2)`. The leader also calls the method beforehand as a
+        dry run. The method is not called for a new cluster, and its return value is ignored.
 
-        A migration must be deterministic, like a command. All steps are applied atomically, and if one raises an
+        A migration must be deterministic, like a command. All steps are applied atomically. If a step raises an
         exception, the old version stays active. A long migration should `yield` periodically, so that the member
         remains responsive.
         """
@@ -236,7 +236,8 @@ def _annotations(cls: type, scope: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _own_annotations(cls: type) -> dict[str, Any]:
-    """Returns the class's annotations, without inherited ones. One that cannot be evaluated yet is returned as text."""
+    """Returns the class's annotations, without inherited ones. If an annotation cannot be evaluated yet, it is returned
+    as text."""
     if sys.version_info >= (3, 14):  # Annotations are evaluated on demand, so they may use names that are undefined.
         from annotationlib import Format, get_annotations
 

@@ -1,6 +1,7 @@
 """Encodes table keys as bytes that sort in the same order as the keys.
 
-Each encoded key starts with a byte for its kind and is self-delimiting, so a tuple can concatenate its elements:
+Each encoded key starts with a byte for its kind, and is self-delimiting. A tuple's elements can therefore simply be
+concatenated:
 
     bytes, str    kind, the bytes with 0x00 escaped as 0x00 0xff, 0x00
     int           kind and length in one byte, the magnitude (complemented for a negative number)
@@ -21,7 +22,7 @@ from uuid import UUID
 from oarlock.errors import Rejected
 
 BYTES, STR, TUPLE = 0x01, 0x02, 0x05
-ZERO = 0x14  # The kind of an int of up to 8 bytes is ZERO plus its length, or minus its length if it is negative.
+ZERO = 0x14  # For an int of up to 8 bytes, the kind is ZERO + length. For a negative int, it is ZERO - length.
 LARGE, LARGE_NEGATIVE = ZERO + 9, ZERO - 9  # followed by a length byte, which is complemented for a negative int
 UUID_KIND, DATETIME = 0x30, 0x31
 END = b"\x00"
@@ -63,17 +64,18 @@ def encode(key: object) -> bytes:
 
 
 def between(table: bytes, prefix: object) -> tuple[bytes, bytes]:
-    """Returns the half-open range of a table's encoded keys that start with `prefix`: a str, bytes or a tuple."""
+    """Returns the half-open range of a table's encoded keys that start with `prefix`. The prefix is a str, bytes or a
+    tuple."""
     if not isinstance(prefix, (str, bytes, tuple)):
         raise TypeError(f"a prefix is a str, bytes or a tuple, not {type(prefix).__name__}")
     low = table + encode(prefix)[:-1]
     # In a matching key, a tuple prefix is followed by a new element or by the end of the tuple. The range excludes
-    # 0xff, because that byte would turn the terminator of the prefix's last element into an escaped zero byte.
+    # 0xff as the next byte. That byte would turn the terminator of the prefix's last element into an escaped zero byte.
     return low, low + b"\xff" if isinstance(prefix, tuple) else after(low)
 
 
 def after(prefix: bytes) -> bytes:
-    """Returns the smallest byte string that is greater than every byte string that starts with `prefix`."""
+    """Returns the smallest byte string that sorts after all byte strings with the given `prefix`."""
     kept = prefix.rstrip(b"\xff")
     return kept[:-1] + bytes([kept[-1] + 1])
 

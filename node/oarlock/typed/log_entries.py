@@ -1,6 +1,7 @@
 """Defines the log entries of a custom state machine, and the result of a failed command.
 
-Each is a msgspec Struct that is encoded as an array, so a field may be added at the end, but never moved or removed.
+Each is a msgspec Struct that is encoded as an array. A field may therefore be added at the end, but must never be moved
+or removed.
 """
 
 from __future__ import annotations

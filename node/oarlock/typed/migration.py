@@ -37,8 +37,8 @@ def _once(new_state: Callable[[], Machine], rows: Rows, old: int, new: int) -> I
 def _step(steps: Any) -> bool:
     """Advances the migration to its next `yield`. Returns False if the migration has finished.
 
-    A GeneratorExit from the migration becomes a RuntimeError, so that it is not mistaken for the closing of a
-    generator.
+    If the migration raises GeneratorExit, this function raises RuntimeError instead. Otherwise the exception would look
+    as if a generator were being closed.
     """
     try:
         next(steps)

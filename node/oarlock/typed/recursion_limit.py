@@ -1,7 +1,7 @@
 """Gives a command the same recursion limit on every member, so that it raises RecursionError on all members or none.
 
-The stack depth differs between members: a leader applies commands from a different call site than a follower, and an
-application that embeds a member adds its own frames.
+The stack depth differs between members. A leader and a follower apply commands from different call sites. If a member
+is embedded, the host application also adds its own frames.
 """
 
 from __future__ import annotations

@@ -30,14 +30,14 @@ def survey(trees: Trees, prefix: bytes) -> ContentSummary:
 
 
 def renew(trees: Trees, later: Callable[[int], int]) -> None:
-    """Advances the revision for a new cluster, and also `Context.index`, which applications use as a unique ID."""
+    """Advances the revision and `Context.index` for a new cluster. Applications use that index as a unique ID."""
     before = read_metadata(trees)
     revision, commands = later(before.revision), later(before.commands)
     write_metadata(trees, type(before)(revision, commands, before.version, before.failed, before.digest))
 
 
 class AnyMachine:
-    """Implements `oarlock.machine.interface.Inspector` for a custom state machine of which only the name is known."""
+    """Implements `oarlock.machine.interface.Inspector` for a custom state machine that is known only by name."""
 
     version = 2
     trees = TREES

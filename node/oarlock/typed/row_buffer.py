@@ -3,7 +3,7 @@
 Invariants:
 * A command's writes stay in memory until the command has succeeded. The writes then go to LMDB together.
 * No decoded object outlives its command. The next command decodes the bytes again, so all members see the same value.
-* A storage error is recorded, so that the command cannot succeed by catching the error and treating the row as absent.
+* A storage error is recorded. A command therefore fails even if it catches the error and treats the row as absent.
 """
 
 from __future__ import annotations
@@ -30,8 +30,8 @@ Changes = list[tuple[bytes, bytes | None, bytes | None]]
 class Cell:
     """A row that the current command has accessed.
 
-    `before` is the stored bytes, and `value` is the object that the command sees. `origin` is the bytes from which
-    `value` was decoded, or None once the command has assigned a new value.
+    `before` holds the stored bytes, and `value` is the object that the command sees. `origin` holds the bytes from
+    which `value` was decoded. `origin` becomes None when the command assigns a new value.
     """
 
     __slots__ = ("before", "codec", "origin", "value")
@@ -148,7 +148,7 @@ class Rows:
         return self._grown.get(table, 0)
 
     def changes(self) -> Changes:
-        """Returns the command's changes, including those made in place. Raises if a value cannot be encoded."""
+        """Returns the command's changes, including objects modified in place. Raises if a value cannot be encoded."""
         changed: Changes = []
         for key, cell in self._cells.items():
             codec, origin = cell.codec, cell.origin

@@ -1,8 +1,8 @@
 """Describes the types of a custom state machine as JSON schemas, and checks whether two schemas are compatible.
 
-Members that run the same version of a class must have equal schemas. While an older version is active, a newer class
-may only add to the active schema, because the class must still read the data and accept the arguments of the older
-version.
+Two members must have equal schemas if they run the same version of a class. While an older version is active, a newer
+class may only add to the active schema. The newer class must still be able to read the older version's data, and to
+accept its arguments.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ def schema_of(declared: Any) -> str:
 
 def _bare(schema: Any) -> Any:
     if isinstance(schema, dict):
-        # A property or a type may itself be named "title", for example, and must be kept.
+        # A property or a type may itself have a name such as "title", and must not be removed as documentation.
         kept = {
             key: {name: _bare(one) for name, one in value.items()} if key in ("properties", "$defs") else _bare(value)
             for key, value in schema.items()
@@ -35,7 +35,7 @@ def _bare(schema: Any) -> Any:
 
 
 def has_grown(old: str, new: str) -> bool:
-    """Returns True if `new` differs from `old` at most by additional optional fields.
+    """Returns True if `new` equals `old`, or only adds optional fields to it.
 
     The names of types are ignored. A schema that cannot be parsed counts as incompatible.
     """

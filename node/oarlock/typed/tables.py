@@ -29,15 +29,15 @@ class Table(MutableMapping[K, V]):
         accounts: Table[str, int]
 
     A table starts empty, and supports the operations of a `MutableMapping`, such as `table[key]`, `del`, `in`, `len`
-    and `pop`. Only commands and migrations can change it. A value that a command modifies in place, as in
-    `self.carts[who].append(x)`, is also written when the command succeeds.
+    and `pop`. Only commands and migrations can change it. A command may also modify a value in place, as in
+    `self.carts[who].append(x)`. The modified value is written when the command succeeds.
 
     Keys can be `str`, `bytes`, `int`, `UUID`, `datetime` with a time zone, or tuples of these. A key of the wrong type
     raises `TypeError`. An encoded key and the table's name together can have up to 1,800 bytes, and writing a longer
     key raises `Rejected` with the code `key_too_long`.
 
-    Values can have any type that msgspec supports, nested in up to 100 levels. They are checked against the declared
-    type when the command returns.
+    Values can have any type that msgspec supports, and can be nested up to 100 levels deep. They are checked against
+    the declared type when the command returns.
     """
 
     __slots__ = ("_field", "_length", "_rows")
@@ -131,7 +131,7 @@ class Table(MutableMapping[K, V]):
         return key_codec.decode(whole[len(field.prefix) :]), self._rows.get(whole, field.codec)
 
     def clear(self) -> None:
-        """Deletes all rows. The time that this takes is proportional to the number of rows."""
+        """Deletes all rows. The running time is proportional to the number of rows."""
         for key in self:
             del self[key]
 

@@ -1,8 +1,8 @@
 """Encodes values, arguments and results as MessagePack, so that equal values have equal bytes in every process.
 
 * Sets and dicts are sorted by the encoding of their elements or keys, because Python's order can differ by process.
-* A field that has its default value is omitted, so a class that has gained a field writes the same bytes as before.
-* Values that are nested too deeply are rejected, because the encoder's own limit depends on the Python version.
+* A field is omitted if it has its default value. Adding a field to a class therefore does not change the bytes.
+* A value is rejected if it is nested too deeply, because the encoder's own limit depends on the Python version.
 """
 
 from __future__ import annotations
@@ -134,7 +134,8 @@ class Codec(Generic[T]):
         self.mutable = not is_immutable(declared)
 
     def encode(self, value: T) -> bytes:
-        """Encodes a value. Raises an error if the value lacks the declared type, because it could not be decoded."""
+        """Encodes a value. Raises an error if the value does not have the declared type, because such a value could not
+        be decoded later."""
         data = pack(value)
         self.decode(data)
         return data

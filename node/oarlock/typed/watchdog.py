@@ -21,7 +21,7 @@ NOTE = "stuck-command"
 
 
 def start_watching(machine: TypedMachine, data_dir: Path, over: threading.Event) -> None:
-    """Reads any record of a stuck command that the previous process left, and monitors commands until `over` is set."""
+    """Monitors commands until `over` is set. First checks whether the previous process recorded a stuck command."""
     note = data_dir / NOTE
     machine.hold = _noted(note, machine)
     threading.Thread(target=_watch, args=(machine, note, over), name="commands", daemon=True).start()

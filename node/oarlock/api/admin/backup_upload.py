@@ -1,7 +1,7 @@
 """Serves `PUT /admin/backups/DIGEST`, which uploads a backup of any size to an Idle member.
 
-Only one chunk of the body is in memory at a time, and a sender that stalls is disconnected. A rejection reaches the
-sender even while it is still uploading.
+Only one chunk of the body is in memory at a time. If the sender stalls, it is disconnected. If the upload is rejected,
+the sender receives the error even while it is still uploading.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Defines the FastAPI routes of the admin API, through which the operator manages a member.
 
 `GET /admin/status` and backup uploads are served without FastAPI (see `peer_port`). This module only translates between
-`wire.admin_models` and the node, and makes no decisions. Membership changes are decided through the Raft log.
+`wire.admin_models` and the node, and makes no decisions. A membership change is decided through the Raft log.
 """
 
 from __future__ import annotations
@@ -87,8 +87,8 @@ def admin_app(node: Node, limits: Limits) -> FastAPI:
     )
     async def bootstrap(request: BootstrapRequest) -> Response:
         """Makes this Idle member the first voter of a new cluster. With `restore`, the cluster starts from a backup
-        that was uploaded to this member. A retry of the same request returns the same response, and a different request
-        returns 409."""
+        that was uploaded to this member. A retry of the same request returns the same response. After the bootstrap, a
+        different request returns 409."""
         wanted, restored = (request.request_id, request.cluster_id, request.min_voters), None
         if request.restore is None:
             cluster_id = await node.bootstrap(*wanted)
@@ -175,8 +175,8 @@ def admin_app(node: Node, limits: Limits) -> FastAPI:
         dependencies=[no_parameters, Depends(noted("reset_member"))],
     )
     async def reset(request: ResetRequest) -> Response:
-        """Moves the member's data into a quarantine, and makes the member Idle with a new node ID. A member that is
-        still part of its cluster rejects the request, unless it is Corrupt, Stale or Removed."""
+        """Quarantines the member's data, and makes the member Idle with a new node ID. The request is rejected if the
+        member is still part of its cluster, unless the member's state is Corrupt, Stale or Removed."""
         node_id, quarantine = await node.reset(request.request_id, request.node_id, request.recovered_as)
         return json_response(ResetResponse(node_id=node_id, quarantine=str(quarantine)))
 
@@ -188,8 +188,8 @@ def admin_app(node: Node, limits: Limits) -> FastAPI:
         dependencies=[timeout_only, Depends(noted("freeze_member"))],
     )
     async def freeze(request: FreezeRequest, timeout_seconds: Timeout = None) -> Response:
-        """Stops the member from voting and serving clients until it is unfrozen or its cluster is recovered. Returns
-        the last log index, the last term and the configurations in the member's log."""
+        """Stops the member from voting and from serving clients, until it is unfrozen or its cluster is recovered.
+        Returns the last log index, the last term and the configurations in the member's log."""
         seconds = timeout_seconds or limits.admin_seconds
         freeze = node.freeze(request.request_id, request.cluster_id, request.survivor)
         frozen = await with_timeout(freeze, seconds, "the freeze")
@@ -215,8 +215,8 @@ def admin_app(node: Node, limits: Limits) -> FastAPI:
         dependencies=[no_parameters, Depends(noted("recover_cluster"))],
     )
     async def recover(request: RecoverRequest) -> Response:
-        """Makes this frozen member the first voter of a new cluster, which contains all data that the member has from
-        the lost cluster. `request_id` must match the latest freeze request."""
+        """Makes this frozen member the first voter of a new cluster. The new cluster contains all of this member's data
+        from the lost cluster. `request_id` must match the latest freeze request."""
         done = await node.recover_cluster(request.request_id, request.cluster_id, request.min_voters)
         return json_response(RecoverResponse(**done._asdict()))
 
@@ -240,8 +240,8 @@ def admin_app(node: Node, limits: Limits) -> FastAPI:
         dependencies=[no_parameters],
     )
     async def access(request: AuthRequest) -> Response:
-        """Sets whether the client port requires a token. Enabling authentication also issues an administrator's token,
-        which replaces any token with the same name."""
+        """Sets whether the client port requires a token. Enabling authentication also issues a token for an
+        administrator. The new token replaces any token with the same name."""
         return json_response(await tokens.switch(request))
 
     return app

@@ -32,8 +32,8 @@ async def snapshot_response(
 ) -> Response:
     """Returns a response that streams the latest snapshot. Raises RequestError if no snapshot can be served.
 
-    `common` contains the headers of every response on the port. With `revision`, the response also has a header with
-    the snapshot's revision.
+    `common` contains the headers that are added to every response on the port. With `revision`, the response also has a
+    header with the snapshot's revision.
     """
     headers = dict(common)
 

@@ -207,7 +207,7 @@ def _replay(status: NodeStatus) -> ReplayModel | None:
 
 def _snapshot(status: NodeStatus) -> SnapshotModel | None:
     meta = status.snapshot
-    if meta is None:  # A failed first snapshot is also reported, because the log cannot shrink without a snapshot.
+    if meta is None:  # Report a failure of the first snapshot too, because the log cannot shrink without a snapshot.
         why = status.snapshot_failure
         return SnapshotModel(index=0, term=0, size_bytes=0, digest="", failure=why) if why else None
     return SnapshotModel(

@@ -41,7 +41,7 @@ Common: TypeAlias = Callable[[], dict[str, str]]
 
 TOKEN_TAGS = {
     "Authentication": "Manage the tokens that clients authenticate with. On the client port, these operations require"
-    " that authentication is enabled and that the caller has an administrator's token."
+    " an administrator's token, and work only while authentication is enabled."
 }
 
 
@@ -72,7 +72,7 @@ class TokenAdmin:
         return TokensResponse(tokens=[_shown(tokens[name]) for name in sorted(tokens)])
 
     async def switch(self, request: AuthRequest) -> AuthResponse:
-        """Enables or disables authentication. Only callers that have the cluster token may reach this method."""
+        """Enables or disables authentication. This method must be reachable only with the cluster token."""
         caller, issue, secret = CLUSTER, None, None
         if request.enabled:
             issue, secret = _issue(request.name, request.sha256, Permissions(admin=True), 0)
@@ -136,7 +136,7 @@ def client_caller(request: Request) -> Caller:
     otherwise manage tokens."""
     caller: Caller | None = request.scope.get(CALLER_KEY)
     if caller is None or caller is ANONYMOUS:
-        why = "authentication is disabled, so tokens are ignored; enable it first with `oarlock auth enable`"
+        why = "authentication is disabled, so tokens are ignored; run `oarlock auth enable` first"
         raise ApiError("access_rights_off", why)
     return caller
 

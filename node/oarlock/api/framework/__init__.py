@@ -1,1 +1,1 @@
-"""The FastAPI setup for rarely used routes, which is loaded on the first request that needs it."""
+"""The FastAPI setup for rarely used routes. It is loaded on the first request that needs it."""

@@ -45,7 +45,7 @@ def make_app(title: str, description: str, tags: Mapping[str, str], *, docs: boo
     """`tags` maps each OpenAPI tag to its description. With `docs`, the application serves /docs and /openapi.json."""
     about: dict[str, Any] = {"title": title, "description": description, "version": __version__, "responses": PROBLEMS}
     about["openapi_tags"] = [{"name": name, "description": text} for name, text in tags.items()]
-    if docs:  # The member itself serves the scripts of the /docs page, so that page works without internet access.
+    if docs:  # The member itself serves the scripts of the /docs page, so the page works without internet access.
         app = FastAPIOffline(None, None, openapi_url="/openapi.json", static_url=f"/{_ASSETS}", **about)
         app.add_api_route("/docs", partial(_docs_page, title), include_in_schema=False)
     else:
@@ -96,7 +96,7 @@ def known_parameters(*names: str) -> Any:
 
 
 async def with_timeout(work: Awaitable[T], seconds: float, what: str, *, changes: bool = True) -> T:
-    """Awaits `work` for one second longer than `seconds`, as a safeguard in case the node misses its own timeout."""
+    """Awaits `work` for up to `seconds` plus one second. This is a safeguard in case the node's own timeout fails."""
     try:
         return await asyncio.wait_for(work, seconds + 1.0)
     except TimeoutError:

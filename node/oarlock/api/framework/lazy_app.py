@@ -1,7 +1,7 @@
 """Defers loading an ASGI application until its first request.
 
-Importing FastAPI and its models takes about as long as importing the rest of a member. Most members must vote before
-they receive a request for a FastAPI route, so startup does not wait for that import.
+Importing FastAPI and its models takes about as long as importing the rest of a member. A member usually has to vote
+before it receives any request for a FastAPI route. Startup therefore does not wait for that import.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from oarlock.api.http.asgi import App, Receive, Scope, Send
 
 
 class LazyApp:
-    """Calls `load` in a thread on the first request. If `load` raises, the next request calls it again."""
+    """Calls `load` in a thread on the first request. If `load` raises, it is called again on the next request."""
 
     def __init__(self, load: Callable[[], App]) -> None:
         self._load = load

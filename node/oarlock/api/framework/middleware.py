@@ -1,7 +1,7 @@
 """Provides ASGI middleware that checks the cluster token, limits the request body, and counts requests by route.
 
 * The token is checked first and in constant time. A request without a valid token gets 401 and changes no state.
-* Requests are counted under the template of their route, never under the requested path.
+* Each request is counted under the template of its route, never under the requested path.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ UNAUTHORIZED = ApiError(
 
 
 class RouteName(NamedTuple):
-    """The value of `scope["route"]` in a raw ASGI application. Requests are counted under `path`."""
+    """The value of `scope["route"]` in a raw ASGI application. The request is counted under `path`."""
 
     path: str
 

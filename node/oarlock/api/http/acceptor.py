@@ -2,9 +2,9 @@
 
     accept --> peek at the first byte --> hand the socket to uvicorn, with or without TLS
 
-* Each event loop iteration accepts many connections. uvloop's own server accepts only one per iteration, and a busy
-  member runs few iterations per second, so clients that reconnect after a failover would wait for seconds.
-* A connection that sends nothing, or does not finish the TLS handshake, is closed after a timeout.
+* Each event loop iteration accepts many connections, whereas uvloop's own server accepts only one. A busy member runs
+  few iterations per second. With uvloop's server, reconnecting clients would therefore wait seconds after a failover.
+* A connection is closed after a timeout if the client sends nothing or does not finish the TLS handshake.
 * Each connection uses the current certificate, so a new certificate file takes effect with the next connection.
 """
 
@@ -64,7 +64,7 @@ class Acceptor:
         self._listen()
 
     def close(self) -> None:
-        """Stops accepting connections. On a port without TLS, connections that are already accepted are served."""
+        """Stops accepting connections. A port without TLS still serves the connections that it has already accepted."""
         self._loop.remove_reader(self._listener.fileno())
         if self._paused is not None:
             self._paused.cancel()
@@ -80,8 +80,8 @@ class Acceptor:
         self._loop.add_reader(self._listener.fileno(), self._accept)
 
     def _accept(self) -> None:
-        """Accepts waiting connections. A port at its connection limit accepts only one per loop iteration, because
-        accepting more could use up the file descriptors that the Raft log needs."""
+        """Accepts waiting connections. At its connection limit, a port accepts only one connection per loop iteration.
+        Accepting more could use up the file descriptors that the Raft log needs."""
         room = min(self._room(), MAX_AT_THE_DOOR) - len(self._at_the_door)
         for _ in range(max(1, min(room, MAX_AT_ONCE))):
             try:
@@ -107,7 +107,7 @@ class Acceptor:
 
     def _left(self, task: asyncio.Task[None]) -> None:
         connection = self._at_the_door.pop(task)
-        if task.cancelled():  # The task may have been canceled before it started, so it cannot close the socket itself.
+        if task.cancelled():  # If the task was canceled before it started, it could not close the socket itself.
             connection.close()
 
     async def _let_in(self, connection: socket.socket) -> None:

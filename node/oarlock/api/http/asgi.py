@@ -22,11 +22,11 @@ Send: TypeAlias = Callable[[Message], Awaitable[None]]
 App: TypeAlias = Callable[[Scope, Receive, Send], Awaitable[None]]
 
 CLIENT_CLOSED = 499
-"""The status under which a request is counted if its client disconnected before the response."""
+"""A request is counted under this status if its client disconnected before the response."""
 
 LINGER_BYTES = 16 << 20
 LINGER_SECONDS = 2.0
-"""How much of a rejected body is read and discarded, and for how long, before the connection closes."""
+"""The size and time limits for reading and discarding a rejected body before the connection closes."""
 
 CACHE_CONTROL = "no-store, no-transform"  # Compression by a proxy would delay streams and make ETags weak.
 NO_STORE = (b"cache-control", CACHE_CONTROL.encode())
@@ -112,11 +112,11 @@ async def respond_problem(send: Send, error: ApiError, headers: Headers) -> None
 
 
 async def reject_body(scope: Scope, receive: Receive, send: Send, error: ApiError, headers: Headers) -> None:
-    """Sends an error response while the request body is still arriving, in a way that lets the client read it.
+    """Sends an error response that the client can read even though its request body is still arriving.
 
     Closing a connection with unread data causes a TCP reset, which can make the client lose the response. This function
-    therefore sends the response immediately, and discards a limited amount of input for a short time before the
-    connection closes. It does not wait if the client expects `100 Continue`, because that client sends no body.
+    therefore sends the response immediately, but delays closing the connection. During that short delay, it discards a
+    limited amount of input. There is no delay if the client expects `100 Continue`, because that client sends no body.
     """
     body = problem_body(error)
     length = (b"content-length", b"%d" % len(body))

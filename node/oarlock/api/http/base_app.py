@@ -1,6 +1,6 @@
 """Provides the base class of the raw ASGI applications, with authentication, common headers and error handling.
 
-These applications use no framework, because a FastAPI route costs three times as much as a whole request here.
+These applications use no framework, because a FastAPI route costs three times as much as a whole raw ASGI request.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ CALLER_KEY: Final = "oarlock.caller"
 """The scope key for the caller of a FastAPI route. It is set only while authentication is enabled."""
 
 Handler: TypeAlias = Callable[[Scope, RequestHeaders, Receive, Send], Awaitable[Response | int]]
-"""A route's handler. It returns the response to send, or only the status if it has already sent the response."""
+"""A route's handler. It returns the response to send. If it has already sent the response, it returns the status."""
 
 
 class RouteMatch(NamedTuple):
@@ -119,7 +119,8 @@ class RawApp:
             self.count(route, CLIENT_CLOSED, perf_counter() - started)
             return
         except Exception as raised:
-            # The traceback and this frame form a reference cycle, which would keep the body until a garbage collection.
+            # The traceback and this frame form a reference cycle, which would keep the body in memory until the next
+            # garbage collection.
             error = to_problem(raised, writes=writes).with_traceback(None)
             raised.__traceback__ = None
         caller = headers.context.caller
@@ -152,8 +153,8 @@ class RawApp:
             raise body_too_large(limit)
         body = await read_body(receive, limit, self._bodies)
         if not body and b"upgrade" in headers:
-            # BoundedProtocol removes the Upgrade header, so this happens only if a program embeds a member and uses
-            # uvicorn's own protocol, which loses the body of such a request.
+            # uvicorn's own protocol loses the body of a request that has an Upgrade header. BoundedProtocol removes
+            # that header, so this case occurs only if a program embeds a member and uses uvicorn's protocol.
             why = (
                 "the request body was lost because the request has an Upgrade header; retry without that header"
                 " (in Java: HttpClient.Version.HTTP_1_1)"
@@ -162,8 +163,8 @@ class RawApp:
         return body
 
     async def skip_body(self, receive: Receive) -> None:
-        """Waits for the end of a body that the handler does not use. An incomplete request must change nothing, because
-        BoundedProtocol reports `not_applied` if the rest of the body is malformed or never arrives."""
+        """Waits for the end of a body that the handler does not use. If the rest of the body is malformed or never
+        arrives, BoundedProtocol reports `not_applied`. An incomplete request must therefore change nothing."""
         await read_body(receive, self.limits.max_body_bytes, self._bodies)
 
     # -- the fast path (fast_path.py) -------------------------------------------------------------------------------
@@ -209,7 +210,8 @@ class RawApp:
         return decode_headers(self.common_lines(request_headers, revision))
 
     def common_with_cluster(self, request_headers: RequestHeaders) -> Headers:
-        """Adds the cluster ID for lists and streams, so that a watcher can detect that it reached another cluster."""
+        """Returns the common headers plus the cluster ID, for lists and streams. The ID lets a watcher detect that it
+        has reached a different cluster."""
         return [
             *self.common(request_headers),
             (b"oarlock-cluster", quote(self.node.cluster_id or "", safe="+").encode()),

@@ -1,16 +1,16 @@
 """Adds resource limits to uvicorn's HTTP/1.1 protocol.
 
-The limits cover the number of connections, the size of the request head (the request line and headers), and the time
-to receive a head, to receive a body and to send a response.
+The limits cover the number of connections and the size of the request head (the request line and headers). There are
+also time limits for receiving a head, receiving a body and sending a response.
 
-* A connection that exceeds a limit is closed and counted by reason. An error response is sent first if the client can
-  still match it to the right request.
+* If a connection exceeds a limit, it is closed and counted by reason. An error response is sent first if the client can
+  still match that response to the right request.
 * A complete request may already have been proposed to Raft, so it always gets the application's response. This module
   sends its own error only for an incomplete request, and no application acts on an incomplete request.
 * There are no per-request timers. One sweep per second checks every connection of the port, so a request costs only a
   few attribute writes.
-* A port at its connection limit makes room for a new connection by closing the one that has been idle longest. It
-  never closes a connection with a request in progress for this purpose.
+* A port at its connection limit makes room for a new connection by closing the connection that has been idle longest.
+  A connection with a request in progress is never closed to make room.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ from oarlock.event_logging import log
 
 SWEEP_SECONDS = 1.0
 SETTLED_SECONDS = 1.0  # A connection must be idle this long before it is evicted, because a request may be in transit.
-PARTING_SECONDS = 0.25  # At shutdown, a request that arrives within this time is still served.
+PARTING_SECONDS = 0.25  # At shutdown, a request is still served if it arrives within this time.
 MAX_UNLIKE = 16  # After this many consecutive cache misses, a connection stops using the header cache.
 
 REASONS = (
@@ -54,7 +54,7 @@ REASONS = (
 )
 
 CERTIFICATE = "oarlock.certificate"
-"""The scope key for the certificate that the TLS client presented, if any, as returned by `getpeercert`."""
+"""The scope key for the TLS client's certificate, if it presented one. The value comes from `getpeercert`."""
 
 OWN_TIME = "oarlock.own_time"
 """An application sets this scope key to disable the body timeout for a request, and then enforces its own timeout."""
@@ -69,7 +69,7 @@ class FastPathApp(Protocol):
     def has_fast_path(self, scope: Scope) -> bool:
         """Returns True if `serve_fast` can serve the request. This method is called after the headers are parsed.
 
-        It may return True only if the body is small, because the fast path buffers the whole body.
+        It may return True only for a small body, because the fast path buffers the whole body.
         """
         ...
 
@@ -159,7 +159,8 @@ class BoundedProtocol(HttpToolsProtocol):
             self.heads.remember(data, self.answering.scope)
 
     def _repeat(self, answering: ResponseWriter, scope: Scope, body: bytes) -> None:
-        """Serves a request from the header cache, reusing the writer of the previous, completed fast-path request."""
+        """Serves a request from the header cache. Reuses the writer of the previous fast-path request, which must be
+        complete."""
         self.idle_since = None
         self.resting.pop(self, None)
         self.unlike = 0
@@ -187,8 +188,8 @@ class BoundedProtocol(HttpToolsProtocol):
         """Continues with HTTP/1.1 after a client has offered a protocol upgrade (RFC 9110, 7.8).
 
         Java's HTTP client offers HTTP/2 by default, and stays on HTTP/1.1 if the server ignores the offer. The parser
-        assumes that the upgrade happens and does not read the body, so a new parser reads the request again without
-        the Upgrade header. `rest` is the data that followed the request head.
+        assumes that the upgrade happens, so it does not read the body. A new parser therefore reads the request again,
+        without the Upgrade header. `rest` is the data that followed the request head.
         """
         while not self.ended:
             method, version = self.parser.get_method(), self.parser.get_http_version()
@@ -227,8 +228,8 @@ class BoundedProtocol(HttpToolsProtocol):
         return last
 
     def send_400_response(self, msg: str) -> None:
-        """Rejects input that the parser cannot accept, such as garbage, two Content-Length headers, Content-Length with
-        chunked encoding, or a bare line feed."""
+        """Rejects input that the parser cannot accept. Examples are garbage, two Content-Length headers, Content-Length
+        together with chunked encoding, and a bare line feed."""
         self.end("malformed", malformed())
 
     def on_message_begin(self) -> None:
@@ -326,8 +327,8 @@ class BoundedProtocol(HttpToolsProtocol):
             self.resting[self] = None
 
     def shutdown(self) -> None:
-        """Closes the connection after a short delay, so that a request in transit is still served. Otherwise its client
-        would not know the outcome."""
+        """Closes the connection after a short delay, so that a request in transit is still served. Otherwise the client
+        would not know the outcome of that request."""
         self.parting = True
         if self.cycle is not None:
             self.cycle.keep_alive = False
@@ -372,8 +373,8 @@ class BoundedProtocol(HttpToolsProtocol):
     def end(self, reason: str, error: ApiError) -> None:
         """Drops all further input and closes the connection.
 
-        Clients match responses to requests by their order, so `error` is sent only if the client will read it as the
-        response to the incomplete request.
+        Clients match responses to requests by their order. `error` is therefore sent only if the client will read it as
+        the response to the incomplete request.
         """
         if self.ended:
             return
@@ -404,7 +405,7 @@ class BoundedProtocol(HttpToolsProtocol):
         self.resting.pop(self, None)
 
     def _make_room(self) -> bool:
-        """Closes the connection of this port that has been idle longest. Returns False if none can be closed."""
+        """Closes this port's longest-idle connection. Returns False if no connection can be closed."""
         settled = self.loop.time() - SETTLED_SECONDS
         for other in self.resting:
             if other.idle_since is None or other.idle_since > settled:
@@ -420,8 +421,8 @@ class BoundedProtocol(HttpToolsProtocol):
     def _let_go(self) -> None:
         """Stops the active request from writing, and discards the pipelined requests behind it.
 
-        uvicorn reports a disconnect only to the most recent request, so an earlier pipelined request would write to a
-        closed transport.
+        uvicorn reports a disconnect only to the most recent request. Without this method, an earlier pipelined request
+        would write to a closed transport.
         """
         self.pipeline.clear()
         self.gathering = None
@@ -436,7 +437,8 @@ def _mutable(cycle: RequestResponseCycle) -> Scope:
 
 
 def protocol_for(limits: Limits, rejected: dict[str, int]) -> type[BoundedProtocol]:
-    """Returns the protocol class for one port. It counts the connections that it closes in `rejected`, by reason."""
+    """Returns the protocol class for one port. When the class closes a connection, it counts the reason in
+    `rejected`."""
     for reason in REASONS:
         rejected.setdefault(reason, 0)
     port = {"limits": limits, "rejected": rejected, "resting": {}, "heads": HeaderCache(), "burst": ResponseBatch()}

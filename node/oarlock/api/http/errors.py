@@ -1,7 +1,7 @@
 """Turns errors into RFC 9457 problem details, which have the same form on every port.
 
-`to_problem` is the only place where an error of the service or the runtime becomes an HTTP response. Its status comes
-from the table in `oarlock.error_codes`.
+`to_problem` is the only place where an error of the service or the runtime becomes an HTTP response. The status of that
+response comes from the table in `oarlock.error_codes`.
 
 * The outcome `not_applied` guarantees that the write will never take effect. See safety rule 8 (write outcomes).
 * `detail` tells the user what to do. It never repeats the client's input unescaped or at full length.
@@ -33,8 +33,8 @@ class ApiError(Exception):
     """An error response. `extra` adds fields to its body. `revision` is the revision of the store, or 0 if the error
     did not involve the store.
 
-    Pass `status` only for a code that is not in the table in `oarlock.error_codes`, such as a code of a user's state
-    machine.
+    Pass `status` only if the error code is not in the table in `oarlock.error_codes`. An example is a code that a
+    user's state machine defines.
     """
 
     def __init__(
@@ -61,7 +61,7 @@ class ApiError(Exception):
 
 
 class BodyRejected(ApiError):
-    """An error after which the rest of the request body is not read, so the connection closes after the response. See
+    """An error that leaves the rest of the request body unread. The connection therefore closes after the response. See
     `asgi.reject_body`."""
 
     def __init__(self, code: str, detail: str, *, retryable: bool = False, wait: bool = False) -> None:
@@ -125,8 +125,8 @@ def _fields(error: RequestError) -> dict[str, Any]:
 
 
 def lock_held(error: service.LockHeld, field: str) -> ApiError:
-    """Returns the error for a held lock, with the holder's fencing token and value. `field` is the JSON name of that
-    value: `owner` for a lock, and `value` for an election."""
+    """Returns the error for a held lock, with the holder's fencing token and value. `field` is the JSON name of the
+    holder's value: `owner` for a lock, and `value` for an election."""
     problem = to_problem(error)
     if error.holder is not None:
         name, text = text_or_base64(field, error.holder.value)
@@ -138,7 +138,7 @@ def _timeout(seconds: float, *, writes: bool) -> ApiError:
     if writes:
         detail = (
             f"the cluster did not respond within {seconds:g} s; the write may have been applied or may still be"
-            " applied, so read the data before you repeat it"
+            " applied, so read the data before you repeat the write"
         )
         return ApiError("timeout", detail, outcome="unknown")
     detail = f"the read was not confirmed by a majority within {seconds:g} s; try again"

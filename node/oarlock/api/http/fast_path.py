@@ -4,9 +4,9 @@ This halves the overhead of a request. All other requests take the ASGI path, wh
 
     request parsed --> operation started --> [disks, quorum, state machine] --> callback writes the response
 
-Completing a future would wake a task only one loop iteration later. `FastRequest` replaces the future and writes the
-response immediately. It is called from the HTTP parser or the Raft driver, so it must not raise any exception. It
-responds exactly once.
+Completing a future would not wake the waiting task until the next loop iteration. `FastRequest` replaces the future and
+writes the response immediately. `FastRequest` is called from the HTTP parser or the Raft driver, so it must not raise
+any exception. It responds exactly once.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ class FastPathOwner(Protocol):
 
 
 def is_small(scope: Scope) -> bool:
-    """Returns True if the request announces a body that can be buffered until it is complete."""
+    """Returns True if the request announces a body that is small enough to be buffered completely."""
     length = b""
     for name, value in scope["headers"]:
         if name == b"content-length":
@@ -93,7 +93,7 @@ class FastRequest:
         self._respond(problem.status, lines, problem_body(problem))
 
     def cancel(self, msg: object = None) -> None:
-        """Responds with a timeout error. It is called when the deadline has passed."""
+        """Responds with a timeout error. This method is called when the deadline has passed."""
         self.set_exception(DeadlineExceeded(self._app.deadlines.seconds))
 
     def _respond(self, status: int, lines: HeaderBytes, body: bytes) -> None:

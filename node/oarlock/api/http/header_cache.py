@@ -1,15 +1,15 @@
-"""Caches parsed request headers, so that a request with familiar headers can skip the HTTP parser.
+"""Caches parsed request headers, so that a request with previously seen headers can skip the HTTP parser.
 
-The small requests of a client differ in path and body, but rarely in their headers. Parsing the headers again, with one
-callback each, would cost a third of a write, so each port caches the parser's result.
+The small requests of a client differ in path and body, but rarely in their headers. The parser makes one callback per
+header, so parsing the headers again would take a third of the time of a write. Each port therefore caches the result.
 
 Invariants:
 * The cache serves only a request that arrives complete, in one read, on an idle connection. All other data goes to the
   parser. The parser's state stays valid, because the cache is used only when the parser is between two requests.
 * Except for the body length, the headers must be identical to those of an earlier request that was served on the fast
   path (fast_path.py). The URL must have no escapes or query string, and must belong to the same route as that earlier
-  request. Only the routes in `_PATH` qualify, because the application handles all URLs under them in the same way.
-* Requests with a header that is different every time, such as Idempotency-Key, are not cached.
+  request. Only the routes in `_PATH` qualify, because the application handles all URLs of such a route in the same way.
+* A request is not cached if it has a header that is different every time, such as Idempotency-Key.
 """
 
 from __future__ import annotations
@@ -27,8 +27,9 @@ ALWAYS_NEW: Final = frozenset({b"idempotency-key", b"x-request-id", b"traceparen
 _PATH = re.compile(rb"(/v1/(?:kv|commands)/)[\w.~/-]+")
 
 RequestShape: TypeAlias = tuple[bytes, bytes, bytes, bytes | None]
-"""The parts that requests must share to use the same cache entry: the method, the route, the rest of the head before
-the Content-Length value, and the head after that value. The last item is None for a request without Content-Length."""
+"""Two requests use the same cache entry if they have the same shape. A shape consists of the method, the route, and the
+remaining parts of the head before and after the Content-Length value. The last item is None for a request without
+Content-Length."""
 
 
 def cut(data: bytes) -> tuple[RequestShape, bytes, bytes] | None:
@@ -50,7 +51,7 @@ def cut(data: bytes) -> tuple[RequestShape, bytes, bytes] | None:
 
 
 class HeaderCache:
-    """The cache of one port. Requests with the same shape share one scope, whose `raw_path` is set for each request."""
+    """The cache of one port. All requests of the same shape share one scope. Its `raw_path` is set for each request."""
 
     def __init__(self) -> None:
         self._known: dict[RequestShape, Scope] = {}
@@ -68,7 +69,7 @@ class HeaderCache:
         return scope, body
 
     def remember(self, data: bytes, scope: Scope) -> None:
-        """Caches `scope`. The parser must have produced this request from `data` alone."""
+        """Caches `scope`. The parser must have produced `scope` from `data` alone."""
         found = cut(data)
         if found is None or not _is_plain(found[0], [name for name, _ in scope["headers"]]):
             return
@@ -78,7 +79,8 @@ class HeaderCache:
 
 
 def _is_plain(shape: RequestShape, names: list[bytes]) -> bool:
-    """Returns True if the shape is worth caching, and was split at the complete value of its Content-Length header."""
+    """Returns True if the shape is worth caching and was split correctly. The split must be at the complete value of
+    the Content-Length header."""
     method, _, before, after = shape
     if method not in (b"GET", b"PUT", b"POST") or not before.startswith(b"HTTP/1.1\r\n"):
         return False

@@ -1,7 +1,7 @@
 """Decodes JSON request bodies, with two checks that JSON parsers do not make.
 
 * One megabyte can hold half a million objects, and parsing them would block the event loop for a quarter of a second.
-  A body with more objects and strings than any route accepts is therefore rejected before it is parsed.
+  A body is therefore rejected before parsing if it has more objects and strings than any route accepts.
 * If an object has a duplicate key, parsers silently keep the last value, which could drop part of a transaction. Such
   a body is rejected.
 """
@@ -44,7 +44,7 @@ def check_duplicate_keys(body: bytes) -> None:
     if b"\\" not in body:
         strings = body.split(b'"')[1::2]
         if len(set(strings)) == len(strings):
-            return  # No string occurs twice. This common case costs a tenth of parsing the body again.
+            return  # No string occurs twice. In this common case, the check costs a tenth as much as a second parse.
     try:
         loads(body.decode())
     except (ValueError, RecursionError) as e:
@@ -76,7 +76,7 @@ def decode_body(body: bytes, shape: type[T], inner: Mapping[str, type[Struct]] =
     """Decodes a body as JSON, regardless of its Content-Type. Raises a 400 for an invalid body.
 
     An empty body means `{}`. For an unknown field, the error lists the supported fields. `inner` maps the name of each
-    list in the body to the type of its items, so that the error can also list the fields of an item.
+    list in the body to its item type. With `inner`, the error can also list the supported fields of an item.
     """
     check_size(body)
     try:

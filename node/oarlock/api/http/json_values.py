@@ -6,7 +6,8 @@ import base64
 
 
 def text_or_base64(name: str, value: bytes) -> tuple[str, str]:
-    """Returns the name and the value of a JSON field: text if the value is UTF-8, and `NAME_b64` otherwise."""
+    """Returns the name and the value of a JSON field. A UTF-8 value is returned as text. Any other value is returned as
+    base64, under the name `NAME_b64`."""
     try:
         return name, value.decode("utf-8")
     except UnicodeDecodeError:

@@ -27,7 +27,8 @@ def head_error(method: bytes, version: str, headers: Headers) -> ApiError | None
     if hosts != 1 and version == "1.1":
         # With two Host headers, a proxy and the member might each use a different one (RFC 9112, 3.2).
         return malformed("a request must have exactly one Host header")
-    # The parser decodes only `chunked`, and itself rejects a list of codings that does not end with it (RFC 9112, 6.1).
+    # The parser decodes only `chunked`. It has already rejected any list of codings that does not end with `chunked`
+    # (RFC 9112, 6.1).
     if codings and codings[-1] == b"chunked" and set(codings[:-1]) - {b"identity", b""}:
         why = "only the transfer coding `chunked` is supported: send the body without any other Transfer-Encoding"
         return ApiError("unsupported_transfer_encoding", why)

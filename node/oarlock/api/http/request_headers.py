@@ -39,13 +39,13 @@ class RequestHeaders(dict[bytes, bytes]):
     def __init__(self, headers: Mapping[bytes, bytes] | None = None) -> None:
         super().__init__(headers or ())
         self.context = RequestContext()
-        self.unconditional = False  # True if no header changes what a write does.
+        self.unconditional = False  # True if the request has no header that affects a write.
         self.accepts_json = False
         self.id_line = b""  # The response header that echoes the client's request ID, if it sent a valid one.
 
     def write_context(self, *, fences: bool = True) -> RequestContext:
         """Returns the context for a write, which includes the Idempotency-Key and Oarlock-Fence headers. Raises a 400
-        if either header is invalid. Reads ignore both headers."""
+        if either header is invalid. A read request ignores both headers."""
         if fences:
             self.context.fence = fence_of(self)
         if b"idempotency-key" in self:
@@ -57,9 +57,10 @@ NO_HEADERS: Final = RequestHeaders()
 
 
 def parse_headers(scope: Scope) -> RequestHeaders:
-    """Returns the known headers of a request. Raises a 400 if a header that must be unique is repeated.
+    """Returns the known headers of a request. Raises a 400 if a header is repeated but must be unique.
 
-    Raises a 415 for a compressed body, because it would be stored in compressed form and readers could not detect that.
+    Raises a 415 for a compressed body. Such a body would be stored as it is, and readers could not tell that the value
+    is compressed.
     """
     headers = RequestHeaders()
     for name, value in scope["headers"]:

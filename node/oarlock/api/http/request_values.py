@@ -23,7 +23,7 @@ MAX_PARAMETERS = 32
 MAX_REVISION = 2**63 - 1
 NO_PARAMETERS: Mapping[str, bytes] = {}
 
-_PERCENT = ord("%")  # Searching bytes with `in` is ten times faster for an integer than for a bytes object.
+_PERCENT = ord("%")  # The `in` operator on bytes finds an integer ten times faster than it finds a bytes object.
 _BAD_ESCAPE = re.compile(rb"%(?![0-9A-Fa-f]{2})")
 _ETAG = re.compile(rb'"([0-9]{1,19})"|([0-9]{1,19})')
 _IDEMPOTENCY_KEY = re.compile(rb'"[\x21\x23-\x5b\x5d-\x7e]{1,255}"|[\x21\x23-\x7e]{1,255}')
@@ -63,7 +63,7 @@ def parse_query(query_string: bytes, known: frozenset[str]) -> Mapping[str, byte
 
 
 def flag(parameters: Mapping[str, bytes], name: str) -> bool:
-    """Parses a boolean parameter. Returns True for `?name` and `?name=true`, and False for `?name=false` or if the
+    """Parses a boolean parameter. Returns True for `?name` and `?name=true`. Returns False for `?name=false`, or if the
     parameter is absent."""
     value = parameters.get(name)
     if value is None or value == b"false":
@@ -140,7 +140,7 @@ def parse_etag(value: bytes, header: str) -> int:
 
 
 def etag_matches(value: bytes, revision: int) -> bool:
-    """Returns True if If-None-Match of a GET is `*` or lists `revision`, by weak comparison (RFC 9110, 13.1.2)."""
+    """Returns True if a GET's If-None-Match is `*` or contains `revision`, by weak comparison (RFC 9110, 13.1.2)."""
     if value.strip() == b"*":
         return True
     wanted = b"%d" % revision
@@ -148,7 +148,7 @@ def etag_matches(value: bytes, revision: int) -> bool:
 
 
 def strongly_matches(value: bytes, revision: int) -> bool:
-    """Returns True if If-Match of a GET is `*` or lists `revision`, by strong comparison (RFC 9110, 13.1.1)."""
+    """Returns True if a GET's If-Match is `*` or contains `revision`, by strong comparison (RFC 9110, 13.1.1)."""
     return value.strip() == b"*" or b'"%d"' % revision in [tag.strip() for tag in value.split(b",")]
 
 

@@ -1,9 +1,9 @@
 """Writes complete responses and response streams directly to the transport, bypassing ASGI messages.
 
-uvicorn writes the headers and the body of a response with separate system calls, and scans every header for invalid
-characters that Oarlock's headers cannot contain. The protocol therefore puts a `ResponseWriter` into the scope, which
-sends the headers and the body in one write. If the scope has no writer (in tests, or under another ASGI server), or if
-the writer declines, the response is sent through ASGI.
+uvicorn writes the headers and the body of a response with separate system calls. It also scans every header for invalid
+characters, although Oarlock's headers cannot contain any. The protocol therefore puts a `ResponseWriter` into the
+scope. This writer sends the headers and the body in one write. The response is sent through ASGI instead if the writer
+declines it, or if the scope has no writer (in tests, or under another ASGI server).
 
 Use a writer only if Oarlock generated all headers of the response, and no part of the response has been sent yet.
 """
@@ -29,7 +29,8 @@ STREAM_KEY = "oarlock.stream"
 
 STREAM_BUFFER_BYTES = 16 << 10
 KERNEL_BUFFER_BYTES = 64 << 10
-"""How much data a stream and the kernel each buffer for a client that is not reading. The stream then pauses."""
+"""The buffer sizes of a stream and of the kernel. If a client stops reading, the stream pauses once these buffers are
+full."""
 
 BURST_BODY_BYTES = 4 << 10
 """A larger response is sent immediately, so that a `ResponseBatch` holds little data for each connection. See safety
@@ -41,7 +42,7 @@ returns False if it wrote nothing."""
 
 
 class ResponseStream(Protocol):
-    """An open-ended response. Any code on the event loop may write to it, and writes never block."""
+    """An open-ended response. Any code on the event loop may write to it, and writing never blocks."""
 
     on_drained: Callable[[], None]  # Called when a paused client resumes reading.
 
@@ -52,7 +53,7 @@ class ResponseStream(Protocol):
     def begin(self, headers: Headers) -> None: ...
     def write(self, data: bytes) -> None: ...
     def end(self, *, whole: bool = True) -> None:
-        """Ends the response. Pass `whole=False` if the last message is incomplete, so that the client sees an abort."""
+        """Ends the response. If the last message is incomplete, pass `whole=False` so that the client sees an abort."""
 
 
 class ResponseWriter:

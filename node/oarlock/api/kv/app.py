@@ -37,7 +37,7 @@ _LEASES: Final = b"/v1/leases/"
 _KEEPALIVE: Final = b"/keepalive"
 
 NamedHandler: TypeAlias = Callable[[bytes, Scope, RequestHeaders, Receive, Send], Awaitable[Response | int]]
-"""A handler whose first argument is the name in the path, which is empty if the route has none."""
+"""A handler whose first argument is the name in the path. That name is empty if the route takes no name."""
 
 
 class Route(NamedTuple):
@@ -145,8 +145,8 @@ class KvApp(RawApp):
 
 
 def _take_name(scope: Scope) -> bytes:
-    """Removes `name_b64` from the query, and returns the name as a path segment. The parameter exists because proxies
-    decode %2F in a path, which breaks names that contain a slash."""
+    """Removes `name_b64` from the query, and returns the name as a path segment. The parameter is needed for names that
+    contain a slash, because proxies decode %2F in a path."""
     given = dict(parse_query(scope["query_string"], frozenset({"name_b64", "consistency"})))
     name = decode_base64(given.pop("name_b64"), "name_b64")
     scope["query_string"] = urlencode(given).encode()

@@ -68,7 +68,7 @@ class KeyRoutes:
         self._app, self._node, self._limits, self._keys = app, app.node, app.limits, store.keys
 
     async def put(self, scope: Scope, headers: RequestHeaders, receive: Receive, send: Send) -> Response:
-        # Validating before the body is read spares the client from sending the body of a rejected request.
+        # Validate before reading the body, so that the client need not send the body of a rejected request.
         key, conditions, lease = self._put_target(scope, headers)
         value = await self._app.body(headers, receive)
         operation = self._keys.prepare_put(headers.write_context(), key, value, conditions, lease)
@@ -99,7 +99,7 @@ class KeyRoutes:
         seen = number(parameters, "wait_revision", 0, MAX_REVISION)
         seconds = number(parameters, "wait_seconds", 0, MAX_WAIT_SECONDS)
         if seen is None and seconds is not None:
-            raise bad_request("wait_seconds requires wait_revision; set it to the last revision that you have seen")
+            raise bad_request("wait_seconds requires wait_revision; set wait_revision to the last revision you saw")
         self._redirect(scope, parameters)
         if seen is not None:
             if not await self._keys.wait_for_change(

@@ -1,7 +1,7 @@
 """Serves the routes under `/v1/locks`.
 
-If a request has the header `Oarlock-Heartbeat` and is still waiting after that many seconds, it returns 202 and keeps
-its queue entry. The client then resumes waiting on any member, by sending the header `Oarlock-Queue-Entry`.
+The header `Oarlock-Heartbeat` specifies a number of seconds. If a request is still waiting after that time, it gets a
+202 and keeps its queue entry. The client then resumes waiting on any member, by sending `Oarlock-Queue-Entry`.
 """
 
 from __future__ import annotations
@@ -43,9 +43,9 @@ class QueueBody(Struct, forbid_unknown_fields=True):
 
 
 class LockBody(QueueBody):
-    """A lock request. Set either `ttl_seconds`, which is how long the lock is held without a keepalive, or `lease`,
-    which is the ID of an existing lease. `wait_seconds` is how long to wait if the lock is held, up to 7 days. `owner`
-    identifies the holder to other clients, in at most 1,024 bytes."""
+    """A lock request. Set either `ttl_seconds` or `lease`. `ttl_seconds` is how long the lock is held without a
+    keepalive, and `lease` is the ID of an existing lease. `wait_seconds` is how long to wait if the lock is held, up to
+    7 days. `owner` identifies the holder to other clients, in at most 1,024 bytes."""
 
     owner: str = ""
 

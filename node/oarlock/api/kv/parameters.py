@@ -93,9 +93,10 @@ def checked_prefix(prefix: bytes, limits: Limits) -> bytes:
 
 
 def heartbeat_of(headers: Mapping[bytes, bytes]) -> int | None:
-    """Returns how many seconds a member may stay silent while the request waits, or None without the header.
+    """Returns the Oarlock-Heartbeat header, or None if it is absent. The value is the number of seconds for which a
+    member may stay silent while the request waits.
 
-    A client cannot tell an unresponsive member from an idle one unless the idle member sends something, and proxies
+    Unless an idle member sends something, a client cannot distinguish it from an unresponsive member. Proxies also
     close silent connections. The interval is sent in a header because older members reject unknown query parameters.
     """
     given = headers.get(HEARTBEAT)

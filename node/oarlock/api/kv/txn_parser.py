@@ -23,8 +23,9 @@ Text: TypeAlias = str | dict[str, str]
 
 class If(Struct, forbid_unknown_fields=True):
     """A comparison in a transaction. Set `key` or `prefix`, and exactly one of `exists`, `value`, `version`,
-    `mod_revision`, `create_revision` and `lease`. A bare value tests for equality. Except for `exists`, an object such
-    as `{"gt": 3}` selects one of the operators `eq`, `ne`, `gt` and `lt`. Fields ending in `_b64` contain base64."""
+    `mod_revision`, `create_revision` and `lease`. A bare value tests for equality. To select one of the operators `eq`,
+    `ne`, `gt` and `lt`, use an object such as `{"gt": 3}`. `exists` does not accept an operator. Fields ending in
+    `_b64` contain base64."""
 
     key: str | UnsetType = UNSET
     key_b64: str | UnsetType = UNSET
@@ -40,9 +41,10 @@ class If(Struct, forbid_unknown_fields=True):
 
 
 class Then(Struct, forbid_unknown_fields=True):
-    """An operation in a transaction or a batch. Set exactly one of `put`, `delete`, `delete_prefix`, `get` and
-    `get_prefix` to a key or prefix, or set `txn` to a nested transaction. A `put` requires `value` and may have a
-    `lease`. A `get_prefix` may have a `limit` of up to 1,000 keys. Fields ending in `_b64` contain base64."""
+    """An operation in a transaction or a batch. Set exactly one of `put`, `delete`, `delete_prefix`, `get`,
+    `get_prefix` and `txn`. `txn` takes a nested transaction, and the others take a key or a prefix. A `put` requires
+    `value` and may have a `lease`. A `get_prefix` may have a `limit` of up to 1,000 keys. Fields ending in `_b64`
+    contain base64."""
 
     put: str | UnsetType = UNSET
     put_b64: str | UnsetType = UNSET

@@ -1,6 +1,6 @@
 """Encodes watch events as server-sent events or as lines of JSON.
 
-Each revision is one message. A long message is written in pieces, and each piece is encoded only when the connection
+Each revision is one message, and a long message is written in pieces. Each piece is encoded only when the connection
 can accept it, so no data piles up in memory for a slow client.
 """
 
@@ -78,7 +78,7 @@ class WatchStream(EventStream):
         return len(message)
 
     def _short_message(self, batch: EventBatch) -> bytes:
-        """Returns the encoded message, or empty bytes as soon as it turns out to be longer than one piece."""
+        """Returns the encoded message. Stops early and returns empty bytes if the message does not fit in one piece."""
         events, size = [], 0
         for event in batch.events:
             events.append(self._encode(event))
