@@ -77,7 +77,7 @@ _origin_decoder = msgspec.msgpack.Decoder(ClassOrigin)
 
 
 def create(txn: lmdb.Transaction[bytes], tree: Tree, machine: str) -> None:
-    """Initializes an empty file as a state of the state machine named `machine`."""
+    """Initializes an empty file so that it can hold the state of the state machine named `machine`."""
     txn.put(_FORMAT, str(FORMAT).encode(), db=tree)
     txn.put(_MACHINE, machine.encode(), db=tree)
     write_position(txn, tree, StatePosition())
@@ -127,7 +127,7 @@ def write_kept(txn: lmdb.Transaction[bytes], tree: Tree, kept_bytes: int) -> Non
 
 
 def read_written(txn: lmdb.Transaction[bytes], tree: Tree) -> int:
-    """Returns the leader's wall time for the last command in Unix milliseconds, or 0 if no time was recorded.
+    """Returns the wall time that the leader recorded for the last command, in Unix milliseconds, or 0 if it is unknown.
 
     The time is meant for tools that read the state file offline, and is not part of the state hash.
     """
@@ -161,8 +161,8 @@ def write_placed(txn: lmdb.Transaction[bytes], tree: Tree, placed: PlacedConfigu
 def placed_digest(placed: PlacedConfiguration) -> bytes:
     """Returns the configuration's contribution to the state hash.
 
-    The configuration is hashed separately because it rarely changes, and can contain thousands of tombstones of removed
-    members.
+    The configuration is hashed separately because it rarely changes and can be large. It may contain thousands of
+    tombstones of removed members.
     """
     return blake2b(_encoder.encode(placed), digest_size=16).digest()
 

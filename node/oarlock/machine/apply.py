@@ -27,8 +27,8 @@ from oarlock.machine.interface import ApplyContext, StateMachine, StateSummary, 
 from oarlock.raft.types import Configuration, Entry, EntryKind, PlacedConfiguration
 
 NOT_YET = (Status.UNKNOWN_COMMAND, Status.NO_VERSION)
-"""Transient statuses of a custom state machine. No idempotency record stores them, so a retry with the same
-idempotency key can succeed."""
+"""Transient statuses of a custom state machine. They are never stored in an idempotency record, so a retry with the
+same idempotency key can succeed."""
 
 _configuration_decoder = msgspec.msgpack.Decoder(Configuration)
 _version_decoder = msgspec.msgpack.Decoder(int)
@@ -59,8 +59,8 @@ class ApplyJob:
     the state, but nothing else may write to it.
 
     A job stops before an entry that this member cannot apply. The next job starts with that entry and raises
-    UnknownEntry. A job also stops before an entry that activates a new version of a custom state machine, because the
-    hash of the state before that entry is recorded as the version's `ClassOrigin`.
+    UnknownEntry. A job also stops before an entry that activates a new version of a custom state machine. The reason is
+    that the state hash at that point must be recorded as the version's `ClassOrigin`.
 
     The callback `over` is called once, with the committed state, or with None if the job was aborted.
     """
@@ -253,7 +253,7 @@ class ApplyJob:
         return self._access.apply(command, context.index, context.wall_ms)
 
     def _remembered(self, command: Command, context: ApplyContext) -> Result | None:
-        """Returns the stored result or a rejection for the command's idempotency key, or None if the key is new.
+        """Returns None if the command's idempotency key is new. Otherwise returns the stored result or a rejection.
 
         See safety rule 30 (idempotency records).
         """

@@ -1,8 +1,8 @@
 """Stores client tokens and their permissions in the replicated state, independently of the state machine.
 
 Invariants (safety rule 36, replicated permissions):
-* A token is immutable: it can only be issued, revoked or replaced. Permissions that were checked when a command arrived
-  therefore still hold when the command is applied, provided that the token still exists.
+* A token is immutable: it can only be issued, revoked or replaced. A command's permissions are checked when the command
+  arrives. As long as the token exists, that check is therefore still valid when the command is applied.
 * Only the SHA-256 digest of a token is stored.
 * This module reads no wall clock. It uses the time that the leader recorded in the log entry.
 * While authentication is disabled, only members can issue tokens. Otherwise any client could issue itself a token, and
@@ -42,7 +42,7 @@ class Token(Struct, frozen=True, array_like=True):
     digest: bytes
     rights: Permissions
     expires_ms: int  # Unix time, or 0 if the token never expires
-    former: tuple[int, ...] = ()  # the numbers of the most recently replaced tokens that had the same secret
+    former: tuple[int, ...] = ()  # the numbers of this token's most recent predecessors with the same secret
 
 
 class IssueToken(Struct, frozen=True, array_like=True, tag=1):
@@ -120,10 +120,10 @@ class AuthState:
         return token is None or _is_over(token, wall_ms)
 
     def rejection(self, by: int) -> Status:
-        """Returns the status for a command that `rejects` has rejected.
+        """Returns the status for a command for which the method `rejects` returned True.
 
         REPLACED means that a retry may succeed. Either the same secret is valid under a new token number, or the
-        command was proposed before authentication was enabled and therefore names no token.
+        command names no token because it was proposed before authentication was enabled.
         """
         return Status.REPLACED if by in self.former or by == ANYBODY else Status.UNAUTHORIZED
 
@@ -137,7 +137,7 @@ class AuthState:
 
     @property
     def hashed(self) -> bytes:
-        """The contribution of this state to the state hash, which is empty until this state first changes."""
+        """The bytes that the authentication state adds to the state hash. They are empty until the first change."""
         if not self.switched_at and not self.last:
             return b""
         return _encoder.encode((self.on, self.switched_at, self.last, self.digest.to_bytes(16, "big")))

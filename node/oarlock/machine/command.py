@@ -2,8 +2,8 @@
 
 Invariants:
 * All values are immutable.
-* Everything that is written to the log is a msgspec Struct encoded as an array. A new cluster version may append a
-  field, but fields are never moved or removed.
+* Every value in the log is a msgspec Struct that is encoded as an array. A new cluster version may append a field, but
+  fields are never moved or removed.
 * This module reads no clock. The leader records its wall time in each batch (safety rule 28, cluster time).
 """
 
@@ -51,8 +51,8 @@ class Batch(Struct, frozen=True, array_like=True):
 class Status(IntEnum):
     """The status of an applied command.
 
-    The numbers must never change, because members exchange them and idempotency records store them. Only OK and CREATED
-    mean that the command may have changed data.
+    The numbers must never change, because they are sent between members and stored in idempotency records. Only OK and
+    CREATED mean that the command may have changed data.
     """
 
     OK = 0
@@ -100,7 +100,7 @@ _MSGPACK_TRUE = 0xC3
 
 
 def encode_batch(batch: Batch) -> bytes:
-    """Encodes a batch. The fields of cluster version 2 are omitted if unused, so that version 1 can read the batch."""
+    """Encodes a batch. Unused fields of cluster version 2 are omitted, so that a version 1 member can decode it."""
     commands = batch.commands
     if [one for one in commands if one.by or one.of_access]:
         return _encoder.encode(batch)
@@ -116,7 +116,7 @@ def changes_access(entries: Sequence[Entry]) -> bool:
     """Returns True if a command in these entries issues or revokes a token, or enables or disables authentication.
 
     Followers call this function for every commit, so it must be fast. It avoids a function call per command. It also
-    skips a batch that lacks the MessagePack byte for true, because no command in that batch can have `of_access` set.
+    skips a batch that lacks the MessagePack byte for `true`, because no command in that batch can have `of_access` set.
     """
     for entry in entries:
         if entry.kind != EntryKind.COMMANDS or _MSGPACK_TRUE not in entry.data:

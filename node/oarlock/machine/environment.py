@@ -13,8 +13,8 @@ Invariants:
 `writemap` is disabled so that a full disk makes `commit` fail instead of causing a SIGBUS. LMDB's 1.0 engine
 (`lib_version=1`) is used because it allows keys of up to 1,978 bytes (safety rule 23, key size).
 
-LMDB's memory map reserves 1 TiB of address space (not disk space), or as much as the host allows. Puts are rejected
-before the map is full, so that every committed entry fits (safety rule 5, disk failures and full disks).
+LMDB's memory map reserves 1 TiB of address space (not disk space), or as much as the host allows. The cluster rejects
+puts before the map is full, so that every committed entry fits (safety rule 5, disk failures and full disks).
 """
 
 from __future__ import annotations
@@ -50,7 +50,7 @@ _SPARE_READERS = 4
 
 
 class StateContent(NamedTuple):
-    """The log position and configuration that a copy of the state covers: a SnapshotMeta without size and digest."""
+    """The log position and configuration of a copy of the state. It is a SnapshotMeta without the size and digest."""
 
     applied: Applied
     placed: PlacedConfiguration
@@ -105,7 +105,7 @@ class Environment:
                 applied_metadata.read_position(txn, own.state), placed, machine.head(trees), origin, access
             )
         self._placed_digest = applied_metadata.placed_digest(placed)
-        self.revision = self._now.head.revision  # A plain attribute is faster, and every response reads it.
+        self.revision = self._now.head.revision  # Every response reads this value, so it is a plain attribute.
         if self.cluster_version > machine.version:
             raise NewerState(
                 f"the state has cluster version {self.cluster_version}, but this program supports versions up to"
@@ -152,7 +152,7 @@ class Environment:
     def peek(path: Path) -> Applied | None:
         """Returns the applied position of a closed state file, or None if the file is missing or holds no state.
 
-        Use this only on a file that the previous process synced when it stopped (safety rule 21, state file reuse).
+        Call this only if the previous process synced the file when it stopped (safety rule 21, state file reuse).
         """
         try:
             return contents(path).applied
@@ -178,7 +178,7 @@ class Environment:
 
     @property
     def class_version(self) -> int:
-        """The latest version of a custom state machine that was activated or failed to migrate, or 0 if none."""
+        """The latest version of a custom state machine that was activated or whose migration failed, or 0 if none."""
         return self._now.head.class_version
 
     @property
@@ -260,7 +260,7 @@ class Environment:
             return self.machine.maintenance_due(trees)
 
     def pages(self) -> PageUsage:
-        """Returns the space usage from LMDB's statistics. The few pages that hold the free list are counted as free."""
+        """Returns the space usage from LMDB's statistics. The few pages of LMDB's free list are counted as free."""
         with self._env.begin() as txn:
             trees = [self._env.stat(), *(txn.stat(tree) for tree in (*self._own, *self._named.values()))]
             sweeping = self.machine.maintenance_due(Trees(txn, self._named))

@@ -22,7 +22,7 @@ class UnknownEntry(Exception):
 
 
 class WrongState(Exception):
-    """This program cannot open the state file, for example because it is damaged or has a different state machine."""
+    """This program cannot open the state file. For example, it is damaged or belongs to a different state machine."""
 
 
 class NewerState(WrongState):
@@ -37,7 +37,7 @@ class StateDamaged(WrongState):
 
 
 class CannotApply(Exception):
-    """The data is intact, but it requires a different state machine or version than this member runs.
+    """The data is intact, but this member does not run the state machine or the version that the data requires.
 
     The error message ends with the remedy.
     """
@@ -80,14 +80,14 @@ def out_of_space(error: BaseException) -> bool:
     """
     if isinstance(error, OSError):
         return error.errno in _NO_ROOM
-    # Errors that the Python binding raises itself have no code.
+    # An error has no code if it comes from the Python binding rather than from LMDB.
     return isinstance(error, lmdb.Error) and getattr(error, "code", None) in _NO_ROOM
 
 
 class _WantingRoom:
     """A context manager that converts resource exhaustion errors into StateOutOfSpace.
 
-    It runs for each log entry, so it is written as a class, which costs a third as much as a generator.
+    It runs for each log entry, so it must be cheap. As a class, it costs a third as much as a generator would.
     """
 
     __slots__ = ()

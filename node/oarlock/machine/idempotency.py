@@ -4,7 +4,7 @@ Invariants (safety rule 30, idempotency records):
 * A record is kept for LIFETIME_MS of cluster time after the entry that created it, and is never evicted early. A full
   table rejects new keys instead.
 * The content of the table does not depend on configuration, on a local clock, or on how many log entries share a
-  transaction. MAX_RECORDS and LIFETIME_MS are fixed by the cluster version, and expired records are removed as each log
+  transaction. MAX_RECORDS and LIFETIME_MS are fixed by the cluster version. Expired records are removed as each log
   entry is applied.
 * An expired record is treated as absent, even if it has not been removed yet.
 
@@ -30,16 +30,16 @@ if TYPE_CHECKING:
 
 LIFETIME_MS = 300_000
 MAX_RECORDS = 1_048_576
-"""This limit allows about 3,500 writes with an idempotency key per second. At roughly 100 bytes per record, a full
-table takes 100 to 200 MiB."""
+"""This limit allows about 3,500 new idempotency keys per second. At roughly 100 bytes per record, a full table takes
+100 to 200 MiB."""
 MAX_KEY_BYTES = 255
 MAX_BODY_BYTES = 1024
 MAX_KEPT_BYTES = 256 << 20
 """The limit on the total size of stored results, for state machines that keep results larger than MAX_BODY_BYTES."""
 
 SWEEP_AFTER_COMMAND = 2
-"""The maximum number of expired records that are removed after each command with an idempotency key. Removing two
-outpaces insertion, and keeps the work per command small."""
+"""The maximum number of expired records that are removed after each command with an idempotency key. With a value of
+two, records can be removed faster than they are added, and the work per command stays small."""
 SWEEP_AFTER_ENTRY = 64
 _DIGEST_BYTES = 16
 _MODULUS = 1 << (8 * _DIGEST_BYTES)
@@ -48,7 +48,7 @@ _UUID7 = re.compile(r"([0-9a-f]{8})-([0-9a-f]{4})-7[0-9a-f]{3}-[89ab][0-9a-f]{3}
 
 
 class IdempotencyRecord(Struct, frozen=True, array_like=True, gc=False):
-    """The stored result that a retry receives. An oversized body is not stored, so the retry receives an empty body."""
+    """The stored result that is returned for a retry. If the body was too large to store, the retry gets no body."""
 
     expires_ms: int
     fingerprint: bytes
@@ -126,7 +126,7 @@ class IdempotencyTable:
                     return Result(Status.KEY_REUSED, 0)
                 return Result(record.status, record.revision, record.body)
             self._remove(key, data, record.expires_ms)
-        # A UUIDv7 key that is older than the lifetime of a record may belong to a write whose record has expired.
+        # If a UUIDv7 key is older than LIFETIME_MS, it may have been used for a write whose record has expired.
         made_ms = uuid7_ms(command.key)
         if made_ms is not None and made_ms + LIFETIME_MS < wall_ms:
             return Result(Status.KEY_EXPIRED, 0, (wall_ms - made_ms).to_bytes(8, "big"))

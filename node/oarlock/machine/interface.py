@@ -10,12 +10,13 @@ A state machine must not:
   must produce the same state on every member (safety rule 28, cluster time). Work that may differ between members, such
   as deleting compacted data, belongs in `maintain`;
 * raise an exception from `apply`, whatever the payload is. A malformed payload returns Status.INVALID;
-* do unbounded work in one step. A command that may take long returns a generator, which yields wherever applying may
-  pause (safety rule 24, non-blocking apply);
+* do unbounded work in one step. If a command may take a long time, `apply` returns a generator that yields wherever the
+  work can be paused (safety rule 24, non-blocking apply);
 * commit or abort the transaction, or keep a reference to it.
 
-A state machine does not implement snapshots. Its trees are stored in the single LMDB file that holds the entire state,
-so a copy of the file is a snapshot, and opening the copy restores it. A custom state machine needs only this interface.
+A state machine does not implement snapshots. Its trees are stored in the single LMDB file that holds the entire state.
+A copy of that file is a snapshot, and opening the copy restores the state. A custom state machine needs only this
+interface.
 """
 
 from __future__ import annotations
@@ -66,12 +67,12 @@ class StateSummary(NamedTuple):
     """A summary of the state.
 
     `revision` never decreases, and increases with every change that a client can observe. Barring a hash collision,
-    `digest` is equal on two members if and only if the data that clients can read is equal.
+    two members have the same `digest` if and only if they hold the same client-visible data.
     """
 
     revision: int
     digest: bytes
-    class_version: int = 0  # the latest version of a custom state machine that was activated or failed to migrate
+    class_version: int = 0  # the latest custom state machine version that was activated or whose migration failed
 
 
 class ContentSummary(NamedTuple):
@@ -101,8 +102,8 @@ class Session(Protocol):
     def upgrade(self, data: bytes, context: ApplyContext) -> Iterator[None]:
         """Applies an entry of kind MACHINE, which activates a version of a custom state machine.
 
-        Yields wherever the event loop may run. Raises CannotApply, before changing anything, if the state machine class
-        that this member runs is incompatible with that version.
+        Yields wherever the event loop may run. Raises CannotApply if this member's state machine class is incompatible
+        with that version. In that case, nothing has been changed.
         """
 
     def finish(self) -> None:
@@ -112,8 +113,8 @@ class Session(Protocol):
 class LeaderState(Protocol):
     """State that only the leader keeps, outside the log, such as lease deadlines (safety rule 29, lease timing).
 
-    The commands that `look` returns include the leader's term, so that they have no effect in a log entry of another
-    term.
+    The method `look` returns commands to propose. Each command includes the leader's term, so that it has no effect in
+    a log entry of another term.
     """
 
     def lead(self, term: int, now: float) -> None:
@@ -142,7 +143,7 @@ class LeaderState(Protocol):
         """Reports that all entries up to `index` have been applied. It is called before `answer` and `look`."""
 
     def settled(self, payload: bytes) -> None:
-        """Reports that a command returned by `look` has been applied, or never will be."""
+        """Reports that a command from the method `look` has been applied, or will never be applied."""
 
 
 class Inspector(Protocol):
@@ -150,7 +151,7 @@ class Inspector(Protocol):
 
     @property
     def name(self) -> str:
-        """The name that is recorded in the state, so that a different state machine never opens it."""
+        """The state machine's name. It is recorded in the state file, so that no other state machine opens the file."""
 
     @property
     def version(self) -> int:
@@ -169,9 +170,10 @@ class Inspector(Protocol):
     def survey(self, trees: Trees, prefix: bytes) -> ContentSummary:
         """Reads all data and verifies it against the stored digests. The running time is not bounded.
 
-        A file that an earlier version wrote may lack some trees. Only keys that start with `prefix` are counted.
+        A file from an earlier version may lack some trees. Only keys that start with `prefix` are counted.
 
-        Raises WrongState if the state is damaged, and CannotRestore if a state machine without keys is given a prefix.
+        Raises WrongState if the state is damaged. Raises CannotRestore if `prefix` is set but the state machine has no
+        keys.
         """
 
 
@@ -225,8 +227,8 @@ class StateMachine(Inspector, Protocol):
         """Converts the state of a lost cluster, offline, into the initial state of a new cluster.
 
         The function `later` maps the last known value of a counter to a higher value that the lost cluster cannot have
-        reached. Revisions and all other numbers that clients compare continue from the higher value, and older history
-        becomes unreadable (safety rule 35, revision jump). Only keys that start with `prefix` are kept.
+        reached. Clients compare revisions and some other numbers, so all of these continue from the higher value. Older
+        history becomes unreadable (safety rule 35, revision jump). Only keys that start with `prefix` are kept.
         """
 
     def keeper(self) -> LeaderState | None:

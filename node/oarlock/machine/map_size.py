@@ -3,8 +3,8 @@
 Kernels with 48-bit virtual addresses have plenty of address space. Kernels with 39-bit addresses, which are common on
 single-board computers, provide 512 GiB per process, and `ulimit -v` may reduce that further.
 
-Every state that a process opens gets the same map size, and members on identical hosts choose the same size. The size
-is computed once, because it must not depend on what else happens to be mapped when a snapshot is installed.
+A process uses the same map size for every state file, and members on identical hosts choose the same size. The size is
+computed only once. Otherwise it would depend on what else happens to be mapped when a snapshot is installed.
 """
 
 from __future__ import annotations
@@ -15,7 +15,9 @@ from contextlib import ExitStack
 
 MAX_BYTES = 1 << 40
 LEAST_BYTES = 1 << 28
-AT_ONCE = 3  # maps open at once: the current state, its replacement, and an earlier state that is still being copied
+# The maps that can be open at once: the current state, its replacement, and an earlier state that is still being
+# copied.
+AT_ONCE = 3
 OTHER_BYTES = 1 << 29  # reserved for the heap and for threads
 
 

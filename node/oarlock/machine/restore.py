@@ -1,11 +1,11 @@
 """Converts a backup into the initial state of a new cluster (safety rule 35, revision jump).
 
 Invariants:
-* The file is the caller's private copy, and no member uses it until the restore has finished, so a crash leaves nothing
-  to repair.
+* The file is the caller's private copy, and no member uses it until the restore has finished. A crash therefore leaves
+  nothing to repair.
 * The entire file is read and verified before the first change.
-* The new cluster never reuses a revision, ETag, fencing token or command number that the lost cluster may have issued
-  after the backup was taken.
+* The lost cluster may have issued revisions, ETags, fencing tokens and command numbers after the backup was taken. The
+  new cluster never reuses any of them.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from oarlock.raft.types import Configuration, PlacedConfiguration
 
 LEAP: Final = 1 << 40  # more revisions than a cluster can have created since its backup
 # More revisions than a cluster can create in one second. The first revision of a new cluster is at least the Unix time
-# multiplied by this number, so that two restores of one backup share no revision.
+# multiplied by this number. As a result, two clusters never share a revision if they are restored from the same backup.
 A_SECOND: Final = 1 << 20
 MOST: Final = 1 << 53  # JSON numbers are exact below this value.
 
@@ -59,10 +59,11 @@ def restore(
     are restored. If authentication was enabled, it stays enabled, but all tokens are revoked unless `keep_tokens` is
     set.
 
-    Idempotency records are normally kept, because their writes are in the state, and without the records a retry would
-    apply a write twice. The records are dropped if there is a prefix, because their writes may have been left out. The
-    records are also dropped if the backup's last write is older than a record's lifetime, because they would otherwise
-    match new requests that reuse an idempotency key.
+    Idempotency records are normally kept, because the state includes their writes. Without the records, a retry would
+    apply a write twice. The records are dropped in two cases:
+    * There is a prefix, so some of the recorded writes may have been left out.
+    * The backup's last write is older than a record's lifetime. The old records would otherwise match new requests that
+      reuse an idempotency key.
 
     Raises WrongState, CannotApply or CannotRestore before anything is changed. Can also raise StateOutOfSpace or
     OSError.

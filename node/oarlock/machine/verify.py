@@ -3,7 +3,7 @@
 Invariants:
 * The file is never modified. Whatever the file contains, the result is either an accurate report or a WrongState error
   that explains the problem and the remedy.
-* The pages are verified before LMDB opens the file, because LMDB trusts its input, and a damaged page could kill the
+* The pages are verified before LMDB opens the file. LMDB trusts its input, so a damaged page could otherwise kill the
   process with a signal.
 """
 

@@ -5,7 +5,7 @@ snapshot. The environment is the open LMDB database that holds the state. See sa
 27 (follower apply batching).
 
 Invariants:
-* Each entry is applied once, in log order. A swap runs after the entries queued before it, and before later entries.
+* Each entry is applied once, in log order. A swap waits for all earlier entries, and later entries wait for the swap.
 * Nothing else writes to the environment while a job's transaction is open or a swap is in progress.
 * When there is a backlog, at most one slice runs per event loop iteration, however often `run` is called.
 * A job ends at every checkpoint, which is a log index at which all members record a state hash for comparison. See
@@ -30,8 +30,8 @@ from oarlock.runtime.replica.state_hash_comparison import job_length
 SLICE_SECONDS = 0.01
 PATIENCE_SECONDS = 0.1  # the apply delay on a member whose clients are not reading or waiting for results
 WATCHED_SECONDS = 0.002  # the apply delay on a member that has watchers
-# A slice that runs after one of these delays is short. All followers start such a slice at about the same time, and the
-# leader cannot commit until a follower has finished its slice and responds again.
+# After one of these delays, the slice is kept short, because all followers start it at about the same time. The leader
+# cannot commit until a follower has finished its slice and responds again.
 PATIENT_SLICE_SECONDS = 0.002
 JOB_BYTES = 256 << 10
 """A transaction takes no further entries once it has this many bytes.
@@ -80,7 +80,7 @@ class Applier:
         self._swapping: asyncio.Task[None] | None = None
         self._durable_markers = 0  # how many queued swaps, from the front, have a durable marker; see `add_swap`
         self._next: asyncio.Handle | None = None  # the scheduled call of `_run`
-        self._patient = False  # whether that call is a delayed call that `run` may bring forward
+        self._patient = False  # whether `_next` is a delayed call, which `run` may bring forward
         self._slice_seconds = SLICE_SECONDS
         self._closed = False
         self.out_of_space = ""  # why a committed entry is waiting for space; the member is not ready while this is set
@@ -92,9 +92,9 @@ class Applier:
     def add_swap(self, meta: SnapshotMeta, *, has_marker: bool = True) -> None:
         """Queues a swap to the snapshot `meta`.
 
-        A marker is a record in the log that states that the log restarts at a snapshot. With a marker, entries that are
-        added later follow the snapshot, and the swap starts once the marker is durable. Without a marker, the log is
-        kept, and the `swap` callback must bring the new state up to the current applied index.
+        A marker is a log record that means "the log restarts at this snapshot". With a marker, the swap starts once the
+        marker is durable, and all later entries follow the snapshot. Without a marker, the log is kept, and the `swap`
+        callback must bring the new state up to the current applied index.
         """
         self._queue.append(StateSwap(meta, has_marker))
 
@@ -116,7 +116,7 @@ class Applier:
             self._run()
 
     def run_later(self, *, watched: bool) -> None:
-        """Schedules a slice after a short delay, so that entries that are added in the meantime share its transaction.
+        """Schedules a slice after a short delay, so that more entries can arrive and share its transaction.
 
         This is for entries that no local client is waiting for. See safety rule 27 (follower apply batching).
         """
@@ -200,8 +200,8 @@ class Applier:
             self.out_of_space = ""
             entries, self._entries, self._job = self._entries, [], None
             done = len(results)
-            # A job ends early before an entry that this version cannot apply. That entry then comes first in the next
-            # job, which fails and stops the member, as safety rule 34 (mixed versions) requires.
+            # A job ends early before an entry that this version cannot apply. The next job starts with that entry and
+            # fails. The failure stops the member, as safety rule 34 (mixed versions) requires.
             if rest := entries[done:]:
                 self._queue.appendleft(rest)
             self._on_applied(entries[:done], results, self._work_clock() - self._began)

@@ -31,7 +31,7 @@ class AuthGate:
         self.state = AuthState()
         self.switched_at = switched_at
         self._current_driver = current_driver
-        self._joins = 0  # attempts to join a cluster that are in progress
+        self._joins = 0  # the number of ongoing attempts to join a cluster
 
     def refresh(self) -> None:
         """Recomputes `state`. It must be called whenever the state may have changed."""

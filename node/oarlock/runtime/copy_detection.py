@@ -1,8 +1,8 @@
 """Detects at startup that a data directory is a copy, before the member contacts or accepts a peer.
 
-A member that runs on a copy enters the state Copied. It starts no driver, so it has no peers and cannot vote. It leaves
-that state through a quorum recovery. See safety rules 37 (quorum recovery), 38 (copy isolation) and 39 (duplicate
-processes).
+If the directory is a copy, the member enters the state Copied. The member starts no driver, so it has no peers and
+cannot vote. It leaves that state through a quorum recovery. See safety rules 37 (quorum recovery), 38 (copy isolation)
+and 39 (duplicate processes).
 """
 
 from __future__ import annotations
@@ -60,14 +60,15 @@ async def detect_copy(node: NodeState, configurations: Sequence[PlacedConfigurat
 def unbound_scope(node: NodeState, configurations: Sequence[PlacedConfiguration]) -> str | None:
     """Returns the scope to store in a directory that is not a copy, or None if there is nothing to store.
 
-    A directory without a configuration holds no evidence of its origin, so its scope is stored at a later start.
+    If the directory has no configuration yet, its origin cannot be determined. The scope is then stored at a later
+    startup.
     """
     identity, scope = node.directory.identity, node.settings.effective_scope
     return scope if scope and scope != identity.scope and identity.cluster_id and configurations else None
 
 
 def as_reported(node: NodeState, held: LogSummary) -> LogSummary:
-    """Returns the log summary as the member reports it. In a copy, the copy's URLs replace those of the original."""
+    """Returns the log summary as the member reports it. A copy reports its own URLs instead of the original's URLs."""
     if node.participation.copied_from is None:
         return held
     configurations = tuple(without_original_urls(one, node.node_id, node.settings) for one in held.configurations)
@@ -79,10 +80,10 @@ def disable_copy(node: NodeState, held: LogSummary) -> None:
     scope = node.settings.effective_scope
     here = f"in the scope {scope}" if scope else "without a scope"
     origin = node.participation.copied_from
-    cause = f"its data directory is a copy from {origin}, and it runs at {node.settings.peer_url} {here}"
+    cause = f"its data directory is a copy from {origin}, and the member runs at {node.settings.peer_url} {here}"
     remedy = (
-        f"{DETACH}. If this is not a copy, restart the member with its previous scope, and make sure that no other"
-        " process uses its node ID"
+        f"{DETACH}. If the data directory is not a copy, restart the member with its previous scope, and make sure that"
+        " no other process uses its node ID"
     )
     log.error(
         "member_copied", copied_from=node.participation.copied_from, scope=scope or None, why=cause, remedy=remedy
@@ -92,7 +93,7 @@ def disable_copy(node: NodeState, held: LogSummary) -> None:
         node.participation.disabled = Disabled("Outdated" if held.outdated else "Corrupt", failure)
     else:
         node.participation.disabled = Disabled(
-            "Copied", f"{cause}, so it contacts no peer and serves no client. {remedy}"
+            "Copied", f"{cause}. A copied member contacts no peer and serves no client. {remedy}"
         )
     node.participation.log_summary = as_reported(node, held)
     node.announce()

@@ -4,9 +4,10 @@ The functions are pure. They implement safety rules 5 (disk failures and full di
 (snapshot scheduling).
 
 Invariants:
-* A disk with more free space than the threshold `bound_bytes` is never reported as low, whatever the other figures are.
-* A member keeps an older snapshot and the log before the newest snapshot. Their space is the reserve from which a full
-  disk recovers. They are deleted only if that leads to a smaller snapshot, or leaves enough space for the next one.
+* If the free space exceeds the threshold `bound_bytes`, the disk is never reported as low, whatever the other figures.
+* A member keeps an older snapshot, and the part of the log before the newest snapshot. These files are a reserve that
+  can be deleted when the disk is full. They are deleted only if the deletion leads to a smaller snapshot, or leaves
+  enough space for the next snapshot.
 """
 
 from __future__ import annotations
@@ -20,9 +21,9 @@ SLACK_BYTES = 1 << 20  # added to a snapshot's size for directory entries, its m
 def is_low(free_bytes: int, spare_bytes: int, needed_bytes: int, bound_bytes: int, *, was_low: bool) -> bool:
     """Returns whether the disk is low on space.
 
-    The disk becomes low below `bound_bytes`, and recovers only above 1.5 times that value, so that the result does not
-    flap. `spare_bytes` is the unused space inside the state file. It is added to `free_bytes` as long as `free_bytes`
-    alone covers `needed_bytes`, which is the space that the log and the snapshots will need.
+    The disk becomes low when its free space falls below `bound_bytes`. It recovers only above 1.5 times that value, so
+    that the result does not flap. `needed_bytes` is the space that the log and the snapshots will need. `spare_bytes`
+    is the unused space inside the state file. It counts as free only if `free_bytes` alone covers `needed_bytes`.
     """
 
     def enough(have: int, least: int) -> bool:
@@ -52,9 +53,9 @@ class SpaceAction(Enum):
 def next_step(room: SpaceFigures, *, due: bool, accepts_puts: bool, worth_bytes: int, bound_bytes: int) -> SpaceAction:
     """Returns the next action on snapshots.
 
-    `due` means that the length of the log calls for a snapshot. When the disk is short of space, a snapshot is also due
-    as soon as it frees at least `worth_bytes` and at least a quarter of its own size. This minimum prevents repeated
-    snapshots that gain nothing.
+    `due` means that the log is long enough to require a snapshot. When the disk is short of space, a snapshot is also
+    due if it would free enough space. The minimum is `worth_bytes` or a quarter of the snapshot's size, whichever is
+    larger. This minimum prevents repeated snapshots that gain nothing.
     """
     well = bound_bytes * 3 // 2
     short = room.free <= well or not accepts_puts

@@ -1,7 +1,7 @@
 """Connects a `Replica` to the event loop, the WAL thread, the state machine and the peer streams.
 
-The driver works in iterations ("turns" in the code). Each iteration collects all input since the previous iteration,
-and then sends messages, writes to the log and applies entries as that input requires.
+The driver works in iterations ("turns" in the code). Each iteration first collects all input since the previous
+iteration. It then sends the resulting messages, writes to the log and applies committed entries.
 
 Invariants:
 * The member's clock is `Host.monotonic`, because the event loop's clock has only millisecond resolution.
@@ -61,10 +61,10 @@ NOT_DETERMINISTIC = (
 
 _ANSWERS = frozenset({AppendReply, HeartbeatReply})
 _AWAITED = _ANSWERS | {Append, Heartbeat}
-"""The types of peer message that delay a client's request until they are handled.
+"""The types of peer message that a client's request may be waiting for.
 
-Each such message is already a complete batch, so it triggers an iteration immediately. The exception is when writes are
-queued, because they could still be batched with later writes."""
+Each such message is already a complete batch, so it triggers an iteration immediately. It does not do so while writes
+are queued, because those writes could still be batched with later writes."""
 
 
 class Driver:
@@ -153,7 +153,7 @@ class Driver:
         if wait <= 0:
             self.wake()
         elif len(writes.questions) == 1:
-            self.loop.call_later(wait, self.wake)  # Requests that arrive in the meantime join the same batch.
+            self.loop.call_later(wait, self.wake)  # Any request that arrives in the meantime joins the same batch.
 
     def reject(self, asked: PendingWrite | Forward, refused: RequestError) -> None:
         """Rejects one leader-only request, or all the requests that another member forwarded in one message."""
@@ -197,7 +197,7 @@ class Driver:
             self._failed(e)
             return
         if self._turn_due or (message.__class__ in _ANSWERS and not self.replica.has_work()):
-            return  # Most acknowledgments commit nothing, because only the one that completes a majority does.
+            return  # Most acknowledgments commit nothing. An entry is committed only when a majority is first reached.
         if message.__class__ in _AWAITED and not self.replica.writes.queue:
             self._turn()
         else:
@@ -224,7 +224,7 @@ class Driver:
         self.wake()
 
     def wake(self) -> None:
-        """Schedules an iteration. All calls before that iteration runs are coalesced."""
+        """Schedules an iteration. Further calls have no effect until that iteration has run."""
         if not self._turn_due and not self.halted:
             self._turn_due = True
             self.loop.call_soon(self._turn)
@@ -302,7 +302,7 @@ class Driver:
             return
         try:
             self._take_turn()
-        except Exception as e:  # A partial iteration may have lost log writes that the Raft core expects, so halt.
+        except Exception as e:  # The Raft core may expect log writes that the failed iteration has lost, so halt.
             self._failed(e)
 
     def _take_turn(self) -> None:
@@ -326,12 +326,12 @@ class Driver:
             self._applier.add(ready.committed)
         if ready.committed or not self._applier.idle:
             # A follower delays applying unless its own clients are waiting. Applying immediately would hold up the
-            # WAL thread, and therefore the leader's next commit. Puts are also cheaper when they share a transaction.
+            # WAL thread, and therefore the leader's next commit. A shared transaction also makes each put cheaper.
             if replica.core.role is Role.LEADER or replica.awaits_applying:
                 if ready.committed:
                     self._observe_commits(ready.committed, now)
                 self._applier.run()
-            elif changes_access(ready.committed):  # Requests are checked against applied permissions, so do not delay.
+            elif changes_access(ready.committed):  # A permission change takes effect only when it is applied.
                 self._applier.run()
             else:
                 self._applier.run_later(watched=bool(self._events.applied))
@@ -478,7 +478,7 @@ class Driver:
                 raise stopping()
 
     async def _clear(self) -> None:
-        """Deletes all state files except the newest, which is in use. Readers keep a file that they have open."""
+        """Deletes all state files except the newest, which is in use. An open file stays readable after deletion."""
         try:
             await asyncio.to_thread(lambda: drop_states(self.directory, but=newest_state(self.directory)))
         except OSError as e:
@@ -565,7 +565,7 @@ class Driver:
         )
 
     def _replica(self, core: Core) -> Replica:
-        # Request numbers start at a random value, so that a late response to an earlier process matches no waiter.
+        # Request numbers start at a random value. A late response to an earlier process then matches no new request.
         replica = Replica(core, self.now(), ReplicaLimits(), first_number=self.host.rng.getrandbits(56))
         replica.speaks_version, replica.class_version = self.machine.version, self.machine.class_version
         replica.declaration = self.machine.declaration
@@ -593,8 +593,9 @@ class Driver:
     def _failed(self, error: BaseException) -> None:
         """Halts the driver after an error.
 
-        After a violated Raft invariant, a diverged state or data from a newer version, the member is disabled and keeps
-        running to report the problem. After any other error, the member's condition is unknown, so the process exits.
+        Three errors disable the member: a violated Raft invariant, a diverged state, and data from a newer version. The
+        process then keeps running to report the problem. After any other error, the member's condition is unknown, so
+        the process exits.
         """
         if isinstance(error, (InvariantViolated, StateDiverged, *OUTDATED)):
             self.halt()

@@ -1,7 +1,7 @@
 """Defines the driver's callbacks, and detects changes of the leader, the configuration and the peers.
 
-`ChangeNotifier` inspects the Raft core after each driver iteration, and never modifies it. An iteration in which
-nothing changed costs only a few comparisons.
+`ChangeNotifier` inspects the Raft core after each driver iteration, and never modifies it. If nothing has changed, the
+inspection costs only a few comparisons.
 """
 
 from __future__ import annotations
@@ -54,7 +54,8 @@ class ChangeNotifier:
             self._configuration_changed(core.placed)
         if before is None or outline[2:5] != before[2:5]:
             participants = core.participants()  # This includes removed members until they have been notified.
-            if participants:  # Without a configuration there are none. The transport then keeps the leader as a guest.
+            # Without a configuration there are none. The transport then keeps the leader as an unconfigured peer.
+            if participants:
                 self._transport.set_peers(participants.values())
         if core.removed:
             self._events.removed()

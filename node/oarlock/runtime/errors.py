@@ -72,15 +72,15 @@ class WriteInterrupted(RequestError):
 class AdminConflict(RequestError):
     """The member's state does not allow an admin request.
 
-    The same error codes also occur on the client port, where they have the status 503 and tell a client to use another
-    member. This class gives them the status 409.
+    The same error codes also occur on the client port. There, they have the status 503, which tells a client to use
+    another member. This class gives them the status 409.
     """
 
     variant = "conflict"
 
 
 OUTDATED = (UnknownEntry, NewerState, NewerFormat, CannotApply)
-"""The errors that indicate that the data was written by a newer version or by a different state machine.
+"""These errors mean that the data was written by a newer version or by a different state machine.
 
 The data is intact and must not be discarded. See safety rule 34 (mixed versions).
 """
@@ -92,7 +92,7 @@ class Disabled:
 
     state: Literal["Corrupt", "Outdated", "Frozen", "Copied"]
     why: str
-    lasting: bool = False  # The next start would not detect the problem, so it must be stored in the identity file.
+    lasting: bool = False  # True if the problem must be stored in the identity file, because a restart would miss it
 
     @property
     def rejection(self) -> RequestError:
@@ -138,7 +138,7 @@ def overloaded(why: str) -> RequestError:
 
 
 def unknown_outcome(code: str, why: str) -> RequestError:
-    """Returns the error for a write that was submitted, and that may already be applied or may be applied later."""
+    """Returns the error for a submitted write. The write may already have been applied, or may be applied later."""
     return WriteInterrupted(code, why, outcome="unknown", retryable=False)
 
 
@@ -152,7 +152,7 @@ def out_of_space(outgrown: NodeId = NOBODY) -> RequestError:
     if outgrown:
         why = (
             f"the host of {outgrown} has no address space for a larger state; delete keys, or replace that member with"
-            " a member on a host that has more address space (reads and deletes still work)"
+            " one whose host has more address space (reads and deletes still work)"
         )
     return RequestError("out_of_space", why, retryable=False)
 
@@ -164,7 +164,7 @@ def disk_error(what: str, error: OSError) -> RequestError:
 
 @contextmanager
 def starting_a_thread() -> Iterator[None]:
-    """Converts the RuntimeError that Python raises when the operating system cannot start a thread into an OSError."""
+    """Raises OSError instead of Python's RuntimeError if the operating system cannot start a thread."""
     try:
         yield
     except RuntimeError as e:

@@ -1,8 +1,8 @@
 """Runs a member's periodic maintenance, once a second.
 
 The tasks check disk space, take snapshots that are due, propose the state machine's own commands, and delete compacted
-revisions. None of them is time-critical. A task that is late or fails is retried in the next round, and does not stop
-the other tasks or the process. Long-running work is done in slices or in a thread.
+revisions. None of them is time-critical. If a task is late or fails, it is retried in the next round. A failure does
+not stop the other tasks or the process. Long-running work is done in slices or in a thread.
 """
 
 from __future__ import annotations
@@ -57,7 +57,7 @@ async def housekeep(node: NodeState) -> None:
 async def _save_auth_switch(node: NodeState) -> None:
     """Stores the index of the last entry that enabled or disabled authentication.
 
-    The next start needs that index before it has read the log.
+    At the next startup, the member needs that index before it has read the log.
     """
     if node.auth.switched_at > node.directory.identity.access_at:
         await node.identity_writer.update(access_at=node.auth.switched_at)
@@ -81,8 +81,8 @@ async def _free_bytes(node: NodeState) -> int:
 def _wanted_bytes(node: NodeState) -> int:
     """Returns the free space below which expendable quarantines are deleted.
 
-    This is twice the low-space threshold, so that the deletion happens before puts are rejected. Added to that is the
-    space for the next snapshot, or for an incoming snapshot and the state file that is copied from it.
+    The base value is twice the low-space threshold, so that the deletion happens before puts are rejected. The result
+    also includes space for the next snapshot, or for an incoming snapshot and the state file that is copied from it.
     """
     wanted, driver = 2 * node.settings.low_space_bytes, node.driver
     if driver is None or driver.halted:
@@ -115,7 +115,7 @@ async def discard_quarantines(node: NodeState, wanted_bytes: int) -> None:
 
 async def _keep_space(node: NodeState, driver: Driver) -> None:
     _judge_space(driver, node.disk.free_bytes, driver.environment.free_bytes)
-    # Even applying a delete or deleting compacted revisions needs space before it frees any.
+    # Even a delete needs some free space before it releases any. The same is true of removing compacted revisions.
     if driver.applying_blocked or driver.maintenance_blocked:
         await asyncio.to_thread(node.directory.ballast.release)
     elif not driver.replica.reports.low_on_space:
@@ -146,10 +146,11 @@ async def _look_after_machine(node: NodeState, driver: Driver) -> None:
 
 
 async def _rehearse_migration(reported: ReportedProblems, driver: Driver) -> None:
-    """Runs a trial of the migration to a new state machine version before that version is proposed.
+    """Runs a trial migration to a new state machine version, before that version is proposed.
 
-    The log entry that activates the version must never be written if the migration fails. Once the class was fixed, a
-    member that replayed that entry would reach a different state than the members that applied it earlier.
+    If the migration fails, the entry that activates the version must never be written to the log. Otherwise a member
+    could replay that entry after the state machine class has been fixed. Its state would then differ from that of the
+    members that applied the entry before the fix.
     """
     replica, due = driver.replica, driver.replica.class_due
     if not due or not replica.class_in_force or due in (replica.class_rehearsed, reported.failed_migration):
@@ -178,7 +179,7 @@ async def finish_bootstrap(node: NodeState) -> None:
 def _judge_space(driver: Driver, disk_bytes: int, address_bytes: int) -> None:
     """Updates the flags for low disk space and low address space. See safety rule 5 (disk failures and full disks).
 
-    A member that has hit a full disk counts as low on space, regardless of what the file system reports.
+    If a member has run into a full disk, it counts as low on space regardless of what the file system reports.
     """
     settings, reports, pages = driver.settings, driver.replica.reports, driver.environment.pages()
     bound, needed = settings.low_space_bytes, 2 * settings.segment_bytes + pages.copy
@@ -199,7 +200,7 @@ def _judge_space(driver: Driver, disk_bytes: int, address_bytes: int) -> None:
 
 
 def _report_divergence(reported: ReportedProblems, driver: Driver) -> None:
-    """Logs each change in the set of members whose state differs from the leader's or is known to be wrong.
+    """Logs each change in the set of diverged members. Their state differs from the leader's or is known to be wrong.
 
     A member whose state is known to be wrong also logs an error of its own. See safety rule 26 (state hash comparison).
     """
@@ -221,7 +222,7 @@ def _report_divergence(reported: ReportedProblems, driver: Driver) -> None:
 def _propose_housekeeping(driver: Driver) -> None:
     """On the leader, proposes the state machine's own commands, such as a compaction, one at a time.
 
-    The state machine receives the cluster time that the command would carry. While no client writes, only these
+    The state machine is told which cluster time the command would have. While there are no client writes, only these
     commands advance cluster time.
     """
     if driver.core.role is not Role.LEADER or driver.replica.writes.draining or not driver.chore.done():

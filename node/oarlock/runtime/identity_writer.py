@@ -14,7 +14,7 @@ from oarlock.storage.identity import Identity
 
 
 class IdentityWriter:
-    """Serializes changes to the identity file. Code that replaces the identity by other means must hold `lock`."""
+    """Serializes changes to the identity file. Any other code must hold `lock` while it replaces the identity."""
 
     def __init__(self, directory: DataDirectory, scope: str) -> None:
         self._directory, self._scope = directory, scope
@@ -57,8 +57,8 @@ class IdentityWriter:
     def save_states_alike(self, alike: bool | None) -> None:
         """Records in the background whether the state hashes of all members matched.
 
-        If this member's data is quarantined later, it may be deleted automatically only if they did. Housekeeping calls
-        this again until the write has succeeded. See safety rule 26 (state hash comparison).
+        If this member's data is quarantined later, it may be deleted automatically only if the hashes matched.
+        Housekeeping calls this again until the write has succeeded. See safety rule 26 (state hash comparison).
         """
         if self._directory.identity.states_alike is not alike and _is_idle(self._saving_alike):
             self._saving_alike = asyncio.create_task(self._save_states_alike(alike))
@@ -82,7 +82,8 @@ class IdentityWriter:
             log.error(
                 "divergence_not_saved",
                 why=error.message,
-                remedy="do not restart this member until the divergence is saved, or it will participate again",
+                remedy="do not restart this member until the divergence is saved. Otherwise the member will participate"
+                " again with its diverged state",
             )
 
 

@@ -5,12 +5,12 @@ This module also proposes the commands that the `LeaderState` generates, such as
 confirms that this member is still the leader (ReadIndex).
 
 Invariants:
-* A request is served only after a read round that started after the request arrived, and only in the term that the
-  keeper was initialized for. A deposed leader therefore serves nothing, even if it does not know that it was deposed.
-  See safety rule 9 (linearizable reads).
+* A request is served only after a read round, and that round must have started after the request arrived. The keeper
+  must also have been initialized for the current term. A deposed leader therefore serves nothing, even if it does not
+  know that it was deposed. See safety rule 9 (linearizable reads).
 * A request does not wait until all committed entries are applied, because that can take longer than a lease's TTL.
   Instead, the keeper inspects ("previews") the unapplied entries, and decides whether the request depends on them.
-* A request that cannot be served yet is retried at every tick, and whenever more entries have been applied.
+* If a request cannot be served yet, it is retried at every tick and whenever more entries have been applied.
 """
 
 from __future__ import annotations
@@ -79,7 +79,7 @@ class LeaderRequests:
         self._driver, self._keeper = driver, keeper
         self._term = 0  # the term that the keeper was initialized for
         self._shown = 0  # The keeper knows every entry up to this index, from the state or from `_preview`.
-        self._barrier = 0  # Requests wait until this index is applied, because the keeper cannot preview its entry.
+        self._barrier = 0  # The keeper cannot preview the entry at this index, so requests wait until it is applied.
         self._retry_due = False
         # The requests that cannot be served yet, each with the commit index at the end of its read round.
         self.held: list[tuple[int, PendingWrite]] = []
@@ -158,7 +158,7 @@ class LeaderRequests:
         keeper.applied(applied)
         self._shown = max(self._shown, applied)
         room = PREVIEW_BYTES
-        # While a snapshot waits to be applied, the entries that it covers are not in the log and cannot be previewed.
+        # While a snapshot waits to be applied, its entries are not in the log and cannot be previewed.
         while core.first_index <= self._shown + 1 <= core.commit_index:
             if room <= 0:
                 if not self._retry_due:

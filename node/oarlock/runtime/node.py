@@ -1,8 +1,8 @@
 """Runs a member from startup to clean shutdown. The API layer accesses the member through the class `Node`.
 
 A `Node` owns the data directory, the peer transport and the driver. It responds to probes and status requests as soon
-as it starts, and it participates in the cluster once the driver exists. A request that cannot be served raises
-RequestError, which states whether a write may have been applied.
+as it starts, and it participates in the cluster once the driver exists. If a request cannot be served, the `Node`
+raises a RequestError, which states whether a write may have been applied.
 """
 
 from __future__ import annotations
@@ -51,7 +51,8 @@ T = TypeVar("T")
 
 HOUSEKEEPING_SECONDS = 1.0
 HANDOVER_SECONDS = 2.0
-HOLD_SECONDS = 30.0  # the delay before replaying a command that hung, so that a user can read the remedy in the status
+# If a command hung, the member waits this long before replaying it, so that a user can read the remedy in the status.
+HOLD_SECONDS = 30.0
 NO_SPACE_SECONDS = 1.0  # the interval between startup attempts while the host is out of disk space or other resources
 
 
@@ -204,8 +205,8 @@ class Node(NodeState):
     async def _with_space(self, work: Callable[[], Awaitable[T]]) -> T:
         """Runs `work`, and retries it while the host is out of disk space or other resources.
 
-        If this task is canceled, it waits for `work` and closes the files that `work` opened. That way, no thread still
-        uses the data directory when a reset or another process takes over. See rule 5 (disk failures and full disks).
+        If this task is canceled, it waits for `work` and closes the files that `work` opened. No thread is then left
+        using the data directory when a reset or another process takes over. See rule 5 (disk failures and full disks).
         """
         while True:
             begun = asyncio.ensure_future(work())
@@ -493,8 +494,9 @@ class Node(NodeState):
             one_of_them_at=handshake.peer_url,
             ip=handshake.ip,
             scope=handshake.scope or scope_of(handshake.peer_url) or None,
-            remedy="a process that advertises this URL was rejected. A copy may advertise its original's URL, so check"
-            " which process runs on the copy, and stop or detach that process",
+            remedy="two processes use the same node ID, and the one that advertises this URL was rejected. A copy may"
+            " advertise the same URL as its original. Check which process runs on the copied data directory, and stop"
+            " or detach that process",
         )
 
     # -- internals --------------------------------------------------------------------------------------------------

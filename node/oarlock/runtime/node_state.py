@@ -1,7 +1,7 @@
 """Holds a member's in-memory state, and defines the read operations that need only that state.
 
-The state is split into parts according to the code that changes them, so that a function can receive only the part that
-it needs. `Node` extends the class `NodeState` with the member's lifecycle.
+The state is split into parts, grouped by the code that changes them. A function can then be given only the part that it
+needs. `Node` extends the class `NodeState` with the member's lifecycle.
 """
 
 from __future__ import annotations
@@ -33,7 +33,10 @@ from oarlock.tls import Credentials
 
 @dataclass(slots=True)
 class Participation:
-    """The reasons why the member does not participate in its cluster. Startup, peers and admin operations set them."""
+    """The reasons why the member does not participate in its cluster.
+
+    They are set during startup, in response to peers, or by admin operations.
+    """
 
     examined_id: NodeId  # the node ID whose data `copied_from` describes
     copied_from: str | None = None  # see `copy_detection`
@@ -150,7 +153,7 @@ class NodeState:
         self.active_driver().read(waiter)
 
     def apply_now(self) -> None:
-        """Starts to apply committed entries without the usual delay, because a client reads or waits for them."""
+        """Starts to apply committed entries without the usual delay, because a client needs their effects."""
         if self.driver is not None:
             self.driver.apply_now()
 

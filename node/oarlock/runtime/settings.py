@@ -17,16 +17,16 @@ class NodeSettings:
     data_dir: Path
     peer_url: str  # the URL at which other members reach this member's peer port
     client_url: str  # the URL at which clients reach this member's client port
-    token: str = field(repr=False)  # the cluster token for the peer port at startup; `Node.tokens` has the current one
+    token: str = field(repr=False)  # the initial cluster token for the peer port; `Node.tokens` has the current token
     advertise_ip: str = ""  # Peers try this address before the host name in `peer_url`.
     election_timeout_seconds: float = 1.0  # T; each actual timeout is chosen randomly from [T, 2T)
     heartbeat_seconds: float = 0.1
-    # A snapshot is due after `snapshot_entries` entries, or when the log since the last snapshot exceeds both
-    # `snapshot_wal_bytes` and a quarter of that snapshot's size. See safety rule 20 (snapshot scheduling).
+    # A snapshot is due after `snapshot_entries` entries. It is also due when the log since the last snapshot exceeds
+    # both `snapshot_wal_bytes` and a quarter of that snapshot's size. See safety rule 20 (snapshot scheduling).
     snapshot_entries: int = 100_000
     snapshot_wal_bytes: int = 64 << 20
     segment_bytes: int = 16 << 20
-    trailing_bytes: int = 16 << 20  # the size of the entries before a snapshot that stay in memory for lagging peers
+    trailing_bytes: int = 16 << 20  # how much of the log before a snapshot stays in memory for lagging peers
     # The next two settings implement safety rule 5 (disk failures and full disks).
     low_space_bytes: int = 64 << 20  # the free space below which puts are rejected
     ballast_bytes: int = 8 << 20  # reserved space that is released on a full disk, so that deletes can still be written

@@ -232,9 +232,9 @@ def state_of(node: NodeState) -> tuple[State, str]:
 def is_ready(node: NodeState) -> bool:
     """Returns whether clients may be routed to this member.
 
-    A voter is ready if it is Participating or Isolated. An isolated voter still serves stale reads, and explains in a
-    503 response why it rejects other requests. No member is ready before the cluster has reached `min_voters`, or while
-    a committed entry waits for disk space.
+    A voter is ready if it is Participating or Isolated. An isolated voter still serves stale reads, and rejects other
+    requests with a 503 response that gives the reason. No member is ready before the cluster has reached `min_voters`.
+    A member is also not ready while a committed entry waits for disk space.
     """
     driver = node.driver
     if driver is None or driver.applying_blocked or driver.core.committed_placed.configuration.min_voters:
@@ -247,8 +247,8 @@ def is_ready(node: NodeState) -> bool:
 def contact_age(node: NodeState, now: float) -> float | None:
     """Returns the seconds since the last contact with a leader, which is 0 on the leader.
 
-    Before the first contact, this returns the time since startup. Once two election timeouts have passed without any
-    contact, it returns None.
+    If there has been no contact yet, returns the time since startup. If that time exceeds two election timeouts,
+    returns None instead.
     """
     driver = node.driver
     if driver is None or driver.halted:

@@ -12,7 +12,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
-LATE_SECONDS = 0.05  # If the timer fires later than this after its deadline, the member reads its sockets first.
+LATE_SECONDS = 0.05  # If the timer is late by more than this, the member reads its sockets first.
 ROUNDING_SECONDS = 0.001  # the resolution of the event loop's timers
 BEFORE_ALL = float("-inf")
 
@@ -32,7 +32,7 @@ class Timer:
         self._at = 0.0
 
     def arm(self, deadline: float) -> None:
-        """Schedules a wake-up for `deadline`. If an earlier one is pending, it stays, and later rearms the timer."""
+        """Schedules a wake-up for `deadline`. An earlier wake-up is kept, and rearms the timer when it fires."""
         if self._handle is not None:
             if self._at <= deadline:
                 return
@@ -53,7 +53,7 @@ class Timer:
             self.arm(deadline)
         elif now - deadline > LATE_SECONDS and not drained:
             # The process was suspended or starved of CPU, so read pending peer messages before checking timeouts.
-            # `arm` must not replace this wake-up. Under load, `arm` is called so often that the tick would never run.
+            # `arm` must not replace this wake-up. Otherwise, under load, frequent calls to `arm` would starve the tick.
             self._at = BEFORE_ALL
             self._handle = self._loop.call_later(LATE_SECONDS / 5, self._fire, True)
         else:

@@ -1,6 +1,6 @@
 """Writes the log in a dedicated thread.
 
-A frame is one record of the log on disk. Frames that are queued during a write share the next write (group commit).
+A frame is one record of the log on disk. During a write, new frames are queued and share the next write (group commit).
 Each frame carries a watermark, which is the position up to which the log was already durable.
 
 Invariants:
@@ -32,8 +32,8 @@ from oarlock.storage.wal import Wal
 # After this idle time, an empty frame records that the last write is durable. See safety rule 3 (no silent truncation).
 SETTLE_SECONDS = 0.01
 NO_SPACE_SECONDS = 0.5  # the interval between retries while the disk is full
-# The size limit of one write, except for a single larger frame. With this limit, even a slow disk completes writes
-# regularly, so the member can report progress.
+# The size limit of one write. A larger frame is written on its own. With this limit, even a slow disk finishes a write
+# at regular intervals, so the member can report progress.
 WRITE_BYTES = 2 << 20
 PREPARE_BYTES = 256 << 10
 """One step preallocates this much of the next log segment, or twice the size of the last write if that is more.
@@ -113,7 +113,7 @@ class WalThread:
         return future
 
     def look(self, view: Callable[[Wal], T]) -> T:
-        """Returns `view(wal)` immediately, unlike `call`, which is delayed while a write waits for disk space."""
+        """Returns `view(wal)` immediately. In contrast, `call` is delayed while a write waits for disk space."""
         if not self.waits_for_space:
             self.put(_nothing)  # see `_idle`
         return view(self._wal)
@@ -128,14 +128,14 @@ class WalThread:
         await asyncio.to_thread(self._thread.join)
 
     def put(self, item: Item) -> None:
-        """Queues `item` for the next step. If `item` is None, that step closes the log and is the last."""
+        """Queues `item` for the next step. If `item` is None, that step closes the log, and no further step runs."""
         self._queue.put(item)
 
     def step(self, items: Sequence[Item]) -> float | None:
         """Writes the queued frames and then runs the queued calls.
 
-        Returns the seconds after which the next step is due even if nothing is queued, or None if no step is needed
-        until something is queued. `items` is empty for a step that runs because this delay has passed.
+        Returns the delay in seconds until the next step, which is then due even if nothing is queued. Returns None if
+        no step is needed until something is queued. `items` is empty if this step runs because the delay has passed.
         """
         try:
             return self._step(items)
@@ -151,7 +151,7 @@ class WalThread:
 
     @property
     def waits_for_space(self) -> bool:
-        """Whether a write is waiting for disk space. After the retry delay, a step without items retries the write."""
+        """Whether a write is waiting for disk space. It is retried by an empty step after the retry delay."""
         return bool(self._batch)
 
     def _run(self) -> None:
@@ -191,7 +191,7 @@ class WalThread:
             self._idle()
             self._wal.close()
             self.ended = True
-        return SETTLE_SECONDS  # `_idle` must also follow a call, which may have written or may have come from `look`.
+        return SETTLE_SECONDS  # Run `_idle` after a call too. The call may have written data, or come from `look`.
 
     def _write(self) -> bool:
         """Writes as many queued frames as fit in one write. If the disk is full, keeps them and returns False."""
@@ -223,9 +223,9 @@ class WalThread:
     def _prepare(self, most_bytes: int) -> bool:
         """Preallocates part of the next segment. Returns True if the segment needs another step.
 
-        Only this method reports that the disk has space again. Writes can still fit in the current segment when the
-        next segment does not fit on the disk. If successful writes also reported free space, the status would then flap
-        many times a second.
+        Only this method reports that the disk has space again. A write can still fit in the current segment while the
+        disk has no space for the next segment. If a successful write also counted as proof of free space, the status
+        would flap many times a second.
         """
         try:
             whole = self._wal.prepare(most_bytes)

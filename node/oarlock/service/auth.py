@@ -1,7 +1,7 @@
 """Authenticates callers and checks their permissions. While authentication is disabled, every caller is unrestricted.
 
-A token is looked up when a request arrives, and its permissions are checked then. The token is checked again when a
-command is applied, and before a read returns data, because the token may have expired or been revoked in the meantime.
+A token is looked up when a request arrives, and its permissions are checked then. The token may expire or be revoked
+after that. It is therefore checked again when a command is applied, and before a read returns data.
 
 An error message names the missing permission, but never distinguishes an unknown token name from a wrong secret.
 """
@@ -77,7 +77,7 @@ class Authenticator:
     """Finds the caller for a request's credentials. `secret_of` extracts the token from a protocol's credentials.
 
     Results are cached, so each token is hashed about once per second. The cache is a dict, which compares two secrets
-    only if their keyed hashes are equal, so the timing of a lookup reveals nothing about the cached secrets.
+    only if their keyed hashes are equal. The timing of a lookup therefore reveals nothing about the cached secrets.
     """
 
     def __init__(self, node: Node, secret_of: Callable[[bytes], bytes | None]) -> None:
@@ -125,8 +125,8 @@ def check_still_valid(node: Node, caller: Caller) -> None:
 def is_invalidated(node: Node, caller: Caller) -> bool:
     """Returns True if the caller's token has become invalid.
 
-    Returns False while this member does not know the authentication state, because the token was valid when the request
-    arrived.
+    Returns False while this member does not know the authentication state. In that case, it relies on the check that
+    the token passed when the request arrived.
     """
     return node.auth.state is not UNKNOWN and node.auth.state.rejects(caller.number, node.host.wall_ms())
 

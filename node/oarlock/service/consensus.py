@@ -41,7 +41,7 @@ class Consensus:
     # -- prepared operations ----------------------------------------------------------------------------------------
 
     def start(self, operation: Prepared[Any], callback: Callback) -> None:
-        """Starts an operation without creating a task. Reads are linearizable.
+        """Starts an operation without creating a task. A read operation is always linearizable.
 
         The callback is canceled at the deadline, unless it was passed to `deadlines.forget` first. If this method
         raises RequestError, the callback gets no result.
@@ -76,7 +76,7 @@ class Consensus:
     ) -> Result:
         """Proposes a client's command with the request's fencing condition and idempotency key.
 
-        `identity` is the command without its random parts, such as a new lease ID, and is used to recognize a retry. A
+        `identity` is used to recognize a retry. It is the command without its random parts, such as a new lease ID. A
         successful result sets `context.took_effect`. The calling code resets that flag if the command changed nothing
         or has been undone.
         """
@@ -141,7 +141,7 @@ class Consensus:
 
 
 def check_version(node: Node) -> None:
-    """Raises an error unless cluster version 2, which adds leases, locks and tokens, is active.
+    """Raises an error unless cluster version 2 is active. That version adds leases, locks and tokens.
 
     See safety rule 34 (mixed versions).
     """

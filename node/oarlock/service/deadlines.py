@@ -1,7 +1,7 @@
 """Enforces the deadlines of all waiting requests with a single timer.
 
 A separate timer for each request would cost more than parsing the request. All requests have the same timeout, so the
-oldest request is always the next to expire, and each timer tick stops checking at the first unexpired request.
+oldest request is always the next to expire. Each timer tick can therefore stop at the first unexpired request.
 """
 
 from __future__ import annotations

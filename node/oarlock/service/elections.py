@@ -1,4 +1,4 @@
-"""Implements elections. An election is a lock whose holder, the election's leader, publishes a value.
+"""Implements elections. An election is a lock whose holder publishes a value. The holder is the election's leader.
 
 A candidate campaigns with `Locks.acquire`, and resigns with `Locks.release`.
 """
@@ -23,7 +23,7 @@ PROGRESS_SECONDS: Final = 8.0
 
 
 class Observer(Protocol):
-    """A protocol handler's receiver for the stream of an election's leaders. None of its methods may block."""
+    """The object through which a protocol handler receives an election's leaders. None of its methods may block."""
 
     @property
     def paused(self) -> bool:

@@ -15,7 +15,7 @@ from oarlock.service.types import Contender
 
 PERMISSIONS_CHANGED: Final = "the token's permissions changed while the request was in progress; retry the request"
 UNKNOWN_TOKEN: Final = (
-    "the token is not valid; it may be mistyped, expired or revoked, or predate a restore; "
+    "the token is not valid; it may be mistyped, expired or revoked, or it may have been issued before a restore; "
     "an administrator can issue a new one with `oarlock token create`"
 )
 
@@ -64,7 +64,7 @@ class RevisionInFuture(ServiceError):
 
 
 class IdempotencyKeyExpired(ServiceError):
-    """`age_seconds` is the key's age by the leader's clock, or 0 if the leader's version does not report the age."""
+    """`age_seconds` is the key's age by the leader's clock. It is 0 if the leader's version does not report it."""
 
     def __init__(self, age_seconds: int) -> None:
         hours, minutes = divmod(age_seconds // 60, 60)
@@ -164,7 +164,7 @@ _QUOTAS: Final = frozenset({Status.KEYS_FULL, Status.TOO_MANY_LEASES, Status.TOO
 
 
 def error_for(result: Result) -> ServiceError:
-    """Returns the error for a command result whose status the caller does not treat as a success."""
+    """Converts the result of a failed command into an error. The caller decides which statuses are failures."""
     if result.status == Status.PRECONDITION:
         return PreconditionFailed(kv.result_number(result.body), result.revision)
     if result.status == Status.KEY_EXPIRED:

@@ -1,7 +1,7 @@
 """Implements puts, gets and deletes of single keys, deletes of prefixes, and compaction.
 
-Conditions are evaluated when the command is applied, not here. A write that cluster version 1 can express is proposed
-as a Put or Delete command, and any other write becomes a transaction (safety rule 34, mixed versions).
+A write's conditions are evaluated when the command is applied, not here. If cluster version 1 can express a write, it
+is proposed as a Put or Delete command. Any other write becomes a transaction (safety rule 34, mixed versions).
 
 A read opens and closes its LMDB transaction within one iteration of the event loop (safety rule 25, short read
 transactions), because a snapshot may replace the state during an `await`.
@@ -82,7 +82,7 @@ class Keys:
         if auth is not self._node.auth.state:
             check_still_valid(self._node, caller)
         environment = self._node.active_driver().environment
-        # Linearizable reads that become ready together share one LMDB transaction.
+        # If several linearizable reads become ready together, they share one LMDB transaction.
         if revision is None and environment.shared is not None:
             return version_from(environment.shared, key, b"")
         with environment.reader() as trees:
@@ -119,7 +119,7 @@ class Keys:
         """Returns True if the key has changed after `seen_revision`.
 
         If `seen_revision` is 0, returns whether the key exists. Otherwise, an absent key also counts as changed if the
-        history after `seen_revision` has been compacted, because a change cannot be ruled out.
+        history after `seen_revision` has been compacted. Without that history, a change cannot be ruled out.
         """
         with self._node.environment.reader() as trees:
             revision, deleted = last_change(trees, key)

@@ -15,7 +15,7 @@ from oarlock.service.context import RequestContext
 from oarlock.service.errors import check_ok, error_for
 from oarlock.service.types import LINEARIZABLE, Freshness, LeaseDetails, LeaseGrant, PreparedKeepalive
 
-PAGE_SIZE: Final = 1000  # the maximum number of leases in a page, and of keys in the description of a lease
+PAGE_SIZE: Final = 1000  # the limit on the leases in one page, and on the keys that are listed for one lease
 
 
 class Leases:

@@ -1,14 +1,14 @@
 """Implements locks. A lock is a queue of keys named `name/lease`, and the first entry in the queue holds the lock.
 
-* A waiter acquires the lock only through a command that confirms that the waiter's entry is first in the queue. The
-  command proves that the entry has not expired during the wait.
+* To acquire the lock, a waiter must propose a command. The command confirms that the waiter's entry is first in the
+  queue, and thereby proves that the entry has not expired during the wait.
 * While a request waits, this member keeps the request's queue entry alive. If the client disconnects, the entry is
-  removed immediately, unless the request has an idempotency key. Such a client may retry, so its entry stays until the
-  entry expires.
-* Several requests may wait on the same entry. A request must not remove an entry through which another request holds
-  the lock.
-* A request may return while its entry is still queued. The client can then resume waiting on any member, which renews
-  the entry and writes nothing to the log.
+  removed immediately, unless the request has an idempotency key. A client with such a key may retry, so its entry stays
+  until the entry expires.
+* Several requests may wait on the same entry. If one of them holds the lock through that entry, the others must not
+  remove the entry.
+* A request may return while its entry is still queued. The client can then resume waiting on any member. That member
+  renews the entry and writes nothing to the log.
 
 See `kv/leases.py` for how the queues are stored.
 """
@@ -41,7 +41,7 @@ from oarlock.service.watch_hub import WatchHub
 ENTRY_TTL_SECONDS: Final = 10.0  # how long a waiting queue entry survives after its last renewal
 RENEW_SECONDS: Final = 3.0
 RETRY_SECONDS: Final = 1.0  # the delay after a failed renewal
-GIVE_UP_SECONDS: Final = 7.0  # A member whose renewals fail for this long sends the client to another member.
+GIVE_UP_SECONDS: Final = 7.0  # If renewals fail for this long, the client is told to use another member.
 MAX_LISTED: Final = 1000
 MAX_LISTED_BYTES: Final = 1 << 20
 # A queue key consists of the lock's name, a slash and the lease ID.
@@ -263,7 +263,7 @@ class Locks:
 def _keepalive(request: LockRequest, lease: int) -> Renew | TimeLeft:
     """Returns the request that a waiter sends to the leader for its lease.
 
-    A lease that was created for the queue entry is renewed. A lease that the client supplied is only checked.
+    If the lease was created for the queue entry, it is renewed. If the client supplied the lease, it is only checked.
     """
     return Renew(lease) if request.ttl_ms else TimeLeft(lease)
 

@@ -1,8 +1,8 @@
 """Runs transactions, and batches of independent writes.
 
-The log holds only a transaction's comparisons and writes. The transaction's reads are served from history afterward,
-and each read sees only the writes that precede it in the transaction. A retry is served in the same way, as long as the
-history has not been compacted.
+The log holds only a transaction's comparisons and writes. The transaction's reads are served from history afterward.
+Each read sees the transaction's earlier writes, but not its later writes. A retry is served in the same way, as long as
+the history has not been compacted.
 """
 
 from __future__ import annotations
@@ -101,7 +101,7 @@ class Transactions:
             await self._consensus.wait_for_revision(result.revision)
         with WaitingClient(disconnect, self._queue) as client:
             for read in decoder.reads:
-                # Prefix reads of all transactions take turns, so that only one page is read per event loop iteration.
+                # All transactions take turns at reading prefixes, so only one page is read per event loop iteration.
                 if isinstance(read.step, GetPrefix):
                     await client.yield_to_others()
                 else:

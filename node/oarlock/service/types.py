@@ -14,7 +14,7 @@ T = TypeVar("T")
 
 
 class Freshness(Struct, frozen=True):
-    """How recent the state that a read sees must be. The default is a linearizable read."""
+    """Specifies how up to date a read must be. The default is a linearizable read."""
 
     stale: bool = False
     min_revision: int | None = None
@@ -32,7 +32,7 @@ class Fence(Struct, frozen=True):
 
 
 class Conditions(Struct, frozen=True):
-    """The conditions of a write to one key. `compares` holds those that `if_match` and `create_only` cannot express."""
+    """The conditions of a write to one key. `compares` holds any conditions beyond `if_match` and `create_only`."""
 
     if_match: int | None = None  # the revision that the key must have
     create_only: bool = False
@@ -108,7 +108,7 @@ class LockResult(Struct, frozen=True):
     revision: int
 
 
-# Frequent operations are described by the following structs, so that a protocol handler can run them in an asyncio task
+# The following structs describe frequent operations. A protocol handler can run such an operation in an asyncio task
 # (`Consensus.run`) or without a task (`Consensus.start`). `finish` converts the cluster's reply into the result, or
 # raises the corresponding error.
 

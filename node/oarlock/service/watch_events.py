@@ -19,7 +19,8 @@ SLICE_CHANGES: Final = 256
 class HistoryReader:
     """Holds the read transaction of the current event loop iteration.
 
-    Events read through this object, so an event that is kept for a later iteration uses that iteration's transaction.
+    An event reads its values through this object. If the event is kept for a later iteration, it therefore uses that
+    iteration's transaction.
     """
 
     trees: Trees
@@ -57,7 +58,7 @@ class EventBatch:
 
 
 class Subscriber(Protocol):
-    """A protocol handler's receiver for the events of one watch. None of its methods may block."""
+    """The object through which a protocol handler receives the events of one watch. None of its methods may block."""
 
     @property
     def paused(self) -> bool:
@@ -78,14 +79,14 @@ class Subscriber(Protocol):
     def send_piece(self, revision: int, events: Iterator[Event], *, last: bool) -> int:
         """Sends as many events of a large revision as fit into one write (a piece), and returns the bytes written.
 
-        If the subscriber stops iterating early, the last event that it took from `events` is delivered again in the
-        next call. `last` means that the revision is complete once `events` is exhausted.
+        If the subscriber stops iterating early, the next call starts again with the last event that was taken from
+        `events`. `last` means that the revision is complete once `events` is exhausted.
         """
 
     def send_progress(self, revision: int, *, resumable: bool) -> None:
         """Reports that all changes up to `revision` have been sent.
 
-        `resumable` is False if the watch starts at a future revision, so the client must not resume from `revision`.
+        `resumable` is False if the watch starts at a future revision. The client must then not resume from `revision`.
         """
 
     def fail(self, error: RequestError) -> None:
@@ -93,7 +94,7 @@ class Subscriber(Protocol):
 
 
 class ChangeSignal:
-    """A subscriber that only completes a future, at the first event or error."""
+    """A subscriber that completes a future at the first event or error, and does nothing else."""
 
     paused = False
 

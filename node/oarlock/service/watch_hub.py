@@ -5,12 +5,12 @@
     a watcher that starts in the past, or that fell behind, is first served by the catch-up feed
 
 A feed is a group of watchers at the same position in history. Every event is read from the store, whether the event is
-new or old. So there is no gap between history and live events, and nothing is buffered for a slow client: the hub keeps
-only each watcher's position in history (safety rule 33, bounded resources).
+new or old. There is therefore no gap between history and live events. Nothing is buffered for a slow client, because
+the hub keeps only each watcher's position in history (safety rule 33, bounded resources).
 
 One iteration of the event loop reads one chunk of history for all watchers of a feed, and writes about ITERATION_BYTES
 to clients. When that budget is used up, the remaining watchers receive the revision in later iterations (safety rule
-25, short read transactions). A revision that is too large for one chunk or one write is sent in several pieces.
+25, short read transactions). If a revision is too large for one chunk or one write, it is sent in several pieces.
 `watchers.WatcherState` defines the states of a watcher.
 """
 
@@ -52,8 +52,8 @@ ITERATION_BYTES: Final = 1 << 20
 WRITE_COST_BYTES: Final = 4096  # The fixed overhead of one write costs about as much as writing this many bytes.
 TICK_SECONDS: Final = 0.1
 WHEEL_SLOTS: Final = 95  # ticks between two progress messages, unless the watcher asks for a shorter heartbeat
-SLOW_SECONDS: Final = 10.0  # A client that reads nothing for this long is disconnected.
-NO_LEADER_SECONDS: Final = 6.0  # A member without a leader for this long ends its watches, so that clients fail over.
+SLOW_SECONDS: Final = 10.0  # If a client reads nothing for this long, it is disconnected.
+NO_LEADER_SECONDS: Final = 6.0  # After this long without a leader, a member ends its watches so that clients fail over.
 
 
 class WatchHub:
@@ -87,7 +87,7 @@ class WatchHub:
         """
         node, start = self._node, request.start_revision
         context.caller.check_read(request.key)
-        node.apply_now()  # A watch without a start revision must not report changes that were committed before it.
+        node.apply_now()  # Without a start revision, the watch must not report changes that are already committed.
         check_still_valid(node, context.caller)  # A cached token may have expired.
         check_version(self._node)
         present = node.environment.revision
@@ -282,7 +282,7 @@ class WatchHub:
         feed.position = end
 
     def _scan_large_revision(self, feed: Feed, found: Sequence[KeyChange], more: bool) -> None:
-        """Finds the watchers that match a large revision, which takes several event loop iterations.
+        """Finds the watchers that match a large revision. The search takes several event loop iterations.
 
         Each matching watcher then receives the revision in pieces.
         """
@@ -379,7 +379,7 @@ class WatchHub:
             if watcher.subscriber.paused:
                 self._stall(watcher, max(watcher.position, position))
             elif not position < watcher.position <= self._node.revision:
-                # The condition skips a watcher that has received a revision which the feed is still sending to others.
+                # The condition skips a watcher that is ahead of the feed, which is still sending a revision to others.
                 self._send_progress(watcher)
         elif watcher.state in (WatcherState.QUEUED, WatcherState.CATCHING_UP) and not watcher.subscriber.paused:
             self._send_progress(watcher)

@@ -80,8 +80,8 @@ class Feed:
         self._keys: dict[bytes, dict[Watcher, None]] = {}
         self._prefixes: dict[bytes, dict[Watcher, None]] = {}
         self._lengths: dict[int, int] = {}  # the number of prefixes of each length
-        # If the next revision is too large to scan in one loop iteration, these fields hold the matching watchers
-        # that have been found so far, and the last sub-revision that has been scanned.
+        # The next revision may be too large to scan in one loop iteration. These fields then hold the scan's progress:
+        # the matching watchers so far, and the last scanned sub-revision.
         self.large: set[Watcher] | None = None
         self.large_sub = -1
 

@@ -1,7 +1,7 @@
 """Implements the admin operations for bootstrap, membership changes, leadership transfer and read barriers.
 
-An operation that changes something returns only when the change is committed, or reports that the outcome is unknown.
-This module does not decide what is safe. The Raft core and the data directory do that.
+If an operation changes something, it returns only when the change is committed, or reports that the outcome is unknown.
+This module does not decide whether an operation is safe. The Raft core and the data directory do that.
 """
 
 from __future__ import annotations
@@ -66,8 +66,8 @@ async def bootstrap(node: NodeState, request_id: str, cluster_id: str, min_voter
 async def finish_bootstrap(node: NodeState) -> None:
     """Writes the first log entry, a configuration with only this member. Does nothing if no bootstrap is pending.
 
-    Raises RequestError if the disk fails or is full. The bootstrap then stays pending until a repeated request or the
-    periodic housekeeping finishes it.
+    Raises RequestError if the disk fails or is full. The bootstrap then stays pending. It is finished when the request
+    is repeated, or by the periodic housekeeping.
     """
     async with node.admin.bootstrapping:
         try:
@@ -192,16 +192,16 @@ def _leading(node: NodeState) -> Core:
 
 
 async def _dial(node: NodeState, newcomer: Member) -> None:
-    """Checks that a new member responds under its node ID, before the configuration that adds the member is proposed.
+    """Checks that a new member responds under its node ID. The check runs before the membership change is proposed.
 
-    This has the same purpose as safety rule 13 (unique peer URLs and promotion): it keeps members that do not exist
-    out of the configuration.
+    The check keeps nonexistent members out of the configuration. Safety rule 13 (unique peer URLs and promotion) has
+    the same purpose.
     """
     try:
         await node.transport.dial(newcomer)
     except HandshakeRejected as e:
         why = f"{newcomer.id} at {newcomer.peer_url} rejected the handshake: {e}"
-        # With 503 the newcomer is starting or busy, and its message asks for a retry.
+        # The status 503 means that the new member is starting or busy. Its error message asks for a retry.
         raise RequestError("member_refused", why, retryable=e.status == 503) from None
     except PeerUnreachable as e:
         why = f"{newcomer.id} at {newcomer.peer_url} does not respond: {e}{_certificate_hint(node, newcomer, e)}"
@@ -209,7 +209,7 @@ async def _dial(node: NodeState, newcomer: Member) -> None:
 
 
 def _certificate_hint(node: NodeState, newcomer: Member, error: PeerUnreachable) -> str:
-    """Returns a hint about TLS, because a member that rejects a client certificate disconnects without saying why."""
+    """Returns a hint about TLS. When a member rejects a client certificate, it disconnects without giving a reason."""
     if not newcomer.peer_url.startswith("https:") or not isinstance(error, PeerDisconnected):
         return ""
     period = "" if str(error).endswith(".") else "."

@@ -1,7 +1,7 @@
 """Turns a frozen member into the first member of a new cluster, whose state includes every entry in the member's log.
 
 Invariants, from safety rule 37 (quorum recovery):
-* The new cluster is prepared next to the member's existing data, which is not modified.
+* The new cluster is prepared in separate files, so the member's existing data is not modified.
 * One atomic, durable step creates the new cluster (see storage/directory.py). A crash before that step changes nothing.
 * If the log cannot be applied completely, the request is rejected and the member stays frozen.
 """
@@ -45,8 +45,8 @@ async def recover_cluster(
 ) -> NewCluster:
     """Creates a new cluster from this member's data. Repeating a request returns the same result.
 
-    The request is rejected if it is not the request that froze the member, or if any of the data is unreadable.
-    The survivor is the one member whose data the new cluster starts from. `oarlock.wire.recovery_decision` chooses it.
+    The request is rejected if its ID is not the one that froze the member, or if any of the data is unreadable. The new
+    cluster starts from the data of one member, called the survivor. `oarlock.wire.recovery_decision` chooses it.
     """
     async with node.admin.lifecycle:
         identity = node.directory.identity
@@ -55,10 +55,16 @@ async def recover_cluster(
         if node.stopping:
             raise stopping()
         if identity.frozen is None or identity.frozen.request_id != request_id:
-            why = f"this member is not frozen by the request {request_id}; a later request may have changed the freeze"
+            why = (
+                f"this member is not frozen by the request {request_id}; a later request may have replaced or ended the"
+                " freeze"
+            )
             raise RequestError("not_frozen", why, retryable=False)
         if identity.frozen.survivor != identity.node_id:
-            why = "this member was not chosen as the survivor; freeze it again, and name it as the survivor"
+            why = (
+                "this member was not chosen as the survivor, whose data the new cluster starts from; freeze this member"
+                " again, and name it as the survivor"
+            )
             raise RequestError("not_chosen", why, retryable=False)
         if node.participation.log_summary is None:
             raise RequestError("replaying", "this member is still reading its log; try again shortly")
@@ -73,7 +79,7 @@ async def recover_cluster(
         try:
             access_at = await _prepared(node, configuration)
         except BaseException:
-            with contextlib.suppress(OSError):  # If this fails, the next attempt or the next start cleans up.
+            with contextlib.suppress(OSError):  # If this fails, the cleanup happens at the next attempt or restart.
                 await asyncio.to_thread(node.directory.discard_successor)
             restart_participating(node, life)
             raise
@@ -104,7 +110,7 @@ async def _succeed(
 ) -> None:
     """Switches the data directory to the new cluster. Raises RequestError.
 
-    If the disk fails partway through, the process exits, and the next start determines how far the switch got.
+    If the disk fails partway through, the process exits. On restart, the member determines how far the switch got.
     """
     before = node.directory.identity
     async with node.identity_writer.lock:  # A concurrent identity update would otherwise restore the old node ID.
@@ -114,7 +120,7 @@ async def _succeed(
         except OSError as e:
             refused = disk_error("the data directory could not be switched to the new cluster", e)
             if refused.code != "out_of_space" or node.directory.identity is not before:
-                node.fatal(f"{refused.message}; the next start finishes or discards the partial recovery")
+                node.fatal(f"{refused.message}; on restart, the member finishes or discards the partial recovery")
             else:
                 restart_participating(node, life)
             raise refused from e
@@ -158,7 +164,7 @@ def prepare(
 
 
 def _apply_all(environment: Environment, opened: OpenedLog) -> None:
-    """Applies all entries, even those not known to be committed, because a lost leader may have acknowledged them."""
+    """Applies all entries, even if they are not known to be committed. The lost leader may have acknowledged them."""
     entries = opened.entries
     while (index := environment.applied.index) < opened.last_index:
         at = index + 1 - entries[0].index

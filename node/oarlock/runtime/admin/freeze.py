@@ -3,7 +3,7 @@
 Invariants, from safety rule 37 (quorum recovery):
 * The freeze record is durable before the member reports that it is frozen, and it survives restarts.
 * The member stops all of its work before it reads the log summary that it reports.
-* Only the request that holds the freeze can unfreeze the member.
+* The freeze belongs to one request ID, and only a request with that ID can unfreeze the member.
 """
 
 from __future__ import annotations
@@ -27,16 +27,18 @@ from oarlock.storage.identity import FreezeRecord
 
 class FreezeResult(NamedTuple):
     before: bool  # whether the same request had already frozen the member
-    survivor: NodeId  # the member that this or an earlier request chose as the source of the new cluster, or ""
+    survivor: NodeId  # the member whose data the new cluster starts from, or ""; an earlier request may have chosen it
     held: LogSummary
 
 
 async def freeze(node: NodeState, life: Lifecycle, request_id: str, cluster_id: str, survivor: NodeId | None) -> bool:
     """Stops all of this member's work until it is unfrozen or its cluster is recovered.
 
-    If a request with a different ID holds the freeze, this request takes the freeze over. Returns whether this request
-    already held the freeze. Only in that case is `survivor` recorded, which names the member whose data the new cluster
-    will start from. No later freeze request clears a recorded survivor.
+    The freeze belongs to one request ID. If it belongs to a different ID, this request takes it over. Returns whether
+    the freeze already belonged to this request.
+
+    `survivor` names the member whose data the new cluster will start from. It is recorded only if the freeze already
+    belonged to this request. Once a survivor is recorded, no later freeze request can clear it.
 
     Raises RequestError, in particular if the member belongs to a different cluster.
     """
@@ -70,8 +72,8 @@ async def frozen_by(node: NodeState, request_id: str, *, before: bool) -> Freeze
         record = node.directory.identity.frozen
         if node.stopping or record is None or record.request_id != request_id:
             why = (
-                "this request froze the member, but the member is stopping or a later request changed the freeze;"
-                " send the request again"
+                "this request froze the member, but now the member is stopping, or a later request has replaced or"
+                " ended the freeze; send the request again"
             )
             raise RequestError("not_frozen", why, outcome="unknown")
         if node.participation.log_summary is not None:
@@ -82,7 +84,7 @@ async def frozen_by(node: NodeState, request_id: str, *, before: bool) -> Freeze
 async def _latch(node: NodeState, record: FreezeRecord) -> None:
     try:
         await node.identity_writer.update(frozen=record)
-    except RequestError:  # Full disks may have caused the loss of quorum, so release the reserved space and retry.
+    except RequestError:  # The quorum may have been lost because disks are full. Release the reserved space and retry.
         with contextlib.suppress(OSError):
             await asyncio.to_thread(node.directory.ballast.release)
         await node.identity_writer.update(frozen=record)
@@ -113,8 +115,8 @@ async def start_frozen(
 async def unfreeze(node: NodeState, life: Lifecycle, request_id: str) -> None:
     """Returns a frozen member to its previous cluster.
 
-    Raises RequestError if this request has already recovered the cluster on this member, or if a different request
-    holds the freeze.
+    Raises RequestError if this request has already recovered the cluster on this member, or if the member was frozen
+    by a different request.
     """
     async with node.admin.lifecycle:
         identity = node.directory.identity
@@ -131,7 +133,7 @@ async def unfreeze(node: NodeState, life: Lifecycle, request_id: str) -> None:
             raise RequestError("frozen_by_another", why, retryable=False)
         await stop_participating(node, life)
         try:
-            # The state file is only a cache, and without a clean stop it cannot be trusted (rule 21, state file reuse).
+            # The state file is only a cache, and it is trusted only after a clean stop (rule 21, state file reuse).
             await asyncio.to_thread(drop_states, node.directory)
             await node.identity_writer.update(frozen=None)
         except OSError as e:

@@ -3,7 +3,7 @@
 Invariants:
 * A reset renames the data and never deletes it. The quarantine records the reason (see storage/quarantine.py).
 * The reset is rejected if the cluster may still depend on the member.
-* If the disk fails partway through, the process exits instead of running with neither the old data nor a new identity.
+* If the disk fails partway through, the member may have neither its old data nor a new identity, so the process exits.
 """
 
 from __future__ import annotations
@@ -34,10 +34,10 @@ async def reset(
 
     Raises RequestError in these cases:
     * `node_id` is not this member's ID.
-    * The member is in the latest configuration that it knows, or is a voter in the committed configuration. This does
-      not apply to a member that is Corrupt, Stale or Removed.
-    * The member is frozen, and `recovered_as` is missing or is the member's own cluster ID. It must name the new
-      cluster that the quorum recovery created.
+    * The member is listed in its own latest configuration, or is a voter in the committed configuration. This check is
+      skipped for a member that is Corrupt, Stale or Removed.
+    * The member is frozen, and `recovered_as` is missing or is the member's own cluster ID. `recovered_as` must name
+      the new cluster that the quorum recovery created.
     """
     async with node.admin.lifecycle:
         for done in node.directory.identity.reset_requests:
@@ -53,7 +53,7 @@ async def reset(
 def _why_unneeded(node: NodeState, recovered_as: str | None) -> tuple[QuarantineCause, str]:
     """Returns the reason for the quarantine. Raises RequestError if the cluster may still need the data.
 
-    If several reasons apply, a reason that protects the quarantine from automatic deletion takes precedence.
+    Some reasons protect the quarantine from automatic deletion. If several reasons apply, those take precedence.
     """
     if node.participation.disabled is FROZEN:
         if recovered_as is None:
@@ -81,22 +81,23 @@ def _why_unneeded(node: NodeState, recovered_as: str | None) -> tuple[Quarantine
             "this member was removed from its cluster, and a newer version wrote its data",
         )
     if node.driver is None:  # Without a driver, the member's configuration is not known.
-        # An Outdated member's data is intact, and only a newer version can read it to decide whether it is needed.
+        # An Outdated member's data is intact. Only a newer version can read the data and decide whether it is needed.
         if node.participation.disabled is not None:
             raise node.participation.disabled.rejection
         raise RequestError("replaying", "this member is still reading its log; try again shortly")
     if node.driver.participant(node.node_id) is not None:
         why = (
-            "this member is in the latest configuration that it knows; remove it from the cluster first. If it was"
-            " already removed, and none of the members that it knows is left to notify it, delete its data instead"
+            "this member is still listed in its own latest configuration; remove it from the cluster first. If it was"
+            " already removed and all its known peers are gone, it cannot learn of the removal. In that case, delete"
+            " its data instead"
         )
         raise RequestError("still_a_member", why, retryable=False)
     committed = node.driver.core.committed_placed.configuration
     if any(voter.id == node.node_id for voter in (*committed.voters, *committed.outgoing)):
         why = (
             "this member's removal is not known to be committed, so its cluster may need its vote; try again shortly."
-            " If it was already removed, and none of the members that it knows is left to notify it, delete its data"
-            " instead"
+            " If it was already removed and all its known peers are gone, it cannot learn of the removal. In that case,"
+            " delete its data instead"
         )
         raise RequestError("still_a_member", why, retry_after_seconds=1.0)
     return QuarantineCause.NOT_A_MEMBER, "this member was not in the latest configuration that it knew"
@@ -113,7 +114,7 @@ async def _begin_anew(
         except OSError as e:
             refused = disk_error("the data could not be quarantined", e)
             if refused.code != "out_of_space" or node.directory.identity is not before:
-                node.fatal(f"{refused.message}; the next start finishes or discards the partial reset")
+                node.fatal(f"{refused.message}; on restart, the member finishes or discards the partial reset")
                 raise refused from e
             verdict = (
                 node.participation.disabled

@@ -67,7 +67,7 @@ async def receive_backup(node: NodeState, digest: str, size_bytes: int, parts: A
 
 
 async def discard_unused_backup(node: NodeState) -> None:
-    """Deletes an uploaded backup that cannot be used because the member belongs to a cluster. Raises OSError."""
+    """Deletes an uploaded backup if the member belongs to a cluster and therefore cannot use it. Raises OSError."""
     if node.admin.received_digest and node.cluster_id is not None and not node.admin.restoring.locked():
         async with node.admin.restoring:
             node.admin.received_digest = ""
@@ -170,7 +170,7 @@ async def _bootstrap(
 async def _prepare(node: NodeState, configuration: Configuration, backup: RestoreSource) -> RestoredState:
     """Converts the uploaded backup into the new cluster's initial state. Raises RequestError.
 
-    If the error is caused by the backup itself, the upload is kept for another attempt. Any other error deletes it.
+    If the error is caused by the backup itself, the upload is kept for another attempt. Otherwise it is deleted.
     """
 
     def prepare() -> RestoredState:
@@ -227,5 +227,5 @@ async def _check_room(node: NodeState, size_bytes: int) -> None:
 
 
 async def _discard(node: NodeState) -> None:
-    with suppress(OSError):  # If this fails, the next start deletes the files.
+    with suppress(OSError):  # If this fails, the files are deleted at the next startup.
         await asyncio.to_thread(restore_staging.discard, node.directory)

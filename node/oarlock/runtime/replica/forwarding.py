@@ -3,9 +3,9 @@
 A forward is one message that carries a batch of such writes.
 
 Invariants:
-* A forward takes one hop. A receiver that is not the leader rejects the forward instead of passing it on. See safety
-  rule 8 (write outcomes).
-* A write that may have been sent is never sent again, unless the receiver reports that it did not propose the write.
+* A forward takes only one hop. If the receiver is not the leader, it rejects the forward instead of passing it on. See
+  safety rule 8 (write outcomes).
+* If a write may have been sent, it is never sent again, unless the receiver reports that it did not propose the write.
 * The leader sends one reply per forward, once the outcomes of all writes in the forward are known.
 """
 
@@ -38,7 +38,7 @@ class PendingWrite(Struct):
 
 
 class ProposedBatch(Struct):
-    """The commands of one log entry or one forward, in order, with the leader and term that they were submitted to."""
+    """The commands of one log entry or one forward, in order. Also records the leader and term at submission."""
 
     term: int
     leader: NodeId
@@ -49,7 +49,7 @@ class ProposedBatch(Struct):
 
 
 class Forwards:
-    """The forwards that are waiting for a reply. A caller that removes a forward must complete its waiters."""
+    """The forwards that are waiting for a reply. After removing a forward, the caller must complete its waiters."""
 
     def __init__(self, first_number: int) -> None:
         self.commands = 0  # the total number of commands sent
@@ -149,14 +149,14 @@ def unpack(message: Forward) -> list[Own]:
 
 
 def leader_requests_of(message: Forward) -> list[PendingWrite]:
-    """Splits a forward into individual leader-only requests, for when they cannot be served together."""
+    """Splits a forward into individual leader-only requests. This is needed if they cannot be served together."""
     return [
         PendingWrite(command, slot, grows, at=0.0, size=0, asks=asks) for slot, command, grows, asks in unpack(message)
     ]
 
 
 def to_wire(error: RequestError) -> ForwardResult:
-    """Encodes an error for a reply. The result includes the HTTP status, which members of earlier releases rely on."""
+    """Encodes an error for a reply. It includes the HTTP status, because members of earlier releases rely on that."""
     status = http_status(error.code, error.variant)
     return ForwardResult(ERROR, status, 0, b"", error.code, error.outcome, error.message, error.retryable)
 

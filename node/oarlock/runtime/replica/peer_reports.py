@@ -1,8 +1,8 @@
 """Sends and evaluates the reports that tell the leader about each follower's disk space and state hashes.
 
 Each follower reports once a second. Only the leader compares states, and it notifies the affected members of the
-result. Reports are kept only for the `PEERS_REMEMBERED` peers that reported most recently. See safety rules 26 (state
-hash comparison) and 33 (bounded resources).
+result. The leader keeps reports from at most `PEERS_REMEMBERED` peers, and drops the oldest first. See safety rules 26
+(state hash comparison) and 33 (bounded resources).
 """
 
 from __future__ import annotations
@@ -71,7 +71,7 @@ class PeerReports:
         self._tell_compared(report, now)
 
     def installed(self) -> None:
-        """Drops this member's state hashes, which do not describe the state that a snapshot has installed."""
+        """Drops this member's state hashes after a snapshot is installed, because they describe the old state."""
         self.states = StateHashes()
 
     # -- space ------------------------------------------------------------------------------------------------------
@@ -88,10 +88,10 @@ class PeerReports:
         return bool(low) and len(voters) - len(low) < majority(len(voters))
 
     def first_outgrown(self) -> NodeId:
-        """Returns a recently active voter whose host lacks the address space to map a larger state file, or NOBODY.
+        """Returns a recently active voter whose host has no address space for a larger state file, or NOBODY if none.
 
-        One such voter is enough to block puts. It must apply every entry that the others apply, and an address space
-        cannot be expanded as a disk can. See safety rule 5 (disk failures and full disks).
+        One such voter is enough to block puts, because it must apply every entry that the others apply. Unlike a disk,
+        an address space cannot be expanded. See safety rule 5 (disk failures and full disks).
         """
         if not self.outgrown and True not in self._outgrown.values():
             return NOBODY
@@ -169,7 +169,7 @@ class PeerReports:
         self.states_alike = alike and self.states_alike is not False
 
     def diverged(self, message: Diverged) -> None:
-        """Raises StateDiverged if the leader's message contradicts a hash that this member has for the same index."""
+        """Raises StateDiverged if the hash in the leader's message differs from this member's hash for that index."""
         mine = self.states.at(message.index)
         if self._is_of_leader(message) and mine not in (None, message.state_hash):
             raise StateDiverged(message.index, mine or "", message.state_hash)

@@ -6,8 +6,8 @@ same way, but are never written to the log.
 
 Invariants:
 * In each iteration, the queued writes become one log entry or one forward. See safety rule 32 (entry batching).
-* A forward takes one hop. A write that may have been sent is never sent again, unless the receiver reports that it did
-  not propose the write.
+* A forward takes only one hop. If a write may have been sent, it is never sent again, unless the receiver reports that
+  it did not propose the write.
 * A rejection has the outcome `not_applied` only if the write can never be applied. See safety rule 8 (write outcomes).
 """
 
@@ -69,7 +69,7 @@ class Proposals:
         self._gathered = False  # whether the oldest queued write has waited long enough for a larger batch
         self._proposed: dict[int, ProposedBatch] = {}  # by index
         self._forwards = Forwards(first_number)
-        self._unreached: NodeId = NOBODY  # a leader that is unreachable or has stepped down; writes for it stay queued
+        self._unreached: NodeId = NOBODY  # a leader that is unreachable or has stepped down; nothing is sent to it
 
     def submit(self, command: Command, waiter: Waiter, now: float, *, grows: bool = True, asks: bool = False) -> None:
         """Queues a command for the next iteration.
@@ -134,7 +134,7 @@ class Proposals:
 
     @property
     def gathered_at(self) -> float:
-        """The time at which `flush` must be called for commands that are held for batching, or NEVER."""
+        """The time at which `flush` must be called to send a held-back batch of commands, or NEVER if there is none."""
         at = self.queue[0].at + self._limits.gather_seconds if self.queue and self._gathers else NEVER
         return at if self._asks else min(at, self.questions_at)
 
@@ -142,7 +142,7 @@ class Proposals:
     def questions_at(self) -> float:
         """The time at which the queued leader-only requests may be sent.
 
-        The first request after a pause is sent immediately, and the requests that follow it are batched.
+        The first request after a pause is sent immediately. Later requests are batched.
         """
         if not self.questions:
             return NEVER
@@ -159,7 +159,7 @@ class Proposals:
         return (len(handed.pending), handed.at) if handed is not None and handed.term == term else None
 
     def commit_wait_seconds(self, now: float) -> float:
-        """Returns how long this member's oldest uncommitted proposal has waited for a majority, or 0 without one."""
+        """Returns how long this member's oldest uncommitted proposal has waited for a majority, or 0 if it has none."""
         commit = self._core.commit_index
         return next((now - handed.at for index, handed in self._proposed.items() if index > commit), 0.0)
 
@@ -211,8 +211,8 @@ class Proposals:
     def _admitted(self, batch: list[PendingWrite]) -> list[PendingWrite]:
         """Rejects the commands that the leader must not propose, and returns the rest.
 
-        All commands are rejected until the cluster has reached `min_voters`. Commands that need space are rejected
-        while the cluster is low on space. See safety rule 5 (disk failures and full disks).
+        All commands are rejected until the cluster has reached `min_voters`. While the cluster is low on space, a
+        command is rejected if it needs more space. See safety rule 5 (disk failures and full disks).
         """
         missing = self._core.committed_placed.configuration.min_voters
         outgrown = self._reports.first_outgrown()
@@ -240,10 +240,10 @@ class Proposals:
         self._outputs.send(self._forwards.send(core.node_id, handed))
 
     def _given_back(self, pending: PendingWrite) -> bool:
-        """Rejects the write and returns True if it was forwarded to this member, which has since lost leadership.
+        """Rejects the write and returns True if another member forwarded it to this member.
 
-        A forward takes only one hop, so the member that received the write from the client tries the next leader. See
-        safety rule 8 (write outcomes).
+        This member has lost leadership since then, and cannot pass the write on because a forward takes only one hop.
+        The forwarding member sends the write to the next leader instead. See safety rule 8 (write outcomes).
         """
         if not isinstance(pending.waiter, ForwardSlot):
             return False
@@ -251,12 +251,13 @@ class Proposals:
         return True
 
     def forwarded(self, message: Forward, now: float) -> None:
-        """Handles a forward from a peer. A member that is not the leader rejects it instead of forwarding it again.
+        """Handles a forward from a peer. If this member is not the leader, it rejects the forward.
 
-        See safety rule 8 (write outcomes).
+        The forward is never passed on to another member. See safety rule 8 (write outcomes).
         """
         leads = self._core.role is Role.LEADER
-        if leads and message.commands and message.commands[0].asks:  # A forward never mixes the two kinds of request.
+        # A forward contains either writes or leader-only requests, but never both.
+        if leads and message.commands and message.commands[0].asks:
             self._ask(message, now)
             return
         for slot, command, grows, asks in unpack(message):
@@ -287,7 +288,7 @@ class Proposals:
                 self._outputs.reject(pending.waiter, refused)
         if unproposed:
             self._put_back(unproposed, message.sender)
-        why = "the leader's response did not include a result for this write; it may have been applied"
+        why = "the leader's response did not include a result for this write; the write may have been applied"
         for pending in handed.pending[len(message.results) :]:
             self._outputs.reject(pending.waiter, unknown_outcome("forward_broken", why))
 
@@ -299,7 +300,7 @@ class Proposals:
 
     def _put_back(self, pending: list[PendingWrite], leader: NodeId) -> None:
         """Requeues writes that were never proposed. They go to a new leader, or to the same leader after a tick."""
-        queue = self.questions if pending[0].asks else self.queue  # They were in one forward, so they are of one kind.
+        queue = self.questions if pending[0].asks else self.queue  # One forward holds only one kind of request.
         queue.extendleft(reversed(pending))
         self._unreached = leader
 
@@ -309,18 +310,18 @@ class Proposals:
             self._unreached = NOBODY
 
     def unheard(self, peer: NodeId) -> None:
-        """Fails the writes that were forwarded to `peer`, because the stream that carries the peer's replies broke.
+        """Fails the writes that were forwarded to `peer`. Called when the stream for the peer's replies breaks.
 
         Their outcome is unknown, and they are never sent again. See safety rule 8 (write outcomes).
         """
-        why = "the connection to the leader broke after the write was forwarded; it may have been applied"
+        why = "the connection to the leader broke after the write was forwarded; the write may have been applied"
         for handed in self._forwards.broken(peer):
             self._refuse_all(handed, unknown_outcome("forward_broken", why))
 
     # -- outcomes ---------------------------------------------------------------------------------------------------
 
     def decided(self, entry: Entry, results: Sequence[Result]) -> None:
-        """Completes the writes proposed at the index of the applied `entry`. `results` has one result per command."""
+        """Completes the writes that were proposed at the index of `entry`. `results` has one result per command."""
         handed = self._proposed.pop(entry.index, None)
         while handed is not None:
             if handed.term == entry.term:
@@ -333,8 +334,8 @@ class Proposals:
             handed = handed.older
 
     def installed(self, index: int) -> None:
-        """Fails the proposals up to `index`, whose outcome cannot be determined after a snapshot replaced the state."""
-        why = "a snapshot replaced this member's log before the write's outcome was known; it may have been applied"
+        """Fails the proposals up to `index`. A snapshot has replaced the state, so their outcome is unknown."""
+        why = "a snapshot replaced this member's log before the outcome was known; the write may have been applied"
         for covered in [i for i in self._proposed if i <= index]:
             self._refuse_chain(self._proposed.pop(covered), unknown_outcome("snapshot_installed", why))
 
@@ -357,7 +358,7 @@ class Proposals:
         Proposals of the current term do not time out while this member is the leader. They are still in its log, and
         they must keep applying backpressure to new writes.
         """
-        why = "this member lost its leadership before the write's outcome was known; it may have been applied"
+        why = "this member lost its leadership before the outcome was known; the write may have been applied"
         while self._proposed:
             index, first = next(iter(self._proposed.items()))
             leads = self._core.role is Role.LEADER and first.term == self._core.term
@@ -372,7 +373,7 @@ class Proposals:
         for queue in (self.queue, self.questions):
             while queue:
                 self._refuse(queue.popleft(), stopping())
-        why = "the member stopped before the write's outcome was known; it may have been applied"
+        why = "the member stopped before the outcome was known; the write may have been applied"
         for first in (*self._proposed.values(), *self._forwards.drain()):
             self._refuse_chain(first, unknown_outcome("stopping", why))
         self._proposed.clear()

@@ -1,12 +1,12 @@
 """Tracks linearizable reads. See safety rule 9 (linearizable reads).
 
-A read is queued, then waits for the Raft core to confirm a read index, and then waits until that index is applied. The
-exchange with a quorum that confirms a read index is called a read round.
+A read is queued, then waits for the Raft core to confirm a read index, and then waits until that index is applied. To
+confirm a read index, the leader exchanges messages with a quorum. That exchange is called a read round.
 
 Invariants:
 * All reads of one iteration share one read index request.
-* A request that gets no response is repeated, which is safe for reads.
-* A leader that rejected a request is not asked again before the next tick, which prevents a busy loop.
+* If a read index request gets no response, it is repeated. This is safe because a read changes nothing.
+* If the leader rejects a request, it is not asked again before the next tick. This prevents a busy loop.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from oarlock.runtime.replica.forwarding import PendingWrite
 
 Group = list[tuple[Any, float]]  # (waiter, arrival time)
 NO_ONE_YET = "\0"  # No member has this ID.
-# Leader-only requests may exceed the limit on waiting reads by this many, so that reads cannot block keepalives.
+# Leader-only requests get this many extra slots beyond the limit on waiting reads, so reads cannot block keepalives.
 RESERVED_QUESTIONS = 8192
 
 
@@ -122,7 +122,7 @@ class Reads:
     def ask_again(self, now: float, patience_seconds: float) -> None:
         """Requeues the reads that have waited too long for a read index, oldest first. Called at each tick.
 
-        A leader that rejected a request may be asked again after this call.
+        If the leader rejected a request earlier, it may be asked again after this call.
         """
         self._refused_by = NO_ONE_YET
         for context, (asked, at, _) in reversed(list(self._asked.items())):

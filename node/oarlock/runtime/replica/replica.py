@@ -32,7 +32,7 @@ _OURS = frozenset({Forward, ForwardReply, Report, Compared, Diverged, TakeState}
 
 class Replica:
     def __init__(self, core: Core, now: float, limits: ReplicaLimits | None = None, first_number: int = 0) -> None:
-        """Forwards and reads are numbered from `first_number`.
+        """Numbers the forwards and reads starting from `first_number`.
 
         No earlier process of this member may have used these numbers. A leader can still respond to a request of such a
         process, and that response must not be matched to a new request.
@@ -42,9 +42,9 @@ class Replica:
         self.applied_index = core.applied_index
         self.cluster_version = 0
         self.speaks_version = 1
-        # The version of a user-defined state machine class that this member runs, and the cluster's active version.
+        # Versions of a custom state machine class: the one that this member runs, and the one that is active.
         self.class_version = self.class_in_force = 0
-        self.class_due = 0  # on the leader, the class version that every member runs but that is not active yet
+        self.class_due = 0  # on the leader, a class version that is not active yet although every member runs it
         self.class_rehearsed = 0  # the class version whose trial migration succeeded on this member
         self.declaration: Callable[[int], bytes] = msgspec.msgpack.encode  # encodes the entry for a class version
         self.peer_versions: dict[NodeId, tuple[int, int]] = {}  # cluster version, class version
@@ -88,7 +88,7 @@ class Replica:
         # The driver handles TakeState. See snapshots/state_repair.py.
 
     def not_sent(self, message: PeerMessage) -> None:
-        """Handles a message that the transport could not send. Requeues only forwards, because Raft has retries."""
+        """Handles a message that the transport could not send. Only a forward is requeued; Raft resends the others."""
         if isinstance(message, Forward):
             self.writes.not_sent(message)
 
@@ -121,7 +121,7 @@ class Replica:
         """Runs the timers. The driver calls this at `deadline`.
 
         Returns False if the periodic checks were skipped because they ran recently. That happens often, because the
-        Raft core also requests a tick to notify idle followers of each commit.
+        Raft core requests an extra tick after each commit in order to notify idle followers.
         """
         self.core.tick(now)
         if self.writes.queue or self.writes.questions:
@@ -224,7 +224,7 @@ class Replica:
         versions = [mine if m == core.node_id else self.peer_versions.get(m, (0, 0)) for m in everyone]
         lowest, lowest_class = (min(column) for column in zip(*versions, strict=True)) if versions else (0, 0)
         # A leader can activate only the class version that it runs. If some member runs an older version, nothing is
-        # activated until that member is upgraded or a member with the older version becomes the leader.
+        # activated. That changes when the member is upgraded, or when a member with the older version becomes leader.
         self.class_due = lowest_class if self.class_in_force < lowest_class == self.class_version else 0
         if lowest > self.cluster_version:
             self._raise(EntryKind.VERSION, lowest, msgspec.msgpack.encode, now)

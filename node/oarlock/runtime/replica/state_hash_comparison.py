@@ -1,16 +1,16 @@
-"""Checks that members that have applied the same entries have the same state.
+"""Checks that members have the same state after they have applied the same entries.
 
 This module implements safety rule 26 (state hash comparison) with pure functions and small tables. Followers report
 their state hashes to the leader, and only the leader compares them.
 
-* A witness is a voter whose hash counts as evidence that another member's state is wrong. A member that installs a
-  snapshot inherits any error in it, so a witness must have applied the log itself. It must have done so either from the
-  first entry, or since an index at which it and the other member reported the same hash.
-* A member's state is declared wrong only if a majority of the voters, and at least two, are witnesses that agree with
-  each other and have reported recently. Without such a majority, a mismatch only raises an alarm.
+* A witness is a voter whose hash counts as evidence that another member's state is wrong. A snapshot passes any error
+  on to the member that installs it, so a witness must have applied the log itself. The witness must have started either
+  at the first entry, or at an index where its hash matched the other member's hash.
+* A member's state is declared wrong only if enough witnesses agree with each other and have reported recently. These
+  witnesses must be a majority of the voters, and there must be at least two. Otherwise a mismatch only raises an alarm.
 * A member records a hash after each apply job, which is a batch of entries that it applies in one transaction. Members
-  form their jobs independently, so few indices have a hash on every member. Checkpoints, the multiples of
-  CHECKPOINT_ENTRIES, do have one, because a job always ends there. So does the last index of an idle cluster.
+  form their jobs independently, so few indices have a hash on every member. The exceptions are the last index of an
+  idle cluster, and the checkpoints. A checkpoint is a multiple of CHECKPOINT_ENTRIES, and a job always ends there.
 """
 
 from __future__ import annotations
@@ -24,18 +24,19 @@ from oarlock.raft.quorum import majority
 from oarlock.raft.types import Configuration, NodeId
 
 CHECKPOINT_ENTRIES = 256
-CHECKPOINTS_KEPT = 64  # A follower that lags by more than this many checkpoints cannot be compared yet.
+CHECKPOINTS_KEPT = 64  # If a follower lags by more than this many checkpoints, its state cannot be compared yet.
 CHECKPOINTS_TOLD = 32  # checkpoints per report; at one report a second, this covers 8192 entries a second without a gap
 RECENT_KEPT = 64  # hashes between checkpoints, needed because checkpoints are minutes apart at low write rates
 RECENT_TOLD = 16
 STATES_TAKEN = 64  # the most hashes that are accepted from one report; see safety rule 33 (bounded resources)
-# A member that has not reported for this long may be down. It does not count as a witness, because a quorum must remain
-# after the member with the wrong state is disabled.
+# If a member has not reported for this long, it may be down and does not count as a witness. The reason is that a
+# quorum
+# must remain after the member with the wrong state is disabled.
 WITNESS_SECONDS = 10.0
 
 
 def job_length(first: int) -> int:
-    """Returns the most entries that a job starting at index `first` may have without crossing a checkpoint."""
+    """Returns the maximum length of a job that starts at index `first`, so that it does not cross a checkpoint."""
     return CHECKPOINT_ENTRIES - (first - 1) % CHECKPOINT_ENTRIES
 
 
@@ -93,7 +94,7 @@ def heard(before: StateHashes | None, since: int | None, told: Sequence[tuple[in
 
 
 class Outlier(NamedTuple):
-    """The hash that a member should have had, according to the majority that contradicts it."""
+    """The hash that a member should have had, according to a majority of the voters."""
 
     at: int  # the log index
     state_hash: str
@@ -114,10 +115,10 @@ def compare(
 ) -> DivergenceFinding:
     """Compares the state hashes of the members of `configuration`.
 
-    Only members that are `present`, meaning that they reported recently, can be witnesses. No member is declared wrong
-    in a joint configuration, which is short-lived. `before` is the field `differing` of the previous result. A mismatch
-    in `before` is kept until the member and the leader have hashes for a common index again, or until the table of
-    either of them is reset.
+    A member can be a witness only if it is in `present`, which means that it reported recently. No member is declared
+    wrong in a joint configuration, which is short-lived. `before` is the field `differing` of the previous result. A
+    mismatch in `before` is kept until the member and the leader have hashes for a common index again. It is also
+    dropped when either table is reset.
     """
     mine = own.known
     members = (m.id for m in (*configuration.voters, *configuration.learners) if m.id in reports and m.id != leader)
@@ -147,9 +148,10 @@ def compare(
 
 
 def _contradicted(table: Mapping[int, str], witnesses: Iterable[StateHashes], needed: int) -> Outlier | None:
-    """Returns the hash on which `needed` witnesses agree against `table`, or None if there is no such hash.
+    """Returns a hash that `needed` witnesses share and that contradicts `table`, or None if there is no such hash.
 
-    If they do so at several indices, the latest checkpoint among those is used, or else the latest of those indices.
+    If this happens at several indices, the latest checkpoint among them is used. If none of them is a checkpoint, the
+    latest index is used.
     """
     seen = [(states.known, _alike_at(states, table)) for states in witnesses]
     for index in sorted(table, key=lambda i: (i % CHECKPOINT_ENTRIES == 0, i), reverse=True):

@@ -13,7 +13,8 @@ from oarlock.raft.effects import Ready
 from oarlock.runtime.errors import RequestError
 
 Waiter: TypeAlias = Any
-"""An opaque object that the replica returns to the driver with a request's outcome: a future, or a number in a test."""
+"""An opaque object that the replica returns to the driver with a request's outcome. It is a future, or a number in a
+test."""
 
 
 class ResultWaiter(Protocol):
@@ -25,7 +26,7 @@ class ResultWaiter(Protocol):
 
 
 class ReadWaiter(Protocol):
-    """Is notified when this member may serve a client's read."""
+    """An object that is notified when this member may serve a client's read."""
 
     def done(self) -> bool: ...
     def set_result(self, applied_index: int, /) -> None: ...
@@ -43,13 +44,14 @@ class ReplicaLimits:
     # commands. Measured on three hosts with separate disks, the overhead of one entry equals the cost of ten puts.
     gather_commands: int = 32
     gather_seconds: float = 0.002
-    # Leader-only requests are sent when `gather_questions` are queued, or `question_seconds` after the previous batch,
-    # because a message and a read round cost more than the requests themselves.
+    # Leader-only requests are sent when `gather_questions` of them are queued, or `question_seconds` after the previous
+    # batch. They are batched because a message and a read round cost more than the requests themselves.
     gather_questions: int = 256
     question_seconds: float = 0.05
     batch_bytes: int = 1 << 20
     in_flight_bytes: int = 64 << 20
-    question_bytes: int = 4 << 20  # added to `in_flight_bytes` for leader-only requests, so writes cannot block them
+    # Extra space for leader-only requests beyond `in_flight_bytes`, so that writes cannot block those requests.
+    question_bytes: int = 4 << 20
     waiting_reads: int = 65_536
     chores_seconds: float = 0.05  # the minimum interval between checks for requests that have timed out
     report_seconds: float = 1.0  # how often a follower reports its disk space and state hashes to the leader

@@ -21,15 +21,15 @@ from oarlock.storage.compressed import STEP_BYTES
 from oarlock.storage.errors import Corrupt
 from oarlock.storage.snapshots import SnapshotStore
 
-# Before this cluster version, a member may be rolled back to a release that cannot read compressed snapshots. See
-# safety rule 34 (mixed versions).
+# Until this cluster version is active, a member may be rolled back to a release that cannot read compressed snapshots.
+# See safety rule 34 (mixed versions).
 SINCE_VERSION = 2
 
 
 class Compressor:
     """Compresses one snapshot at a time.
 
-    `in_thread` runs a function in the snapshot thread. `is_spare` returns whether a snapshot's uncompressed file is
+    `in_thread` runs a function in the snapshot thread. `is_spare` returns True if a snapshot's uncompressed file is
     not needed. `doubt` is called for a snapshot that does not match its digest.
     """
 

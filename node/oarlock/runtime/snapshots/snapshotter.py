@@ -3,10 +3,10 @@
 See safety rules 6 (segment deletion), 18 (snapshot installation), 19 (snapshot retention) and 20 (snapshot scheduling).
 
 Invariants:
-* A snapshot is published, meaning moved into the snapshot store, only when every entry that it covers is durable in
-  this member's log.
-* A snapshot that is being sent to a peer is pinned, together with the log after it, until the transfer has made no
-  progress for a minute.
+* A snapshot is published (moved into the snapshot store) only after all the entries that it covers are durable in this
+  member's log.
+* While a snapshot is being sent to a peer, it is pinned (protected from deletion), together with the log after it. The
+  pin expires when the transfer has made no progress for a minute.
 * The event loop never blocks on file I/O.
 """
 
@@ -38,12 +38,12 @@ from oarlock.storage.wal import Wal
 
 PIN_SECONDS = 60.0  # A pin expires after this long without progress. See safety rule 19 (snapshot retention).
 PIN_CAP_BYTES = 1 << 30  # the log size above which all pins expire; slow peers then restart from a newer snapshot
-MAX_READERS = 4  # the limit on concurrent client downloads, each of which can keep a deleted file on the disk
+MAX_READERS = 4  # the limit on concurrent downloads by clients; each download can keep a deleted file on the disk
 SETTLING_SECONDS = SETTLING_BYTES / BYTES_PER_SECOND  # the minimum duration of one step of an incremental sync
 DURABLE_SECONDS = 30.0  # how long a new snapshot waits for the log to become durable up to the snapshot's index
 RETRY_SECONDS = 10.0  # the delay after a failure
-# The sweep deletes compacted revisions. If it lacks space for more housekeeping rounds than this, releasing the ballast
-# (the reserved disk space) was not enough, so the older snapshots are deleted too.
+# The sweep deletes compacted revisions. If it lacks space, the ballast (reserved disk space) is released first. If the
+# sweep is still blocked after this many housekeeping rounds, the older snapshots are deleted too.
 BALLAST_ROUNDS = 2
 TRAILING_STEP_ENTRIES = 64
 ENTRY_OVERHEAD_BYTES = 64  # the memory that an entry uses in addition to its data
@@ -70,8 +70,8 @@ class _Pin:
 def due(wal_bytes: int, entries: int, last: SnapshotMeta | None, min_bytes: int, max_entries: int) -> bool:
     """Returns whether a snapshot is due under safety rule 20 (snapshot scheduling).
 
-    It is due if the log since the last snapshot exceeds both `min_bytes` and a quarter of that snapshot's size, or has
-    at least `max_entries` entries.
+    A snapshot is due if the log has at least `max_entries` entries since the last snapshot. It is also due if the size
+    of those entries exceeds both `min_bytes` and a quarter of the last snapshot's size.
     """
     quarter = last.size_bytes // 4 if last is not None else 0
     return entries > 0 and (wal_bytes > max(min_bytes, quarter) or entries >= max_entries)
@@ -102,7 +102,8 @@ class Snapshotter:
         self._owner = owner
         self._store = store
         self.newest = newest
-        self._metas = store.metas()  # the published snapshots; replaced, never modified, as the event loop reads it
+        # The published snapshots. The event loop reads this list, so it is always replaced instead of modified.
+        self._metas = store.metas()
         self.failure: str | None = None  # why the last attempt failed
         self.held = False  # No snapshot is taken while this is set, because the state is about to be replaced.
         self.readers = 0
@@ -194,7 +195,7 @@ class Snapshotter:
         self._hurried += 1
         try:
             meta = await self._taken()
-            # A snapshot that was already in progress may lack the latest entries. The next snapshot will include them.
+            # If a snapshot was already in progress, it may lack the latest entries. The next snapshot includes them.
             return meta if meta.index >= applied else await self._taken()
         finally:
             self._hurried -= 1
@@ -274,7 +275,7 @@ class Snapshotter:
         return meta
 
     async def _check_room(self, path: Path) -> None:
-        """Raises RequestError if a snapshot cannot fit, because the attempt would fill the disk before it failed."""
+        """Raises RequestError if a snapshot cannot fit. Trying anyway would fill the disk and then fail."""
         need = self._owner.environment.pages().copy
         free = await self._in_thread(self._owner.host.files.free_bytes, path.parent)
         if free < need:
@@ -306,8 +307,8 @@ class Snapshotter:
     async def _until_durable(self, index: int) -> None:
         """Waits until the local log is durable up to `index`.
 
-        A leader can apply an entry that a quorum of followers has stored, before the entry is durable on the leader's
-        own disk. See safety rules 6 (segment deletion) and 21 (state file reuse).
+        A leader can apply an entry as soon as a quorum of followers has stored it. At that point, the entry may not be
+        durable on the leader's own disk. See safety rules 6 (segment deletion) and 21 (state file reuse).
         """
         end = self._owner.host.monotonic() + DURABLE_SECONDS
         while self._owner.core.durable_index < index:
@@ -318,8 +319,8 @@ class Snapshotter:
     def doubt(self, meta: SnapshotMeta) -> None:
         """Verifies, in the background, a snapshot that appears to be damaged.
 
-        A file that was corrupted after it was published is useless to peers, so it is marked as damaged and a new
-        snapshot is taken. Verification reads the whole file, so it is rate-limited.
+        If the file was corrupted after it was published, it is useless to peers. It is then marked as damaged, and a
+        new snapshot is taken. Verification reads the whole file, so it is rate-limited.
         """
         if self._checking is None and self._owner.host.monotonic() >= self._check_not_before:
             self._checking = asyncio.get_running_loop().create_task(self._check(meta))
@@ -335,7 +336,7 @@ class Snapshotter:
             self._check_not_before = self._owner.host.monotonic() + RETRY_SECONDS
 
     async def _holds(self, meta: SnapshotMeta) -> bool:
-        """Returns whether the snapshot is published here and intact. Reads all of it, and marks a damaged snapshot."""
+        """Returns whether this member has an intact copy of the snapshot. Reads the file, and marks it if damaged."""
         async with self._files_lock:
             if not any(_same(m, meta) for m in self._metas):
                 return False
@@ -433,10 +434,10 @@ class Snapshotter:
         """Opens the snapshot that `finished` returns, for the duration of the `async with` block.
 
         Nothing is pinned, because an open file stays readable after it is deleted, and the reader does not need the
-        log. `inspect` is called in a thread with the file's path, at a time when the file cannot be deleted.
+        log. `inspect` is called in a thread with the file's path. The file cannot be deleted during that call.
 
-        Raises RequestError if `finished` does, or if there are already MAX_READERS readers. See safety rule 33 (bounded
-        resources).
+        Raises RequestError if `finished` raises it, or if there are already MAX_READERS readers. See safety rule 33
+        (bounded resources).
         """
         if self.readers >= MAX_READERS:
             raise overloaded(
@@ -477,7 +478,7 @@ class Snapshotter:
         return min([otherwise, *(pin.meta.index for pin in self._pins.values())])
 
     def keep_from(self) -> int:
-        """Returns the index up to which the log may be deleted from disk, which is that of the oldest kept snapshot.
+        """Returns the index of the oldest kept snapshot. The log may be deleted from disk up to that index.
 
         See safety rule 19 (snapshot retention).
         """
@@ -561,7 +562,7 @@ class Snapshotter:
 def trailing_index(core: Core, index: int, trailing_bytes: int) -> int:
     """Returns the index up to which the in-memory log may be compacted.
 
-    The last entries up to `index`, with a total size of `trailing_bytes`, are kept for peers that lag slightly.
+    The last `trailing_bytes` of the log up to `index` are kept for peers that lag slightly.
     """
     left, at = trailing_bytes, index
     while at >= core.first_index and left > 0:

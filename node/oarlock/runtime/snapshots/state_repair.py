@@ -8,7 +8,7 @@ that point differs from the leader's, the member replaces its state with the lea
       | --- TakeState(snapshot) ---------------> |  fetches the snapshot as usual, and rebuilds
       |                                          |  its state from it and the later log entries
 
-The member's log is correct, so the log and the member's votes are kept. Readers see either the complete old state or
+The member's log is correct, so the member keeps its log and its votes. Readers see either the complete old state or
 the complete new state.
 """
 
@@ -75,8 +75,8 @@ class StateRepair:
     def offered(self, message: TakeState) -> None:
         """Handles the leader's offer of a snapshot.
 
-        The snapshot is accepted only if it is newer than all local snapshots. Startup uses the newest snapshot, so it
-        would otherwise bring back the wrong state.
+        The snapshot is accepted only if it is newer than all local snapshots. Otherwise a restart would bring back the
+        wrong state, because a member starts from its newest snapshot.
         """
         owner, snapshots, core = self._owner, self._owner.snapshots, self._owner.replica.core
         newest, meta = snapshots.newest, message.meta
@@ -87,7 +87,7 @@ class StateRepair:
             self._wanted, snapshots.held = meta, True
             owner.fetch(message.sender, meta)
         elif newest is not None and newest.index == meta.index:
-            snapshots.pause(2 * PAUSE_SECONDS)  # Otherwise a local snapshot could also match the next offer's index.
+            snapshots.pause(2 * PAUSE_SECONDS)  # Pause local snapshots, so that the next offer can be newer.
 
     def fetched(self, meta: SnapshotMeta) -> bool:
         """Handles a fetched snapshot. Returns False if it was not fetched for a repair."""

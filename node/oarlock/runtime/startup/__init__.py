@@ -1,1 +1,1 @@
-"""Reads a data directory before the member serves: crash recovery, staged restores and the origin of the data."""
+"""Reads a data directory at startup. This covers crash recovery, staged restores, and checking the data's origin."""

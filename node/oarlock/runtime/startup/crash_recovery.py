@@ -2,7 +2,7 @@
 
 Only the snapshot and the log are authoritative. The state file is a cache, which is reused after a clean stop and
 rebuilt otherwise. The recovered log and snapshot are durable. All functions block, so they run in a thread while the
-event loop responds to probes. A marker is a record in the log that states that the log restarts at a snapshot.
+event loop responds to probes. A marker is a log record that means "the log restarts at this snapshot".
 
 See safety rules 2 (torn tail or corruption), 3 (no silent truncation), 4 (rewrite after recovery), 18 (snapshot
 installation) and 21 (state file reuse).
@@ -90,7 +90,7 @@ def open_log(directory: DataDirectory, segment_bytes: int, new_nonce: Callable[[
             raise Corrupt("this member belongs to a cluster, but its log is missing")  # Its votes are lost too.
         snapshot = _base(store, log.marker, log.entries)
         if begins_restored and snapshot is None:
-            raise Corrupt("the backup that this cluster is being restored from is damaged; repeat the restore")
+            raise Corrupt("this cluster is being restored from a backup that is damaged; repeat the restore")
     except BaseException:
         wal.close()
         raise
@@ -188,7 +188,7 @@ def _open_state(
 def _fit_for_reuse(directory: DataDirectory, state: Path) -> bool:
     """Returns whether the state file was closed cleanly and is small enough to keep. See rule 21 (state file reuse).
 
-    A state file never shrinks, so a file that fills more than half of its memory map is rebuilt to reclaim space.
+    A state file never shrinks. If it fills more than half of its memory map, it is rebuilt to reclaim space.
     """
     return directory.stopped_cleanly and state.stat().st_size <= map_bytes() // 2
 
@@ -211,7 +211,7 @@ def sync_state(directory: DataDirectory) -> None:
     """Syncs the newest state file before a clean stop, so that the next start can reuse it.
 
     The directory is synced too, because a power loss could otherwise bring back a state file that was replaced. Raises
-    OSError if a sync fails, and the caller must then not retry.
+    OSError if a sync fails. The caller must not retry after that error.
     """
     path, files = newest_state(directory), directory.files
     assert path is not None, "a state is in use"

@@ -18,13 +18,13 @@ from oarlock.storage.identity import Identity
 def foreign_origin(
     identity: Identity, settings: NodeSettings, configurations: Sequence[PlacedConfiguration] = ()
 ) -> str | None:
-    """Returns where the data comes from if it belongs to a different scope than this member, and None otherwise.
+    """Returns the origin of the data if the data and this member have different scopes. Otherwise returns None.
 
     The result is the data's scope. If the data had no scope, the result is the member's previous address.
 
     `configurations` are the configurations that may be active, oldest first. They only matter for a directory without
-    a stored scope. The scope is missing if an earlier release wrote the directory, if such a release rewrote the
-    identity file after a rollback, or if the cluster had no scope.
+    a stored scope. The scope is missing if the cluster had no scope, or if an earlier release wrote the directory. It
+    is also missing if such a release rewrote the identity file after a rollback.
     """
     if identity.cluster_id is None:
         return None
@@ -61,10 +61,10 @@ def previous_url(node_id: NodeId, settings: NodeSettings, configurations: Sequen
 
 
 def without_original_urls(placed: PlacedConfiguration, node_id: NodeId, settings: NodeSettings) -> PlacedConfiguration:
-    """Returns the configuration with the URLs that its members have in the copy.
+    """Returns the configuration, with each member's URLs replaced by the URLs of that member in the copy.
 
-    The command-line tools, the clients and the operator of every release contact the URLs that a member reports. A copy
-    never reports the original's URLs, so that it cannot direct any of them to the original.
+    In every release, the command-line tools, the clients and the operator contact the URLs that a member reports. A
+    copy therefore never reports the original's URLs, which would direct those programs to the original.
     """
 
     def moved(member: Member) -> Member:

@@ -1,6 +1,6 @@
 """Summarizes the log of a frozen or copied member, while the member is not running its driver.
 
-`read_log_summary` runs crash recovery first, so the data that it describes is durable and does not change afterward.
+`read_log_summary` runs crash recovery first, so the summarized data is durable and does not change afterward.
 `peek_log_summary` writes nothing. See safety rules 37 (quorum recovery) and 38 (copy isolation).
 """
 
@@ -29,7 +29,7 @@ class LogSummary:
     last_index: int = 0
     commit_index: int = 0  # as far as this member knows
     configurations: tuple[PlacedConfiguration, ...] = ()
-    """The last configuration that this member knows to be committed, and all later ones. Any of them may be active."""
+    """The last configuration that is known to be committed, followed by all later ones. Any of them may be active."""
     committed_index: int = 0  # the index of the first of `configurations`, or 0 if it is not known to be committed
     failure: str | None = None  # why the log cannot be read
     outdated: bool = False  # whether a newer version is needed to read the log
@@ -45,8 +45,7 @@ def read_log_summary(directory: DataDirectory, segment_bytes: int, new_nonce: Ca
 def peek_log_summary(directory: DataDirectory) -> LogSummary:
     """Reads the log without modifying any file, and without verifying the snapshot's digest.
 
-    If the log cannot be read, the result has the failure and the latest configuration that is still readable. Raises
-    OSError.
+    If the log cannot be read, the result contains the error and the latest readable configuration. Raises OSError.
     """
     files = directory.files
     snapshot = restore_staging.pending_meta(directory) or max(

@@ -6,9 +6,9 @@
     restore/meta                  the snapshot metadata of that state
 
 The restore takes effect when the new cluster ID is stored in the identity file. If the member starts without a cluster
-ID, it deletes all of these files and stays Idle. `ready` is made durable before the cluster ID is stored, and the next
-start publishes `ready` as the member's first snapshot. Even without a crash, a restore ends by running that startup
-code, so recovering from a crash takes the same code path as a normal restore.
+ID, it deletes all of these files and stays Idle. `ready` is made durable before the cluster ID is stored. At the next
+startup, the member publishes `ready` as its first snapshot. Even without a crash, a restore ends by running that
+startup code. Crash recovery therefore takes the same code path as a normal restore.
 """
 
 from __future__ import annotations
@@ -78,7 +78,7 @@ def prepare(
 
 
 def pending_meta(directory: DataDirectory) -> SnapshotMeta | None:
-    """Returns the metadata of the restored state that the next start will publish. Raises OSError.
+    """Returns the metadata of the restored state that will be published at the next startup. Raises OSError.
 
     Returns None if no restore is pending, or if the metadata is missing or damaged.
     """
@@ -92,10 +92,10 @@ def pending_meta(directory: DataDirectory) -> SnapshotMeta | None:
 
 
 def settle(directory: DataDirectory, store: SnapshotStore) -> bool:
-    """Publishes a pending restored state and deletes the staged files. Every start calls this before reading snapshots.
+    """Publishes a pending restored state and deletes the staged files. Runs at startup, before snapshots are read.
 
-    Returns True if this start begins a restored cluster, whose only snapshot is the restored state. Raises Corrupt,
-    OutOfSpace, WalFailed or OSError.
+    Returns True if the member is starting a restored cluster, whose only snapshot is the restored state. Raises
+    Corrupt, OutOfSpace, WalFailed or OSError.
     """
     files, home = directory.files, directory.path / _HOME
     plan = directory.identity.bootstrap
