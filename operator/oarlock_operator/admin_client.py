@@ -1,6 +1,7 @@
 """The operator's client for the admin API on a member's peer port (2380).
 
-Requests carry the admin token as a bearer token. The request and response models are in `oarlock.wire.admin_models`.
+Each request carries the admin token as a bearer token. The request and response models are in
+`oarlock.wire.admin_models`.
 
 The client connects to the Pod's IP address instead of its DNS name, because a resolver may cache a negative response
 for 30 seconds. It never retries a request. An error from a member keeps the member's message, code and HTTP status.
@@ -36,7 +37,7 @@ CHANGE_TIMEOUT = httpx.Timeout(20.0, connect=1.0)
 """The timeout for a membership change, which returns when its final configuration is committed. The member also has its
 own limit on how long it waits for the commit."""
 COPY_TIMEOUT = httpx.Timeout(300.0, connect=5.0)
-"""The timeout for each chunk of a snapshot download. The member must take the snapshot before it sends the first."""
+"""The timeout for each chunk of a snapshot download. The member takes the snapshot before it sends the first chunk."""
 
 MAX_SECURE = 1000
 OWN_DAYS = 2  # validity of the operator's client certificate, which is reissued every day
@@ -53,7 +54,7 @@ class MemberError(Exception):
 
 
 class MemberClient:
-    """Sends admin requests. Plaintext clusters share one HTTP client, and each cluster with TLS has its own."""
+    """Sends admin requests. All plaintext clusters share one HTTP client. Each cluster with TLS has its own client."""
 
     def __init__(self, http: httpx.AsyncClient):
         self._http = http

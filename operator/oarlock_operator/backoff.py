@@ -1,4 +1,4 @@
-"""Computes the delay before a reconcile that is likely to have the same outcome as the previous reconcile."""
+"""Computes the delay between reconciles. The delay grows while the reconciles keep having the same outcome."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ class Backoff:
         self._seconds = 0.0
 
     def after(self, outcome: object, first: float, most: float = LONGEST_SECONDS) -> float:
-        """Returns the delay in seconds. It is `first` for a new outcome, and grows to `most` if the outcome repeats."""
+        """Returns the delay in seconds: `first` for a new outcome, growing up to `most` while the outcome repeats."""
         again = outcome == self._last
         self._seconds = min(most, max(first, SHORTEST_SECONDS, 2 * self._seconds)) if again else first
         self._last = outcome

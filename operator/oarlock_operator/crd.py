@@ -2,8 +2,8 @@
 
     python -m oarlock_operator.crd [--check] raftclusters.yaml raftusers.yaml ...
 
-The output must be a structural schema, so it contains no `$ref` and no `title`. Each definition stays under 200 KiB,
-because client-side `kubectl apply` stores it in an annotation that is limited to 256 KiB. Only `main` does I/O.
+The output must be a structural schema, so it contains no `$ref` and no `title`. Each definition stays under 200 KiB.
+Client-side `kubectl apply` stores the definition in an annotation, which is limited to 256 KiB. Only `main` does I/O.
 """
 
 from __future__ import annotations
@@ -32,8 +32,8 @@ _LETTERS = {
 def _name_rules(longest: int) -> list[Schema]:
     """Returns the validation rules for `metadata.name`.
 
-    The length is limited because other names are derived from it. The StatefulSet controller appends a hash to a
-    RaftCluster's name in a Pod label, so Kubernetes rejects the Pods if the name is too long. The token name of a
+    The length is limited because other names are derived from this name. The StatefulSet controller sets a Pod label to
+    the RaftCluster's name plus a hash. If that label is too long, Kubernetes rejects the Pods. The token name of a
     RaftUser contains the RaftUser's name and namespace.
     """
     size = {
@@ -91,7 +91,7 @@ def definition() -> dict[str, Any]:
             "message": "finalBackupDestination must be set when finalBackup is Required",
         }
     ]
-    spec["default"] = {}  # gives an object without a spec all defaults, including the replica count that /scale reads
+    spec["default"] = {}  # applies the defaults even if an object has no spec; /scale needs the replica count
     for name in ("storage",):
         spec["properties"][name]["default"] = {}
     spec["properties"]["storage"]["properties"]["retention"]["default"] = {}
@@ -286,7 +286,7 @@ def render(plural: str = names.PLURAL) -> str:
 
 
 def main(arguments: list[str]) -> int:
-    """Writes the given files, or with --check lists those that are out of date. The file name selects the resource."""
+    """Writes the given files. With --check, it only lists the outdated files. Each file name selects a resource."""
     texts = {path: render(path.stem) for path in map(Path, arguments) if str(path) != "--check"}
     if "--check" not in arguments:
         for file, text in texts.items():

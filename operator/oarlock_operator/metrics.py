@@ -31,13 +31,13 @@ class Metrics:
         where = ("namespace", "cluster")
         self.reconciles = Counter(
             "oarlock_operator_reconciles_total",
-            "Reconciles of the cluster, by result.",
+            "Number of reconciles of the cluster, by result.",
             (*where, "result"),
             registry=self.registry,
         )
         self.failures = Counter(
             "oarlock_operator_reconcile_failures_total",
-            "Reconciles of the cluster that failed with an error.",
+            "Number of failed reconciles of the cluster.",
             where,
             registry=self.registry,
         )
@@ -50,7 +50,7 @@ class Metrics:
         )
         self.membership = Counter(
             "oarlock_operator_membership_changes_total",
-            "Members added, promoted, demoted or removed, as seen in committed configurations.",
+            "Number of members that were added, promoted, demoted or removed, as seen in committed configurations.",
             (*where, "kind"),
             registry=self.registry,
         )
@@ -71,8 +71,8 @@ class Metrics:
         )
         self.available = Gauge(
             "oarlock_operator_cluster_available",
-            "1 if the cluster's Available condition is True, 0 if it is False. Absent while the condition is Unknown "
-            "or the cluster is bootstrapping, hibernated, paused or being deleted.",
+            "1 if the cluster's Available condition is True, 0 if it is False. Absent while the condition is Unknown, "
+            "and while the cluster is bootstrapping, hibernated, paused or being deleted.",
             where,
             registry=self.registry,
         )
@@ -96,7 +96,8 @@ class Metrics:
     def backups(self, namespace: str, found: Mapping[tuple[str, str], tuple[float | None, float | None]]) -> None:
         """Replaces all backup series of a namespace.
 
-        `found` maps (cluster, schedule) to the start time of the last successful backup and the due time of the next.
+        `found` maps (cluster, schedule) to two times: when the last successful backup started, and when the following
+        backup is due.
         """
         for place, gauge in enumerate((self.backup_success, self.backup_due)):
             told = {(namespace, *labels): value for labels, both in found.items() if (value := both[place]) is not None}
@@ -121,7 +122,8 @@ class Metrics:
     def note_served(self, namespace: str, cluster: str, served: bool | None) -> None:
         """Records whether a cluster is available.
 
-        None means that availability is unknown or not expected. It removes the series, so that no alert fires.
+        None means that the availability is unknown, or that the cluster is not expected to be available. The series is
+        then removed, so that no alert fires.
         """
         if served is None:
             self.available.remove_by_labels({"namespace": namespace, "cluster": cluster})

@@ -1,6 +1,7 @@
 """Defines the names of the API group, labels, annotations, field managers, child objects and members.
 
-These names are stored in Kubernetes objects that outlive an operator version, so a released name must never change.
+These names are stored in Kubernetes objects, which outlive an operator version. A name must therefore never change
+after it has been released.
 """
 
 from __future__ import annotations
@@ -23,11 +24,11 @@ SCHEDULE_KIND = "RaftBackupSchedule"
 
 CLUSTER_LABEL = f"{GROUP}/cluster"
 CLUSTER_UID_LABEL = f"{GROUP}/cluster-uid"
-"""On a PVC: the UID of the RaftCluster that the PVC was created for. The UID identifies volumes that an earlier
-RaftCluster of the same name left behind."""
+"""On a PVC: the UID of the RaftCluster that the PVC was created for. The UID reveals if a volume was left behind by an
+earlier RaftCluster of the same name."""
 DESIRED_ANNOTATION = f"{GROUP}/desired"
-"""On a child object: the hash of the applied manifest. Comparing hashes detects that the operator has stopped setting a
-field."""
+"""On a child object: the hash of the applied manifest. The hash changes when the operator stops setting a field, so the
+removal can be detected."""
 TEMPLATE_ANNOTATION = f"{GROUP}/template"
 """On the StatefulSet: the hash of the Pod template that the operator rendered."""
 PAUSED_ANNOTATION = f"{GROUP}/paused"
@@ -46,11 +47,11 @@ TRUSTED_ANNOTATION = f"{GROUP}/ca-trusted"
 SIGNED_BY_ANNOTATION = f"{GROUP}/signed-by"
 """On the Secret with the members' certificate: the ID of the CA that signed the certificate."""
 TEMPORARY_ANNOTATION = f"{GROUP}/temporary"
-"""On a PVC: marks the volume of the extra member that a cluster has during a change of storage class."""
+"""On a PVC: marks the volume of the extra member that runs while the cluster changes its storage class."""
 HIBERNATED_ANNOTATION = f"{GROUP}/hibernated"
 """On the StatefulSet of a hibernated or resuming cluster: the number of replicas before hibernation."""
 REPLACE_ANNOTATION = f"{GROUP}/replace"
-"""On a RaftCluster: the comma-separated node IDs of members whose disks the user declares lost."""
+"""On a RaftCluster: a comma-separated list of node IDs. The user declares that these members have lost their disks."""
 RECOVER_ANNOTATION = f"{GROUP}/recover"
 """On a RaftCluster: the user sets it to the RaftCluster's UID to request a quorum recovery."""
 ORIGIN_ANNOTATION = f"{GROUP}/origin"
@@ -69,7 +70,7 @@ UNPRUNED = {
 """Annotations for every object that has the standard `labels`.
 
 Argo CD can mistake `app.kubernetes.io/instance` for its own tracking label. Without these annotations, Argo CD would
-then delete every object that has this label and no owner, such as a retained PVC or a restored or orphaned child.
+then delete every ownerless object with this label. Examples are a retained PVC and a restored or orphaned child.
 """
 
 BACKUP_LABEL = f"{GROUP}/backup"
@@ -95,11 +96,12 @@ backup."""
 STORED_FINALIZER = f"{GROUP}/stored-backup"
 """Blocks the deletion of a RaftBackup until the stored backup has been deleted."""
 FINAL_FINALIZER = f"{GROUP}/final-backup"
-"""Blocks the deletion of a RaftCluster that sets `spec.finalBackup` until its final backup exists."""
+"""Blocks the deletion of a RaftCluster until its final backup exists, if `spec.finalBackup` requires one."""
 CASCADES = ("foregroundDeletion", "orphan")
 """The finalizers that Kubernetes sets on a deleted object while it deletes or orphans the object's dependents."""
 FINAL_LABEL = f"{GROUP}/final-backup-of"
-"""On a final RaftBackup: the UID of the RaftCluster whose deletion waits until this backup is verified."""
+"""On a final RaftBackup: the UID of the RaftCluster that is being deleted. The deletion waits for this backup to be
+verified."""
 
 CLIENT_PORT, PEER_PORT, OPS_PORT = 2379, 2380, 2381
 PROGRESS_PORT = 2382
@@ -121,7 +123,7 @@ FINAL_MANAGER = "oarlock-operator-final-backup"
 def asks_to_recover(annotations: Mapping[str, str], uid: str) -> bool:
     """Returns True if the annotations request a quorum recovery of the RaftCluster with this UID.
 
-    An annotation that was copied with a manifest contains the UID of a different object, so it has no effect.
+    If the annotation was copied with a manifest, it contains the UID of a different object and has no effect.
     """
     return annotations.get(RECOVER_ANNOTATION) == uid
 
@@ -162,7 +164,7 @@ def client_admin(cluster: str) -> str:
 ADMIN_TOKEN = MANAGER
 """The name under which the members store the token from the `client_admin` Secret."""
 USER_TOKENS = "raftuser."
-"""The prefix of RaftUsers' token names. Dots are safe separators, because namespace and RaftUser names have none."""
+"""The prefix of RaftUsers' token names. Dots are safe separators, as namespace and RaftUser names contain no dots."""
 
 
 def user_token(namespace: str, name: str) -> str:
@@ -260,5 +262,5 @@ def labels(cluster: str) -> dict[str, str]:
 
 
 def selector(cluster: str) -> dict[str, str]:
-    """Returns the immutable Pod template labels that the Services, PodDisruptionBudget and StatefulSet select."""
+    """Returns the immutable labels by which the Services, PodDisruptionBudget and StatefulSet select the Pods."""
     return {"app.kubernetes.io/name": "oarlock", CLUSTER_LABEL: cluster}

@@ -60,7 +60,7 @@ class BackupOptions(Model):
         JobSettings | None,
         Field(
             description="Pod settings for the backup Jobs. Each field that is set replaces the same field in the "
-            "RaftCluster's spec.job. A change also applies to Jobs that are waiting to start."
+            "RaftCluster's spec.job. A change to these settings also applies to Jobs that have not started yet."
         ),
     ] = None
 
@@ -86,7 +86,7 @@ class BackupStatus(Model):
             "by reading it back. Removed is present while the stored backup is being deleted with the RaftBackup. If "
             "Removed is False, its message explains what prevents the deletion. Stalled is present while a Job cannot "
             "run. Owned is False if the stored backup belongs to a RaftBackup in another namespace or Kubernetes "
-            "cluster, in which case this RaftBackup never deletes it.",
+            "cluster. In that case, this RaftBackup never deletes the stored backup.",
             json_schema_extra=MAP_BY_TYPE,
         ),
     ] = ()
@@ -113,7 +113,8 @@ class BackupStatus(Model):
     revision: Annotated[
         int,
         Field(
-            description="Latest revision in the backup. It is 0 if the member's version is too old to report it.",
+            description="Latest revision in the backup. It is 0 if the member that provided the snapshot runs a "
+            "version that does not report the revision.",
             json_schema_extra=INT64,
         ),
     ] = 0
@@ -170,15 +171,15 @@ class ScheduleSpec(BackupOptions):
     concurrency_policy: Literal["Allow", "Forbid", "Replace"] = Field(
         default="Forbid",
         description="What to do when a backup is due while the previous backup is still running. Forbid waits for the "
-        "previous backup to finish, Replace cancels it, and Allow runs both concurrently.",
+        "previous backup to finish. Replace cancels the previous backup. Allow runs both backups concurrently.",
     )
     starting_deadline_seconds: Annotated[
         int | None,
         Field(
             ge=10,
             description="Deadline, in seconds, for starting a backup that has missed its scheduled time. After the "
-            "deadline, that backup is skipped. If unset, the most recently missed backup is always started, however "
-            "late it is.",
+            "deadline, that backup is skipped. If unset, the most recently missed backup is always started, no matter "
+            "how late it is.",
             json_schema_extra=INT64,
         ),
     ] = None
@@ -207,8 +208,8 @@ class ScheduleStatus(Model):
     effective_schedule: Annotated[
         str,
         Field(
-            description="The schedule that the operator evaluates, which is spec.schedule translated to the syntax of "
-            "Debian's cron."
+            description="The value of spec.schedule, translated to the syntax of Debian's cron. The operator uses this "
+            "expression to compute when backups are due."
         ),
     ] = ""
     last_schedule_time: Annotated[

@@ -57,15 +57,16 @@ class S3Destination(Model):
             min_length=1,
             max_length=253,
             description="Name of a Secret with the keys AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. The Secret can "
-            "also contain AWS_SESSION_TOKEN, and ca.crt if a private CA signed the service's certificate. If unset, "
-            "serviceAccountName must name a ServiceAccount that has an AWS IAM role (Amazon EKS).",
+            "also contain AWS_SESSION_TOKEN. If a private CA signed the service's certificate, add that CA as ca.crt. "
+            "If this field is unset, serviceAccountName must name a ServiceAccount that has an AWS IAM role (Amazon "
+            "EKS).",
         ),
     ] = None
     checksums: Annotated[
         bool,
         Field(
-            description="Whether to send a SHA-256 checksum with each upload, which a bucket with Object Lock "
-            "requires. Set it to false for a service that does not support checksums."
+            description="Whether to send a SHA-256 checksum with each upload. The checksum is required if the bucket "
+            "uses Object Lock. Set this field to false for a service that does not support checksums."
         ),
     ] = True
     virtual_hosted_style: Annotated[

@@ -23,9 +23,9 @@ class JobSettings(Model):
     resources: Annotated[
         JobResources | None,
         Field(
-            description="Compute resources of the Job's container. If set, they replace all of the defaults, which "
-            "are requests of 200m CPU and 128Mi memory and limits of 500m CPU and 384Mi memory. Set this field to {} "
-            "to let a LimitRange supply the values."
+            description="Compute resources of the Job's container. By default, the container requests 200m CPU and "
+            "128Mi memory, and is limited to 500m CPU and 384Mi memory. If this field is set, it replaces all of these "
+            "defaults. Set this field to {} to let a LimitRange supply the values."
         ),
     ] = None
     labels: Annotated[
@@ -47,7 +47,7 @@ class JobSettings(Model):
     ] = None
     image_pull_secrets: Annotated[
         tuple[SecretName, ...] | None,
-        Field(max_length=16, description="Secrets for pulling the operator's image, which the Job runs."),
+        Field(max_length=16, description="Secrets for pulling the Job's image, which is the operator's image."),
     ] = None
     security_context: Annotated[
         Open | None,

@@ -1,7 +1,7 @@
 """Defines `spec.pod` and `spec.service`, with which users customize the members' Pods and Services.
 
 The fields have the same names and types as in a Pod spec. Users cannot override the labels, arguments, volumes and
-`OARLOCK_*` variables that the operator needs. The API server rejects an object that tries to do so.
+`OARLOCK_*` variables that the operator needs. The API server rejects a RaftCluster that tries to override them.
 """
 
 from __future__ import annotations
@@ -130,8 +130,8 @@ class PodSettings(Model):
         Field(
             max_length=16,
             description="Constraints that spread the members across topology domains, such as zones. If set, they "
-            "replace the default constraint, which prefers one member per Node. A constraint without a labelSelector "
-            "selects the members of this cluster.",
+            "replace the default constraint, which prefers one member per Node. If a constraint has no labelSelector, "
+            "it selects the members of this cluster.",
         ),
     ] = None
     priority_class_name: Annotated[

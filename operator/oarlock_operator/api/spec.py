@@ -28,7 +28,7 @@ _SIZE_RULES = [
 
 
 class Retention(Model):
-    """The retention policy of the volumes. A member's volume is only deleted after its removal is committed."""
+    """The retention policy of the volumes. A volume is never deleted before the removal of its member is committed."""
 
     when_deleted: Policy = Field(
         default="Retain",
@@ -37,9 +37,9 @@ class Retention(Model):
     )
     when_scaled: Policy = Field(
         default="Retain",
-        description="Whether a member's volume is kept (Retain) or deleted (Delete) when scaling in removes the "
-        "member. If a later scale-out reuses a retained volume, the old data is moved to a quarantine directory, "
-        "which the member can delete when disk space runs low.",
+        description="Whether a member's volume is kept (Retain) or deleted (Delete) when the member is removed by a "
+        "scale-in. If a later scale-out reuses a retained volume, the old data is moved to a quarantine directory. "
+        "The member can delete that directory when disk space runs low.",
     )
 
 
@@ -49,7 +49,7 @@ class Storage(Model):
         Field(
             max_length=32,
             description="Size of each member's volume. Increasing the size expands the existing volumes. Volumes "
-            "cannot shrink, so a smaller size is reported in the Degraded condition and otherwise ignored.",
+            "cannot shrink. If you decrease the size, the operator only reports this in the Degraded condition.",
             json_schema_extra={"x-kubernetes-validations": _SIZE_RULES},
         ),
     ] = "10Gi"
@@ -79,7 +79,7 @@ class Resources(Model):
 
 
 class Snapshots(Model):
-    """Snapshots in addition to the automatic ones. They are taken by one member at a time, and by the leader last."""
+    """Settings for snapshots in addition to the automatic ones. The members take turns, and the leader goes last."""
 
     entries: Annotated[
         int | None,
@@ -94,8 +94,8 @@ class Snapshots(Model):
         int | None,
         Field(
             ge=30,
-            description="Age of a member's last snapshot, in seconds, at which the member takes another snapshot if "
-            "there are new log entries.",
+            description="Interval between a member's snapshots, in seconds. When the last snapshot reaches this age, "
+            "the member takes another snapshot if there are new log entries.",
             json_schema_extra={"format": "int32"},
         ),
     ] = None
@@ -114,15 +114,16 @@ class Tls(Model):
         Field(
             max_length=253,
             description="Name of a Secret with the keys tls.crt, tls.key and ca.crt, such as a Secret that "
-            "cert-manager creates. If unset, the operator creates its own CA, and issues and renews the certificate.",
+            "cert-manager creates. If unset, the operator creates its own CA. The operator then also issues and renews "
+            "the certificate.",
         ),
     ] = None
     alternative_names: Annotated[
         tuple[Annotated[str, Field(pattern=r"^[A-Za-z0-9*:.-]{1,253}$")], ...],
         Field(
             max_length=32,
-            description="Additional DNS names and IP addresses for the certificate that the operator issues, such as "
-            "the address of a load balancer.",
+            description="Additional DNS names and IP addresses, such as the address of a load balancer. The operator "
+            "adds them to the certificate that it issues.",
         ),
     ] = ()
     ops_port: bool = Field(
@@ -136,20 +137,21 @@ class Auth(Model):
     enabled: bool = Field(
         default=True,
         description="Whether clients must present a token. The operator issues tokens for RaftUsers even while this "
-        "is false, so you can distribute the tokens before you enable authentication.",
+        "field is false. You can therefore distribute the tokens before you enable authentication.",
     )
     user_namespaces: Annotated[
         tuple[Annotated[str, Field(min_length=1, max_length=63)], ...],
         Field(
             max_length=256,
             description="Namespaces whose RaftUsers may access this cluster, in addition to the cluster's own "
-            "namespace. Anyone who can create a RaftUser in one of these namespaces can grant it access to any key.",
+            "namespace. If someone can create a RaftUser in one of these namespaces, they can give that RaftUser "
+            "access to any key.",
         ),
     ] = ()
 
 
 class Restore(Destination):
-    """A stored backup to restore. It does not need a RaftBackup object."""
+    """A stored backup to restore. The backup can be restored even if no RaftBackup object exists for it."""
 
     key_prefix: Annotated[
         str,
@@ -182,8 +184,8 @@ class FinalDestination(Destination):
         Field(
             min_length=1,
             max_length=253,
-            description="Name of the ServiceAccount that the Job for the final backup runs as. Use it to give the Job "
-            "a cloud identity.",
+            description="Name of the ServiceAccount for the Job that takes the final backup. Use it to give the Job a "
+            "cloud identity.",
         ),
     ] = None
 
@@ -240,9 +242,9 @@ class Spec(Model):
         Field(
             ge=0,
             le=3600,
-            description="Number of seconds for which an updated member must stay Ready, without a restart, before a "
-            "rolling update continues with the next member. If the first updated member crashes during this time, the "
-            "update is rolled back.",
+            description="Number of seconds for which an updated member must stay Ready without a restart. A rolling "
+            "update continues with the next member only after this time. If the first updated member crashes during "
+            "this time, the update is rolled back.",
             json_schema_extra={"format": "int32"},
         ),
     ] = 30
@@ -285,7 +287,8 @@ class Spec(Model):
         JobSettings | None,
         Field(
             description="Pod settings for the Jobs that back up and restore this cluster, including the final backup. "
-            "Each field that is set replaces the value that the Jobs would otherwise inherit from spec.pod."
+            "By default, the Jobs inherit some settings from spec.pod. If you set a field here, it replaces the "
+            "inherited value."
         ),
     ] = None
     final_backup: Literal["None", "Required"] = Field(

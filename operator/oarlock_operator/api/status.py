@@ -1,10 +1,10 @@
 """Defines `RaftCluster.status`, the most recently observed state of a cluster.
 
-Values that change with every client write are exported as metrics and do not belong here.
+The status omits values that change with every client write. Such values are exported as metrics instead.
 
-`bootstrap`, `operation`, `rollout` and `recovery` record the operator's decisions instead of observations. Each is
-written by its own field manager, with the resourceVersion that the decision was based on as a precondition. The
-operator reads the record back before it acts on the decision.
+`bootstrap`, `operation`, `rollout` and `recovery` record the operator's decisions instead of observations. Each of
+these fields has its own field manager. The write succeeds only if the RaftCluster still has the resourceVersion that
+the decision was based on. The operator reads the field back before it acts on the decision.
 """
 
 from __future__ import annotations
@@ -54,8 +54,8 @@ class LastSnapshot(Model):
 
 class MemberStatus(Model):
     node_id: str = Field(
-        description="Node ID of the member. It consists of the member's name and a suffix that changes with each new "
-        "data directory."
+        description="Node ID of the member. It consists of the member's name and a suffix. The suffix changes whenever "
+        "the member gets a new data directory."
     )
     pod: str = Field(description="Name of the member's Pod.")
     suffrage: str = Field(
@@ -91,7 +91,7 @@ class MemberStatus(Model):
 
 class BootstrapStatus(Model):
     seed: str = Field(description="Name of the Pod of the seed member, which is the first member of the new cluster.")
-    node_id: str = Field(description="Node ID of the seed member at the time when it was chosen.")
+    node_id: str = Field(description="Node ID that the seed member had when the operator chose it as the seed.")
     request_id: str = Field(
         default="",
         description="ID of the bootstrap request. It ensures that a retried request does not bootstrap a second "
@@ -130,7 +130,7 @@ class RestoreStatus(Model):
         ),
     ] = 0
     content_hash: str = Field(
-        default="", description="Hash of the restored keys. The restore verifies it against the content of the backup."
+        default="", description="Hash of the restored keys. It is verified against the content of the backup."
     )
 
 
@@ -162,8 +162,8 @@ OperationType = Literal[
 class OperationStatus(Model):
     type: OperationType = Field(description="Type of the operation.")
     target: str = Field(
-        description="Target of the operation. Depending on the type, it is a number of voters, a node ID, the name of "
-        "a PersistentVolumeClaim or StorageClass, or the hash of a Pod template."
+        description="Target of the operation. Depending on the operation's type, the target is a number of voters, a "
+        "node ID, a PersistentVolumeClaim name, a StorageClass name, or the hash of a Pod template."
     )
     step: str = Field(
         description="Description of the operation's first step. It is not updated as the operation proceeds."
@@ -174,7 +174,7 @@ class OperationStatus(Model):
 
 
 class RolloutStatus(Model):
-    """The Pod template to roll back to, and the template not to retry. The hashes cover the rendered templates."""
+    """The last working Pod template and the last failed one. Each hash covers a template as the operator built it."""
 
     revision: str = Field(default="", description="StatefulSet revision that contains the last working Pod template.")
     good_image: str = Field(default="", description="Container image in the last working Pod template.")
@@ -189,14 +189,14 @@ class RolloutStatus(Model):
 
 
 class RecoveryStatus(Model):
-    """A request for a quorum recovery. It stays in the status until the annotation is removed."""
+    """A request for a quorum recovery. It stays in the status until the oarlock.dev/recover annotation is removed."""
 
     request_id: str = Field(description="Prefix of the request IDs that the operator uses for this recovery.")
     cluster_id: str = Field(description="ID of the cluster that lost its quorum.")
     lost: tuple[str, ...] = Field(
         default=(),
-        description="Node IDs of the members whose disks are lost. Writes that only these members stored cannot be "
-        "recovered.",
+        description="Node IDs of the members whose disks are lost. If a write was stored only on these members, it "
+        "cannot be recovered.",
     )
     started_time: Annotated[
         str, Field(description="Time when the recovery started.", json_schema_extra={"format": "date-time"})
@@ -211,8 +211,8 @@ class RecoveryStatus(Model):
 class TlsStatus(Model):
     mode: str = Field(
         default="Off",
-        description="TLS mode that all Pods currently use: Off, Permissive or Required. It is Changing during a "
-        "transition between modes.",
+        description="TLS mode that all Pods currently use: Off, Permissive or Required. During a transition between "
+        "modes, the value is Changing.",
     )
     expires_time: Annotated[
         str,
@@ -221,8 +221,8 @@ class TlsStatus(Model):
     authority: str = Field(default="", description="ID of the CA that signed the members' certificate.")
     next_authority: str = Field(
         default="",
-        description="During a CA rotation, the ID of the new CA. The operator publishes the new CA and starts to sign "
-        "with it one day later, so that applications have time to trust it. To skip the wait, set the "
+        description="During a CA rotation, the ID of the new CA. The operator publishes the new CA one day before it "
+        "starts to sign with that CA. This gives applications time to trust the new CA. To skip the wait, set the "
         "oarlock.dev/ca-trusted annotation to this ID.",
     )
 
@@ -288,13 +288,13 @@ class Status(Model):
     operation: Annotated[
         OperationStatus | None,
         Field(
-            description="The operation in progress. Only operations that have several steps or that delete something "
-            "are recorded."
+            description="The operation in progress. An operation is recorded only if it has several steps or deletes "
+            "something."
         ),
     ] = None
     restore: Annotated[
         RestoreStatus | None,
-        Field(description="Progress and result of the restore that spec.bootstrap.restore requests."),
+        Field(description="Progress and result of the restore that is requested in spec.bootstrap.restore."),
     ] = None
     rollout: Annotated[
         RolloutStatus | None,
@@ -306,7 +306,8 @@ class Status(Model):
     recovery: Annotated[
         RecoveryStatus | None,
         Field(
-            description="Progress and result of the quorum recovery that the oarlock.dev/recover annotation requests."
+            description="Progress and result of the quorum recovery that was requested with the oarlock.dev/recover "
+            "annotation."
         ),
     ] = None
     final_backup: Annotated[
@@ -341,7 +342,7 @@ class Status(Model):
             max_length=16,
             description="Conditions of the cluster. Available is True when the cluster serves clients. Progressing is "
             "True while the operator is changing the cluster. Degraded is True when the cluster tolerates fewer "
-            "failures than it should or otherwise falls short of its spec.",
+            "failures than it should, or when another part of its spec is not met.",
             json_schema_extra=MAP_BY_TYPE,
         ),
     ] = ()

@@ -61,7 +61,7 @@ class ProgressServer:
 async def carry_out(
     order: JobOrder, environment: Mapping[str, str], members: MemberClient, speaker: ProgressServer
 ) -> JobOutcome:
-    """Performs the order. Failures of members and stores are returned in the outcome instead of being raised."""
+    """Performs the Job's task. If a member or the store fails, the failure is returned instead of being raised."""
     location = ""
     if order.namespace and environment.get(NAMESPACE_VARIABLE, order.namespace) != order.namespace:
         return JobOutcome(

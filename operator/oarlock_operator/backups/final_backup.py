@@ -1,9 +1,9 @@
-"""Plans the final backup that the deletion of a RaftCluster waits for (`spec.finalBackup`). This module is pure.
+"""Plans the final backup, which is taken before a RaftCluster is deleted (`spec.finalBackup`). This module is pure.
 
 * The RaftCluster has a finalizer only while its spec requires a final backup. While the deletion waits, the operator
-  keeps managing the cluster, so the cluster can be repaired or woken from hibernation and then backed up.
-* A PVC that should be deleted with the RaftCluster gets its owner reference after the backup exists, and before the
-  finalizer is removed.
+  keeps managing the cluster. The cluster can therefore still be repaired, or resumed from hibernation, for the backup.
+* If a PVC should be deleted with the RaftCluster, the PVC gets its owner reference only after the backup exists. The
+  finalizer is removed after that.
 * If a backup has become impossible, the PVCs are kept regardless of the spec.
 """
 
@@ -44,7 +44,7 @@ class OwnClaim:
 
 @dataclass(frozen=True, slots=True)
 class LetGo:
-    """Remove the finalizer. `warning` is posted as an Event if there is no backup although the user may expect one."""
+    """Remove the finalizer. If the user may expect a backup and there is none, `warning` is posted as an Event."""
 
     cluster: Cluster
     warning: str = ""
@@ -52,7 +52,7 @@ class LetGo:
 
 @dataclass(frozen=True, slots=True)
 class Drop:
-    """Delete an unfinished RaftBackup. Its partial files are kept, so this works even if the store is unreachable."""
+    """Delete an unfinished RaftBackup. Its partial files are kept, so the store does not have to be reachable."""
 
     backup: Backup
 
@@ -137,7 +137,7 @@ def _empty(cluster: Cluster, ending: DeletingCluster) -> bool:
 
 
 def _give_up(made: list[Backup]) -> Drop | None:
-    """Deletes an unfinished backup, which would otherwise start again for the next RaftCluster with this name."""
+    """Deletes an unfinished RaftBackup. Otherwise it would start again for the next RaftCluster with the same name."""
     return next((Drop(one) for one in made if one.succeeded is None), None)
 
 
@@ -178,7 +178,7 @@ def _take(made: list[Backup], cluster: Cluster, now: datetime) -> BackupStep | N
 def order(cluster: Cluster, before: str = "") -> Manifest:
     """Returns the manifest of the final RaftBackup.
 
-    Its name is derived from the UID of the previous failed attempt, so that two operators create the same object.
+    The name is derived from the UID of the last failed RaftBackup, so that two operators would create the same object.
     """
     wanted = cluster.spec.last_backup_to
     assert wanted is not None

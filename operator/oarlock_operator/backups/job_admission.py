@@ -1,7 +1,7 @@
 """Adapts the defaults of a Job to the admission rules of its namespace, using dry runs of its Pod.
 
-OpenShift rejects fixed user IDs and assigns its own. A LimitRange may reject the default resources, and supplies its
-own defaults if none are set. Settings that the user has chosen are never changed.
+OpenShift rejects fixed user IDs and assigns its own. A LimitRange may reject the Job's default resources. If the Job
+sets no resources, the LimitRange supplies its own defaults. The user's own settings are never changed.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ REJECTED = (400, 403, 422)
 async def admitted(kube: Kube, job: Manifest) -> Manifest:
     """Returns the first variant of the Job whose Pod is admitted. Raises KubeError.
 
-    If there is none, it returns the Job unchanged, so that the Job controller reports the reason.
+    If no variant is admitted, the Job is returned unchanged, so that the Job controller reports the reason.
     """
     variants = list(_variants(job))
     for variant in variants if len(variants) > 1 else ():

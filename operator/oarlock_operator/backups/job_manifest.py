@@ -5,9 +5,9 @@ Each Job runs one Pod with the operator's image and without any Kubernetes permi
 * The Pod has none of the labels that Services, PodDisruptionBudgets and StatefulSets use to select members.
 * The Pod can read the cluster's admin token and CA certificate, but no private key.
 * A backup's replacement Pod starts only after the previous Pod has terminated. Otherwise, a Pod on a partitioned Node
-  could keep running, and each Pod could delete the files that the other has just verified.
-* Kubernetes deletes a finished Job after a while. If the operator has missed the result, it creates the Job again, and
-  the program finds the backup that is already stored.
+  could keep running. Each of the two Pods could then delete the files that the other Pod has just verified.
+* Kubernetes deletes a finished Job after a while. If the operator has missed the result, it creates the Job again. The
+  new Job then finds the backup that is already stored.
 """
 
 from __future__ import annotations
@@ -73,7 +73,10 @@ def restore_job(cluster: Cluster, order: JobOrder, image: str, account: str | No
 
 
 def inherited(view: ObservedBackups, backup: Backup) -> JobSettings:
-    """Returns the Job settings of the backup's cluster and schedule. If either is gone, the saved copy is used."""
+    """Returns the Job settings of the backup's cluster and schedule.
+
+    If the cluster or the schedule is gone, the settings come from the copy that is saved on the RaftBackup.
+    """
     cluster = view.clusters.get(backup.spec.cluster.name)
     schedule = next((one for one in view.schedules if one.name == backup.schedule), None)
     asked = _asked(_cluster_settings(cluster) if cluster is not None else backup.remembered)
@@ -83,7 +86,10 @@ def inherited(view: ObservedBackups, backup: Backup) -> JobSettings:
 
 
 def _cluster_settings(cluster: Cluster) -> JobSettings:
-    """Returns `spec.job`, with defaults from the parts of `spec.pod` that usually apply to every Pod in a namespace."""
+    """Returns `spec.job`, with defaults from `spec.pod`.
+
+    A setting is inherited from `spec.pod` only if it usually applies to every Pod in a namespace.
+    """
     pod = cluster.spec.pod
     shared = pod.model_dump(mode="json", by_alias=True, exclude_none=True, include=AS_MEMBERS) if pod else {}
     return JobSettings.model_validate(shared | _asked(cluster.spec.job))

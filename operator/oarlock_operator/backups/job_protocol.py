@@ -1,4 +1,4 @@
-"""Defines the order that the operator gives to a Job, the result that the Job returns, and the backup manifest.
+"""Defines a Job's instructions from the operator (its order), the Job's result, and the manifest of a backup.
 
 The writer and the reader may be of different versions, so unknown fields are ignored.
 """
@@ -17,11 +17,11 @@ SECRETS = "/run/oarlock"  # contains the cluster's admin token and CA certificat
 CLAIM = "/backups"  # the mount path of the PVC
 S3_SECRET = "/run/s3"
 MANIFEST = "manifest.json"
-NOT_OWNER = "NotOwner"  # the reason of a `take` or `delete` that found another owner's backup and changed nothing
+NOT_OWNER = "NotOwner"  # the failure reason if `take` or `delete` found another owner's backup and changed nothing
 
 
 def location(destination: Destination, directory: str = "") -> str:
-    """Returns the location as a URL. It is the same whether the directory is separate or part of the destination."""
+    """Returns the location as a URL. The directory can be passed either in `directory` or as part of `destination`."""
     root = path = ""
     if destination.s3 is not None:
         root, path = f"s3://{destination.s3.bucket}", destination.s3.prefix
@@ -61,7 +61,7 @@ class RestoreResult(_Value):
 
 
 class BackupOwner(_Value):
-    """The RaftBackup that a stored backup belongs to. It has no UID, so a re-created RaftBackup is the same owner."""
+    """The RaftBackup that owns a stored backup. No UID is recorded, so a re-created RaftBackup is the same owner."""
 
     namespace: str
     cluster: str
@@ -80,9 +80,9 @@ def _owner(recorded: BackupOwner | None, backup: str, cluster: str) -> BackupOwn
 class JobOrder(_Value):
     """The instructions for one Job.
 
-    `find` looks up the backup in `directory` regardless of its owner or, if there is no directory, the newest backup of
-    `owner`. `list` prints every backup under the destination (see listing_format.py). These two actions change nothing,
-    and need neither the cluster's members nor its Secrets.
+    `find` looks up the backup in `directory`, regardless of its owner. If `directory` is empty, `find` looks up the
+    newest backup of `owner`. `list` prints every backup under the destination (see listing_format.py). These two
+    actions change nothing, and need neither the cluster's members nor its Secrets.
     """
 
     action: Literal["take", "delete", "restore", "find", "list"]
@@ -93,8 +93,8 @@ class JobOrder(_Value):
     directory: str = ""  # this backup's own directory, relative to the destination
     members: tuple[MemberAddress, ...] = ()  # for `restore`, only the seed member
     beginning: BootstrapParameters | None = None
-    # Backup tools also restore Jobs. These two fields keep a restored Job from acting on the original namespace, and
-    # from storing a new cluster's data as an old backup.
+    # Backup tools also restore Jobs. The next two fields guard against such a restored Job. It must not act on the
+    # original namespace, and it must not store a new cluster's data as an old backup.
     namespace: str = ""
     cluster_id: str = ""
     kubernetes: str | None = None  # identifies the owner's Kubernetes cluster; it is written into the manifest
@@ -108,7 +108,7 @@ class JobOrder(_Value):
 
 
 class BackupManifest(_Value):
-    """The manifest of a stored backup. It is written last, so a directory without a manifest is not a backup."""
+    """The manifest of a stored backup. It is written last, so a directory counts as a backup only if it has one."""
 
     format: int = 1
     backup: str
@@ -139,7 +139,7 @@ class JobOutcome(_Value):
 
     location: str = ""
     taken: BackupManifest | None = None
-    directory: str = ""  # the directory of the backup that `find` found, relative to the destination
+    directory: str = ""  # for `find`: the directory in which the backup was found, relative to the destination
     not_found: bool = False  # `find` read the store and found no backup. The Job still succeeds.
     restored: RestoreResult | None = None
     reason: str = ""  # one word that identifies the failure; empty on success

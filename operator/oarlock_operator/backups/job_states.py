@@ -1,7 +1,7 @@
 """Derives the state of a Job from the Job, its Pods and their Events. This module is pure.
 
 * Kubernetes reports a rejected Pod only in an Event of the Job.
-* The backup container determines whether a Job has finished, because an injected sidecar may keep the Pod running.
+* A Job counts as finished when its backup container has exited, because an injected sidecar may keep the Pod running.
 """
 
 from __future__ import annotations
@@ -45,7 +45,10 @@ def job(
     progress: Mapping[str, JobProgress | None],
     now: datetime,
 ) -> Job:
-    """Returns the Job's state. `pods` are its Pods, oldest first. `events` belong to the object from `explained_by`."""
+    """Returns the Job's state.
+
+    `pods` are the Job's Pods, oldest first. `events` are the Events of the object whose UID `explained_by` returns.
+    """
     meta, newest, end = raw["metadata"], pods[-1] if pods else None, _end(raw)
     ended = end["type"] if end is not None else ""
     why = ": ".join(filter(None, (end.get("reason"), end.get("message")))) if end is not None else ""
@@ -77,7 +80,7 @@ def job(
 
 
 def last_words(pod: Manifest) -> JobOutcome | None:
-    """Returns the program's result, or what Kubernetes reports about a program that could not write one."""
+    """Returns the program's result. If the program could not write one, returns the cause that Kubernetes reports."""
     ended = _state(pod).get("terminated")
     if ended is None:
         return None
@@ -129,7 +132,7 @@ def _why(pod: Manifest, events: Sequence[Manifest]) -> str:
 
 
 def _refusal(events: Sequence[Manifest], since: datetime) -> str:
-    """Returns why the Job's Pod was rejected. It omits the Pod's random name, which would keep changing the status."""
+    """Returns why the Job's Pod was rejected. The Pod's random name is omitted, so that the status stays the same."""
     message = _newest(events, ("FailedCreate",), since)
     return re.sub(r'^.*?Error creating: (pods "[^"]*" is forbidden: )?', "", message)
 

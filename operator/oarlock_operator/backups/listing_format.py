@@ -1,6 +1,7 @@
-"""Encodes the list of a store's backups for a Pod's log, from which `kubectl raft` reads it. This module is pure.
+"""Encodes the list of a store's backups as lines in a Pod's log, which `kubectl raft` reads. This module is pure.
 
-A termination message holds only 4 KiB, and Kubernetes keeps about 10 MiB of a log, so the list is compressed.
+A termination message holds only 4 KiB, so the list goes to the log. The list is compressed, because Kubernetes keeps
+only about 10 MiB of a log.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ LINE_CHARACTERS = 4000  # small enough that writing a line to a pipe is atomic
 
 
 class CatalogEntry(BaseModel, frozen=True):
-    """One backup's directory. Complete means that the manifest is valid, and that the snapshot has the right size."""
+    """One backup's directory. Its state is Complete if the manifest is valid and the snapshot has the right size."""
 
     directory: str  # relative to the listed location
     state: Literal["Complete", "Incomplete", "Damaged", "Unreadable"]
@@ -35,7 +36,7 @@ def encode(entries: Iterable[CatalogEntry]) -> list[str]:
 
 
 def decode(log: str) -> list[CatalogEntry]:
-    """Ignores the log's other lines. Raises ValueError if any part of the list is missing."""
+    """Decodes the list in a Pod's log, and ignores other lines. Raises ValueError if a part of the list is missing."""
     text = "".join(line.removeprefix(MARK) for line in log.splitlines() if line.startswith(MARK))
     try:
         return [CatalogEntry.model_validate_json(line) for line in zlib.decompress(base64.b64decode(text)).splitlines()]

@@ -1,4 +1,4 @@
-"""Reads the objects that one reconcile of a namespace's backups needs."""
+"""Reads the Kubernetes objects that are needed to reconcile the backups of a namespace."""
 
 from __future__ import annotations
 
@@ -68,14 +68,14 @@ async def observe_backups(kube: Kube, namespace: str, ask: Ask, now: datetime, *
 
 
 async def _identity(kube: Kube, namespace: str) -> str:
-    """Identifies this Kubernetes cluster by its CA, which needs no permission outside the namespace."""
+    """Identifies this Kubernetes cluster by its CA. Reading the CA needs no permission outside the namespace."""
     found = await kube.get("v1", "ConfigMap", namespace, ROOT_CA)
     bundle = ((found or {}).get("data") or {}).get("ca.crt", "")
     return hashlib.sha256(bundle.encode()).hexdigest()[:16] if bundle else ""
 
 
 async def _job(kube: Kube, raw: Manifest, pods: list[Manifest], ask: Ask, now: datetime) -> Job:
-    if names.BACKUP_OF_LABEL not in _labels(raw):  # Only the name of an application's Job matters.
+    if names.BACKUP_OF_LABEL not in _labels(raw):  # This Job belongs to an application, so only its name matters.
         return Job(manifest=raw, owner="")
     mine = job_states.pods_of(raw, pods)
     progress: dict[str, JobProgress | None] = {}
@@ -103,7 +103,7 @@ async def _ending(kube: Kube, cluster: Cluster, pods: Iterable[Manifest]) -> Del
 
 
 async def ask_over_http(client: httpx.AsyncClient, ip: str) -> JobProgress | None:
-    """Returns the Job's progress, or None. If a NetworkPolicy blocks the request, only the byte count is missing."""
+    """Returns the Job's progress, or None. A NetworkPolicy may block the request, which hides only the byte count."""
     if not ip:
         return None
     host = f"[{ip}]" if ":" in ip else ip

@@ -1,4 +1,4 @@
-"""Defines the immutable view of a namespace's backups that one reconcile works with. This module is pure."""
+"""Defines an immutable view of a namespace's backups, as observed in one reconcile. This module is pure."""
 
 from __future__ import annotations
 
@@ -24,7 +24,10 @@ _Model = TypeVar("_Model", bound=BaseModel)
 
 
 class BackupRecord(BaseModel):
-    """Records where a RaftBackup's backup is stored and who owns it, in an annotation, which backup tools preserve."""
+    """Records where a RaftBackup's backup is stored and who owns it.
+
+    The record is kept in an annotation, because backup tools preserve annotations.
+    """
 
     model_config = ConfigDict(extra="ignore", frozen=True)
 
@@ -52,10 +55,10 @@ class Backup:
     schedule: str = ""  # the RaftBackupSchedule that created it
     at: datetime | None = None  # the scheduled time for which it was created
     expired: bool = False
-    last_of: str = ""  # for a final backup, the UID of the RaftCluster whose deletion waits for it
+    last_of: str = ""  # for a final backup, the UID of the RaftCluster that is being deleted
     annotations: Mapping[str, str] = field(default_factory=dict)
     record: BackupRecord | None = None  # the current annotation; `ownership.record` returns the desired value
-    remembered: JobSettings | None = None  # a copy of the settings of its cluster and schedule, which may be deleted
+    remembered: JobSettings | None = None  # a copy of the inherited settings, in case their source is deleted
     restored: bool = False  # whether a backup tool has labeled it as restored
 
     @property
@@ -70,7 +73,7 @@ class Backup:
 
     @property
     def new_directory(self) -> str:
-        """The directory for a backup that this object takes. It is unique even if the bucket has other writers."""
+        """The directory for a new backup by this RaftBackup. It is unique even if the bucket has other writers."""
         return f"{self.spec.cluster.name}/{self.created:%Y%m%dT%H%M%SZ}-{self.uid[:8]}"
 
 
@@ -91,9 +94,9 @@ class Schedule:
     def both_days(self) -> bool:
         """Whether both day fields of the cron expression must match.
 
-        Earlier releases required that if one of the fields started with `*`. A schedule that such a release has run
-        keeps that meaning until spec.schedule changes, because more frequent backups would make `keepLast` delete the
-        old ones sooner.
+        In earlier releases, both fields had to match if one of them started with `*`. If such a release has run a
+        schedule, the schedule keeps that meaning until spec.schedule changes. Otherwise backups would become more
+        frequent, and `keepLast` would delete old backups sooner.
         """
         return bool(self.status.conditions) and self.status.effective_schedule in ("", self.spec.schedule)
 
@@ -118,7 +121,7 @@ class Job:
     refused: str = ""  # why Kubernetes rejects its Pod
     has_pod: bool = False
     lingers_since: datetime | None = None  # when the program exited, if a sidecar keeps the Pod running
-    # A Pod whose program failed, but which a sidecar keeps from failing and being replaced.
+    # A Pod whose program has failed. A sidecar keeps the Pod running, so Kubernetes does not replace it.
     failed_pod: Manifest | None = field(default=None, repr=False)
 
     @property
@@ -131,13 +134,13 @@ class Job:
 
     @property
     def active(self) -> bool:
-        """Returns True for a backup or restore Job that Kubernetes does not consider finished."""
+        """Returns True for a backup or restore Job that has not finished according to Kubernetes."""
         return names.BACKUP_OF_LABEL in self.labels and (not self.ended or self.lingers_since is not None)
 
 
 @dataclass(frozen=True, slots=True)
 class DeletingCluster:
-    """The remaining objects of a RaftCluster whose deletion is blocked by the final backup finalizer."""
+    """The remaining objects of a deleted RaftCluster, while a finalizer holds the RaftCluster for its final backup."""
 
     orphaned: bool  # whether the deletion orphans the objects that the RaftCluster owns
     pods: bool  # whether it has Pods that are running or will be re-created
@@ -174,13 +177,13 @@ def unavailable(cluster: Cluster) -> str:
 
 
 def beginning(cluster: Cluster) -> Restore | None:
-    """Returns the backup that the cluster should bootstrap from, or None if there is none or it has bootstrapped."""
+    """Returns the backup to bootstrap the cluster from, or None if none is set or the cluster has bootstrapped."""
     latch, wanted = cluster.status.bootstrap, cluster.spec.bootstrap
     return None if wanted is None or (latch is not None and latch.cluster_id) else wanted.restore
 
 
 def moment(text: str | None) -> datetime | None:
-    """Parses a timestamp. Returns None if it is missing or invalid, because users can edit annotations."""
+    """Parses a timestamp. Returns None if it is missing or invalid, for example after a user edited an annotation."""
     try:
         return datetime.fromisoformat(text).astimezone(UTC) if text else None
     except (ValueError, OverflowError):

@@ -4,10 +4,10 @@ Backup tools and GitOps tools re-create a RaftBackup without its UID and status,
 
 * A RaftBackup takes a backup only if its record (an annotation) contains its own UID. The record is written before the
   Job is created. Every other RaftBackup only looks up a stored backup.
-* A RaftBackup without a record may be new, or may have been applied again from Git. Only the store shows which, so the
-  operator first searches it for a backup with the same name.
+* If a RaftBackup has no record, it may be new, or it may have been applied again from Git. To tell these cases apart,
+  the operator first searches the store for a backup with the same name.
 * A re-created RaftBackup owns its backup only in the namespace and the Kubernetes cluster where the backup was taken.
-  If that is in doubt, the backup is never deleted.
+  If the ownership is in doubt, the backup is never deleted.
 """
 
 from __future__ import annotations
@@ -22,11 +22,11 @@ from .job_protocol import BackupManifest
 from .observed_state import Backup, BackupRecord, ObservedBackups, job_of, moment
 
 SAME_RESTORE = timedelta(hours=1)
-"""A RaftBackup that is created within this time after its cluster may be part of the same restore."""
+"""If a RaftBackup is created within this time after its cluster, one restore may have re-created both objects."""
 
 
 def record(view: ObservedBackups, backup: Backup) -> BackupRecord | None:
-    """Returns the record that the RaftBackup should have, or None while that is not known."""
+    """Returns the record that the RaftBackup should have, or None if the record cannot be determined yet."""
     known = backup.record or _upgraded(view, backup) or _created_here(view, backup) or _looked_up(view, backup)
     if known is None or not _owns(view, backup, known):
         return known
@@ -34,13 +34,13 @@ def record(view: ObservedBackups, backup: Backup) -> BackupRecord | None:
 
 
 def original(view: ObservedBackups, backup: Backup) -> bool:
-    """Returns True if this object, and not an earlier one with the same name, takes or has taken the backup."""
+    """Returns True if this RaftBackup takes or has taken the backup. A re-created RaftBackup does not count."""
     known = record(view, backup)
     return known is not None and known.taken_by == backup.uid
 
 
 def foreign(view: ObservedBackups, backup: Backup) -> bool:
-    """Returns True if the stored backup may belong to a RaftBackup elsewhere."""
+    """Returns True if the stored backup may belong to a RaftBackup in another namespace or Kubernetes cluster."""
     known = record(view, backup)
     return known is not None and known.held_by != backup.uid
 
@@ -51,14 +51,14 @@ def directory(view: ObservedBackups, backup: Backup) -> str:
 
 
 def recreated(view: ObservedBackups, backup: Backup) -> bool:
-    """Returns True if the object is known not to be new, so that it must never take a backup."""
+    """Returns True if the RaftBackup is known to have been re-created. Such a RaftBackup must never take a backup."""
     if (known := record(view, backup)) is not None:
         return known.taken_by != backup.uid
     return backup.restored or bool(backup.last_of) or backup.at is not None
 
 
 def changes(view: ObservedBackups, backup: Backup) -> dict[str, str | None]:
-    """Returns the annotations that must change; None removes one."""
+    """Returns the annotations that must change. A value of None removes the annotation."""
     known = record(view, backup)
     if known is None:
         return {}
@@ -79,7 +79,7 @@ def _owns(view: ObservedBackups, backup: Backup, known: BackupRecord) -> bool:
 
 
 def _record(backup: Backup, stored_in: str, **fields: str | None) -> BackupRecord | None:
-    """Returns None for a directory that no backup can have, such as one below an invalid cluster name."""
+    """Builds a record. Returns None if the directory is invalid, for example because of an invalid cluster name."""
     try:
         return BackupRecord.model_validate(
             {"name": backup.name, "namespace": backup.namespace, "directory": stored_in, **fields}
@@ -93,7 +93,7 @@ def _new(backup: Backup) -> BackupRecord | None:
 
 
 def _upgraded(view: ObservedBackups, backup: Backup) -> BackupRecord | None:
-    """Returns the record of a RaftBackup that was started by an operator version that wrote no records."""
+    """Returns a record for a RaftBackup that an older operator started. Older operators wrote no records."""
     stored_in = "/".join(backup.status.location.split("/")[-2:])
     if stored_in not in ("", backup.new_directory):  # It was re-created with its status.
         return _record(backup, stored_in)
@@ -101,7 +101,7 @@ def _upgraded(view: ObservedBackups, backup: Backup) -> BackupRecord | None:
 
 
 def _created_here(view: ObservedBackups, backup: Backup) -> BackupRecord | None:
-    """Returns a new record if the RaftBackup was created by a schedule or a terminating cluster that still exists."""
+    """Returns a new record if the RaftBackup's creator (a schedule or a terminating RaftCluster) still exists."""
     parents = {one.uid for one in view.schedules} | {one.uid for one in view.clusters.values()}
     parent = backup.last_of or backup.annotations.get(names.CREATED_FOR_ANNOTATION)
     return _new(backup) if parent in parents else None

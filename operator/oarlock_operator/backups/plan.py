@@ -1,10 +1,10 @@
 """Chooses the next step for a RaftBackup or a RaftBackupSchedule, one step per reconcile. This module is pure.
 
 Invariants:
-* Every step is idempotent. Object names are deterministic, so two operators that take the same step concurrently create
-  only one object.
-* A Job deletes a stored backup only after the Job that takes the backup is gone. A finalizer keeps the RaftBackup until
-  the stored backup is deleted.
+* Every step is idempotent. Object names are deterministic, so only one object is created even if two operators take the
+  same step concurrently.
+* A stored backup is deleted only after the Job that took it is gone. A finalizer keeps the RaftBackup until the stored
+  backup is deleted.
 * A schedule is inactive while it is suspended, or while its RaftCluster is hibernated, paused, being deleted or
   missing.
 """
@@ -39,9 +39,10 @@ from .observed_state import (
 from .schedules import ScheduledBackup, expired, missed, schedule_error
 
 CONCURRENT_JOBS = 3
-"""Limits the Jobs that find or delete backups in one destination. A restored namespace may have thousands."""
+"""The maximum number of concurrent Jobs that find or delete backups in one destination. A restored namespace may have
+thousands of RaftBackups."""
 CLEANUP_SECONDS = 120
-"""Deadline of the single attempt to delete the files that a failed backup may have left."""
+"""The deadline for deleting the leftover files of a failed backup. The deletion is attempted only once."""
 OUTAGE = ("NoMember", "NoLeader", "MemberFailed")
 
 JobAction: TypeAlias = Literal["take", "find", "delete"]
@@ -96,7 +97,7 @@ BackupStep: TypeAlias = Create | EndJob | EndPod | Annotate | Hold | Release | E
 
 
 def plan_backup(view: ObservedBackups, backup: Backup, image: str, *, queued: bool = False) -> BackupStep | None:
-    """Returns the next step for a RaftBackup. `queued` is True if the result of `queue` contains it."""
+    """Returns the next step for a RaftBackup. `queued` is True if `queue` has returned the RaftBackup's UID."""
     if backup.deleting:
         return _removal(view, backup, image, queued=queued)
     if removes(view, backup) and names.STORED_FINALIZER not in backup.finalizers:
@@ -116,7 +117,7 @@ def plan_backup(view: ObservedBackups, backup: Backup, image: str, *, queued: bo
 
 
 def possible(backup: Backup) -> bool:
-    """Returns False if no RaftCluster can have the name in the spec."""
+    """Returns False if the cluster name in the spec is not a valid RaftCluster name."""
     return re.fullmatch("[a-z]([-a-z0-9]*[a-z0-9])?", backup.spec.cluster.name) is not None
 
 
@@ -159,7 +160,10 @@ def queue(view: ObservedBackups) -> set[str]:
 
 
 def leftovers(view: ObservedBackups, now: datetime) -> Iterator[BackupStep]:
-    """Yields steps that delete Jobs restored by a backup tool, and Jobs and Pods that only a sidecar keeps running."""
+    """Yields steps that delete leftover Jobs and Pods.
+
+    A Job is left over if a backup tool restored it. A Job or Pod is also left over if only a sidecar keeps it running.
+    """
     backups = {one.name for one in view.backups}
     restores = {names.restore_job(name) for name in view.clusters}
     for one in view.jobs.values():
@@ -175,7 +179,7 @@ def leftovers(view: ObservedBackups, now: datetime) -> Iterator[BackupStep]:
 
 
 def _recorded(view: ObservedBackups, finished: Job) -> bool:
-    """Returns True if the owner has recorded the Job's result, so the Pod can release its quota and backup volume."""
+    """Returns True if the Job's owner has recorded the result. The Pod can then release its quota and backup volume."""
     for backup in view.backups:
         if backup.uid == finished.owner and not backup.deleting:
             new = backup.record is not None and backup.record.taken_by == backup.uid
@@ -201,7 +205,7 @@ def _removal(view: ObservedBackups, backup: Backup, image: str, *, queued: bool)
     if deleting is not None and (deleting.ended == "Complete" or _not_owner(deleting)):
         return Release(backup)
     if backup.succeeded is False or (backup.succeeded is None and ownership.original(view, backup)):
-        # No complete backup exists, and whatever prevented it will probably make the cleanup fail too.
+        # The backup did not complete, and the cleanup will probably fail for the same reason.
         failed = deleting is not None and bool(deleting.ended or deleting.refused)
         if failed or f"Job/{wanted['metadata']['name']}" in view.rejections:
             return Release(backup)
@@ -256,7 +260,7 @@ def plan_schedule(view: ObservedBackups, schedule: Schedule, now: datetime) -> B
 
 
 def retention(view: ObservedBackups, schedule: Schedule, now: datetime) -> BackupStep | None:
-    """Returns the step that deletes an old backup. Backups that belong elsewhere are neither counted nor deleted."""
+    """Returns the step that deletes an old backup. A backup with a different owner is neither counted nor deleted."""
     if schedule.deleting or silent(view, schedule) is not None:
         return None
     mine = [one for one in made_by(view, schedule) if not one.deleting and not ownership.foreign(view, one)]
@@ -273,7 +277,7 @@ def retention(view: ObservedBackups, schedule: Schedule, now: datetime) -> Backu
 
 
 def taken_by(view: ObservedBackups, schedule: Schedule) -> list[Backup]:
-    """Returns the schedule's RaftBackups that were not re-created and are not being deleted, the newest last."""
+    """Returns the schedule's RaftBackups, oldest first. Re-created and terminating RaftBackups are omitted."""
     mine = [one for one in made_by(view, schedule) if not one.deleting and ownership.original(view, one)]
     return sorted(mine, key=lambda one: one.at or one.created)
 
@@ -308,9 +312,10 @@ def silent(view: ObservedBackups, schedule: Schedule) -> tuple[str, str] | None:
 
 
 def scheduled(schedule: Schedule, at: datetime) -> dict[str, Any]:
-    """Returns the RaftBackup for a scheduled time, from which its name is derived.
+    """Returns the RaftBackup for a scheduled time. The RaftBackup's name is derived from that time.
 
-    `job` is inherited from the schedule instead of being copied, so that a correction also reaches this RaftBackup.
+    The RaftBackup inherits `job` from the schedule instead of copying it. If a user corrects the schedule, the
+    correction therefore also applies to this RaftBackup.
     """
     taking = {name: getattr(schedule.spec, name) for name in BackupOptions.model_fields if name != "job"}
     return {

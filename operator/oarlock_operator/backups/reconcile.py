@@ -4,7 +4,7 @@ Invariants:
 * A failure of one object does not block any other object.
 * Every write goes through `Retries`, so no write is repeated without backoff.
 * A restart of the operator loses only that backoff state.
-* Objects that this version cannot parse are left unchanged.
+* If this version of the operator cannot parse an object, the object is left unchanged.
 """
 
 from __future__ import annotations
@@ -58,7 +58,7 @@ class BackupReconciler:
     async def one_pass(self, *, woken: bool) -> float | None:
         """Reconciles once, and returns the seconds until the next reconcile. Raises KubeError.
 
-        It never returns None, which would stop the loop, because a new backup can appear at any time.
+        It never returns None. That would stop the loop, although a new backup can appear at any time.
         """
         seen = await observe_backups(self._kube, self._namespace, self._ask, self._wall(), with_jobs=self._jobs_active)
         now, writes, self._pending = self._wall(), self._writes, False
@@ -80,7 +80,7 @@ class BackupReconciler:
         """Does nothing, because the reconciler holds no resources."""
 
     async def _backups(self, seen: ObservedBackups, now: datetime) -> tuple[ObservedBackups, bool]:
-        """Returns the view with the new statuses, and whether every new result was stored."""
+        """Returns the view with the new statuses, and a flag that is True if every new result was stored."""
         known = {one.uid: one for one in seen.backups}
         for one in seen.backups:
             with self._isolated(one.uid):
@@ -106,7 +106,8 @@ class BackupReconciler:
     async def _schedule(self, seen: ObservedBackups, schedule: Schedule, now: datetime, *, told: bool) -> None:
         """Reconciles a schedule.
 
-        It takes steps only if `told`, so that an old backup is deleted only after a newer backup's success is stored.
+        `told` is True if the result of every finished backup has been stored in its status. Steps are taken only then,
+        so that an old backup is never deleted before the success of a newer backup is recorded.
         """
         said, steps = schedule.status, []
         with self._isolated(schedule.uid):
@@ -121,7 +122,7 @@ class BackupReconciler:
 
     @contextmanager
     def _isolated(self, uid: str) -> Iterator[None]:
-        """Records an unexpected exception for the status of one object, so that it does not stop the others."""
+        """Catches an unexpected exception and records it for this object's status. Other objects are not affected."""
         try:
             yield
         except Exception as error:
@@ -152,7 +153,7 @@ class BackupReconciler:
         await self._do(final_step, final_backup.LetGo(cluster))
 
     def _pause(self, seen: ObservedBackups, now: datetime) -> float:
-        """Returns the polling interval. Jobs are not watched, so it is short while a Job runs and longer otherwise."""
+        """Returns the polling interval. The interval is shorter while a Job runs, because Jobs are not watched."""
         due = [observed_state.moment(one.status.next_schedule_time) for one in seen.schedules]
         soon = min(((one - now).total_seconds() for one in due if one is not None and one > now), default=IDLE_SECONDS)
         waits = bool(seen.endings) or any(restore_plan.unsettled(one) for one in seen.clusters.values())
@@ -252,7 +253,7 @@ async def act(step: final_backup.FinalStep, kube: Kube) -> None:
 
 
 async def _release(kube: Kube, bare: Manifest, finalizer: str, manager: str) -> None:
-    """Removes a finalizer. Server-side apply is not enough if another field manager owns it, as after a restore."""
+    """Removes a finalizer. Server-side apply fails to do this if another field manager owns it, as after a restore."""
     left = (await kube.apply(bare, manager=manager))["metadata"]
     if finalizer in (left.get("finalizers") or ()):
         others = [one for one in left["finalizers"] if one != finalizer]
@@ -294,7 +295,7 @@ def _name(step: final_backup.FinalStep) -> str:
 
 
 def _version(step: final_backup.FinalStep) -> Hashable:
-    """Returns a key that differs for a corrected spec or a re-created object, so neither inherits an old backoff."""
+    """Returns a key for the backoff. The key changes when the spec is corrected or the object is re-created."""
     if isinstance(step, Create | final_backup.OwnClaim):
         return hash(json.dumps(step.manifest, sort_keys=True))
     if isinstance(step, EndJob | EndPod):

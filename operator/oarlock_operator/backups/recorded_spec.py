@@ -16,7 +16,10 @@ _MACHINE = "OARLOCK_MACHINE"
 
 
 def record(spec: Spec) -> dict[str, Any]:
-    """Returns the fields to record. It omits literal `env` values, which may be passwords, except OARLOCK_MACHINE."""
+    """Returns the fields to record.
+
+    Literal `env` values are omitted, because they may be passwords. The value of OARLOCK_MACHINE is an exception.
+    """
     whole = spec.model_dump(mode="json", by_alias=True, exclude_none=True)
     kept = {field: whole[field] for field in FIELDS if field in whole}
     for variable in (one for section in _WITH_ENV for one in kept.get(section, {}).get("env", ())):
@@ -26,7 +29,7 @@ def record(spec: Spec) -> dict[str, Any]:
 
 
 def recall(recorded: Mapping[str, Any]) -> tuple[dict[str, Any], list[str]]:
-    """Returns a spec, and the names of the variables that it lacks because their values were not recorded."""
+    """Returns a spec, and the names of the environment variables whose values were not recorded."""
     spec = {field: recorded[field] for field in FIELDS if field in recorded}
     omitted = []
     for section in _WITH_ENV:

@@ -1,7 +1,8 @@
 """Plans the Job that sends a backup to the seed member of a new cluster, and reports its status. This module is pure.
 
-* `planner/rules/bootstrap.py` has verified that every member is empty, and has recorded the seed member and the request
-  in `status.bootstrap`. The Job sends that request to that member. Repeating the request never bootstraps twice.
+* `planner/rules/bootstrap.py` has already verified that every member is empty. It has also recorded the seed member and
+  the bootstrap request in `status.bootstrap`. The Job sends that request to the seed member. Even if the request is
+  repeated, the cluster is bootstrapped only once.
 * If the spec is changed to a different backup, the first Job is deleted before the second Job is created.
 """
 
@@ -29,7 +30,8 @@ def begins(cluster: Cluster) -> bool:
 def unsettled(cluster: Cluster) -> bool:
     """Returns True until `status.restore` reports the final result of the restore.
 
-    This can last beyond the bootstrap, because the cluster's own reconciler may notice that before the Job finishes.
+    The result can still be True after the bootstrap. The cluster's own reconciler may notice the bootstrap before the
+    Job finishes.
     """
     said = cluster.status.restore
     return begins(cluster) or (said is not None and said.reason in OPEN)
@@ -82,7 +84,10 @@ def status(view: ObservedBackups, cluster: Cluster) -> RestoreStatus | None:
 
 
 def _without_result(cluster: Cluster, *, running: bool) -> RestoreStatus:
-    """Returns the status if no Job has reported success, but the cluster exists or its spec requests no restore."""
+    """Returns the status for a restore whose Job has not reported success.
+
+    This applies if the cluster already exists, or if the spec does not request a restore.
+    """
     latch, wanted = cluster.status.bootstrap, cluster.spec.bootstrap
     if latch is None or not latch.cluster_id:
         return RestoreStatus(
@@ -92,14 +97,14 @@ def _without_result(cluster: Cluster, *, running: bool) -> RestoreStatus:
         return RestoreStatus(
             reason="Restoring", message="The cluster has started, and the restore Job is verifying the data."
         )
-    why = "The cluster started from the backup, but the Job's result was lost, so the data was not verified against it."
+    why = "The cluster started from the backup, but the Job's result was lost. The restored data was not verified."
     if wanted is None or wanted.restore is None:
         why = "spec.bootstrap.restore was removed before its Job reported a result. The cluster may have started empty."
     return RestoreStatus(reason="ResultLost", message=why)
 
 
 def _essence(order: JobOrder) -> object:
-    """Returns the fields to compare. It omits those that earlier releases lack, so an upgrade restarts no restore."""
+    """Returns the fields to compare. Newer fields are omitted, so that an operator upgrade restarts no restore."""
     return order.destination, order.members, order.beginning
 
 

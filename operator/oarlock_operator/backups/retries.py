@@ -1,6 +1,6 @@
 """Provides exponential backoff for every write of the backup reconciler. This module is pure.
 
-A write that is needed again has either failed or had no effect, so both cases are treated alike.
+If the same write is needed again, the previous attempt has either failed or had no effect. Both cases back off alike.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ class Retries:
         self._attempts: dict[Hashable, _Attempt] = {}
 
     def begin(self, key: Hashable, what: str, now: datetime) -> bool:
-        """Returns True, and counts an attempt, if the write with this key is due. `what` names its object."""
+        """Returns True and counts an attempt if the write with this key is due. `what` names the object to write."""
         last = self._attempts.get(key)
         if last is not None and last.at <= now < last.at + last.wait:
             return False

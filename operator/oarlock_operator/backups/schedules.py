@@ -2,9 +2,10 @@
 
 * Each scheduled time is used only once. A backup is identified by its scheduled time, regardless of its result.
 * If several scheduled times were missed, only the most recent one gets a backup.
-* Daylight saving time is handled as in cron: a backup at a fixed hour runs once on the day on which the clocks change.
-* The newest verified backup of each cluster ID is never deleted. Otherwise, the backups of an empty cluster that reuses
-  the name of a lost cluster would displace the last copy of the lost data.
+* Daylight saving time is handled as in cron. If a backup is scheduled for a fixed hour, it runs exactly once on the day
+  when the clocks change.
+* The newest verified backup of each cluster ID is never deleted. An empty cluster may reuse the name of a lost cluster,
+  and its backups must not displace the last copy of the lost data.
 
 All times are timezone-aware.
 """
@@ -52,8 +53,8 @@ class ScheduledBackup:
 def expression(schedule: str, *, both_days: bool = False) -> str:
     """Translates the schedule of a CronJob into the syntax of Debian's cron, which cronsim implements.
 
-    If both day fields are restricted, a CronJob runs when either matches. Debian's cron requires both if one starts
-    with `*`, so such a field is written as a range, unless `both_days` asks for Debian's meaning.
+    If both day fields are restricted, a CronJob runs when either field matches. In Debian's cron, both fields must
+    match if one of them starts with `*`. Such a field is therefore rewritten as a range, unless `both_days` is True.
     """
     text = MACROS.get(schedule.strip(), schedule).replace("?", "*")
     fields = text.split()
@@ -85,7 +86,8 @@ def schedule_error(spec: ScheduleSpec, *, both_days: bool = False) -> str:
 def following(spec: ScheduleSpec, moment: datetime, *, both_days: bool = False) -> datetime:
     """Returns the first scheduled time after `moment`."""
     times = CronSim(expression(spec.schedule, both_days=both_days), moment.astimezone(ZoneInfo(spec.time_zone)))
-    # During the repeated hour in the fall, cronsim can return a time in its first occurrence, which is in the past.
+    # When daylight saving time ends, one hour occurs twice. cronsim may then return a past time from its first
+    # occurrence.
     return next(found for one in times if (found := one.astimezone(UTC)) > moment)
 
 
@@ -95,7 +97,7 @@ def missed(spec: ScheduleSpec, since: datetime, now: datetime, *, both_days: boo
     text = expression(spec.schedule, both_days=both_days)
     earlier = CronSim(text, second.astimezone(ZoneInfo(spec.time_zone)), reverse=True)
     last = next((found for one in earlier if (found := one.astimezone(UTC)) <= now), since)
-    # cronsim may have skipped the first occurrence of the repeated hour in the fall.
+    # When daylight saving time ends, one hour occurs twice. cronsim may have skipped its first occurrence.
     while (later := following(spec, last, both_days=both_days)) <= now:
         last = later
     late = spec.starting_deadline_seconds
@@ -103,7 +105,10 @@ def missed(spec: ScheduleSpec, since: datetime, now: datetime, *, both_days: boo
 
 
 def expired(made: Sequence[ScheduledBackup], retention: BackupRetention, now: datetime) -> list[ScheduledBackup]:
-    """Returns the backups to delete: verified ones beyond the retention limits, and all but the newest failed ones."""
+    """Returns the backups to delete.
+
+    These are the verified backups that exceed the retention limits, and all failed backups except the newest few.
+    """
     verified = sorted((one for one in made if one.verified), key=lambda one: one.at, reverse=True)
     most = len(verified) if retention.keep_last is None else retention.keep_last
     oldest = math.inf if retention.max_age_seconds is None else retention.max_age_seconds

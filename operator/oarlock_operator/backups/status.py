@@ -114,7 +114,7 @@ def _taken(view: ObservedBackups, backup: Backup) -> ConditionValue:
 
 
 def _found(view: ObservedBackups, backup: Backup) -> ConditionValue:
-    """Returns the Succeeded condition of a lookup. It is True if an earlier RaftBackup's backup is still stored."""
+    """Returns the Succeeded condition of a lookup. It is True if the backup of an earlier RaftBackup was found."""
     say, job = partial(ConditionValue, "Succeeded"), job_of(view, backup, "find")
     cluster, last = view.clusters.get(backup.spec.cluster.name), job.outcome if job is not None else None
     if not possible(backup):
@@ -124,8 +124,8 @@ def _found(view: ObservedBackups, backup: Backup) -> ConditionValue:
             True,
             "Verified",
             f"The backup is stored at {last.location}. An earlier RaftBackup with the same name took it at "
-            f"{last.taken.taken_at} and verified it, so no new backup was taken. For a new backup, use a different "
-            "name.",
+            f"{last.taken.taken_at} and verified it. Therefore, no new backup was taken. For a new backup, use a "
+            "different name.",
         )
     if last is not None and last.not_found:
         return say(
@@ -176,7 +176,7 @@ def _unfinished(view: ObservedBackups, backup: Backup, action: str, reason: str,
 
 
 def _failure(job: Job) -> tuple[str, str]:
-    """Returns the reason of a failed Job, and an explanation without a final period that can follow a colon."""
+    """Returns the reason of a failed Job and an explanation. The explanation can follow a colon, and has no period."""
     last = job.outcome
     if last is not None and last.reason and "DeadlineExceeded" not in job.why:
         return last.reason, last.message.rstrip(".")
@@ -210,7 +210,7 @@ def _owned(view: ObservedBackups, backup: Backup) -> ConditionValue | None:
     say, known = partial(ConditionValue, "Owned"), ownership.record(view, backup)
     if known is None or not ownership.foreign(view, backup):
         return None
-    kept = "It can be restored, but deleting this RaftBackup does not delete it."
+    kept = "It can be restored, but deleting this RaftBackup does not delete the stored backup."
     if known.namespace != backup.namespace:
         return say(False, "OtherNamespace", f"The stored backup belongs to the namespace {known.namespace}. {kept}")
     return say(
@@ -262,21 +262,21 @@ def _ready(view: ObservedBackups, schedule: Schedule, now: datetime) -> Conditio
     legacy = ""
     if schedule.expression != expression(schedule.spec.schedule):
         legacy = (
-            " The day of the month and the day of the week must both match, as in the release that first ran this "
-            "schedule. After you edit spec.schedule, a match of either field is enough."
+            " The day of the month and the day of the week must both match, because an earlier release first ran this "
+            "schedule with that rule. After you edit spec.schedule, a match of either field is enough."
         )
     return say(True, "Scheduled", f"Backups are taken on schedule.{legacy}")
 
 
 def last_success(view: ObservedBackups, schedule: Schedule) -> datetime | None:
-    """Returns the start time of the last successful backup, even if it was deleted. Copied backups do not count."""
+    """Returns the start time of the last successful backup, even if that backup was deleted. Copies do not count."""
     mine = [one for one in made_by(view, schedule) if one.succeeded and not ownership.foreign(view, one)]
     times = [schedule.status.last_success_time, *(one.status.start_time for one in mine)]
     return max(filter(None, map(moment, times)), default=None)
 
 
 def overdue_from(view: ObservedBackups, schedule: Schedule) -> datetime | None:
-    """Returns when the first backup after the last success was due, or None while the schedule is inactive."""
+    """Returns the due time of the first backup after the last success, or None while the schedule is inactive."""
     if silent(view, schedule) is not None:
         return None
     since = max(last_success(view, schedule) or schedule.created, schedule.created)

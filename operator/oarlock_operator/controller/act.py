@@ -1,4 +1,4 @@
-"""Applies child objects and performs actions. Each write has a precondition that makes an outdated plan harmless.
+"""Applies child objects and performs actions. Each write has a precondition, so an outdated plan does no harm.
 
 | Action | Precondition |
 |---|---|
@@ -68,7 +68,7 @@ from .eviction import remove
 async def make(step: ChildStep, world: ObservedState, kube: Kube) -> str:
     """Performs one step on a child object and returns a description for the log. Raises KubeError."""
     if isinstance(step, Apply):
-        # A new object is applied without force, so the write fails if a conflicting object was created in the meantime.
+        # A new object is applied without force. If a conflicting object was created in the meantime, the write fails.
         await kube.apply(step.manifest, force="uid" in step.manifest["metadata"])
         return f"applied {step.manifest['kind']}/{step.manifest['metadata']['name']}"
     if isinstance(step, DeleteChild):
@@ -97,7 +97,7 @@ async def make(step: ChildStep, world: ObservedState, kube: Kube) -> str:
 async def _replace_token(world: ObservedState, kube: Kube) -> str:
     """Replaces the admin token in the admin Secret and in the copy of that Secret.
 
-    The copy is written first, so that a reconcile after a crash cannot restore the old token from the copy.
+    The copy is written first. Otherwise, after a crash, the next reconcile could restore the old token from the copy.
     """
     cluster = world.cluster
     admin = secret(cluster, {TOKEN: _token()}, cluster.annotations.get(names.ROTATE_ANNOTATION, ""))
@@ -112,7 +112,7 @@ def _issued(step: WriteCertificate, world: ObservedState, now: datetime) -> KeyP
 
 
 async def _write(manifest: Manifest, live: Manifest | None, kube: Kube) -> str:
-    """Writes a Secret with random contents, without overwriting what another operator has written in the meantime.
+    """Writes a Secret with random contents. If another operator has written the Secret first, its version is kept.
 
     A conflict is ignored, because the next reconcile reads the other operator's Secret.
     """
@@ -205,7 +205,7 @@ async def try_snapshot(action: TakeSnapshot, world: ObservedState, members: Memb
 
 
 async def _latch(cluster: Cluster, kube: Kube, resource_version: str, manager: str, **latch: Model) -> None:
-    """Writes a status field in which the operator records what it is about to do, such as `status.operation`.
+    """Writes a status field, such as `status.operation`, that records what the operator is about to do.
 
     Each of these fields has its own field manager, so that other status writes cannot remove the field. If `latch` is
     empty, the field that `manager` owns is cleared.

@@ -1,10 +1,10 @@
 """Performs the I/O for authentication: reads tokens and RaftUsers, performs one step, and writes RaftUser statuses.
 
 * No request is sent for a cluster without `spec.auth`.
-* If a RaftUser cannot get its token, for example because of a quota or a terminating namespace, the status of that
-  RaftUser reports the error. Other RaftUsers are not delayed.
+* A RaftUser may fail to get its token, for example because of a quota or a terminating namespace. The status of that
+  RaftUser then reports the error. Other RaftUsers are not delayed.
 * RaftUsers fall into two groups: those that need a change, and those that appear to be up to date. Each reconcile
-  checks a limited number from each group, and the next reconcile continues where the previous reconcile stopped.
+  checks a limited number from each group. The next reconcile continues with the remaining RaftUsers.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ RETRY_SECONDS = 60.0
 
 
 class AuthReconciler:
-    """Reconciles authentication for one cluster. Its in-memory state only saves work, and may be lost on a restart."""
+    """Reconciles authentication for one cluster. Its in-memory state only avoids repeated work, and is safe to lose."""
 
     def __init__(self, kube: Kube, members: MemberClient, namespace: str, monotonic: Callable[[], float]):
         """`namespace` is the namespace in which RaftUsers are listed, or empty for all namespaces."""
@@ -53,7 +53,7 @@ class AuthReconciler:
     async def look(self, world: ObservedState, diagnosis: Diagnosis) -> ObservedAuth | None:
         """Reads the authentication state. Returns None if authentication is not managed or the state cannot be read.
 
-        Request failures are not raised, because the rest of the cluster must still be reconciled.
+        A failed request raises no exception, because the rest of the cluster must still be reconciled.
         """
         cluster, leader = world.cluster, diagnosis.leader
         since, self._unread_since, self.error = self._unread_since, None, ""
@@ -79,8 +79,8 @@ class AuthReconciler:
     async def do(self, action: KeepRights, world: ObservedState, diagnosis: Diagnosis) -> str:
         """Performs the step and returns a description for the log.
 
-        Raises KubeError or MemberError. If the step is for a single RaftUser, these errors are not raised, and the
-        status of that RaftUser reports them instead.
+        Raises KubeError or MemberError. However, a step for a single RaftUser does not raise these errors. The status
+        of that RaftUser reports them instead.
         """
         assert diagnosis.leader is not None
         whose = action.step.user if isinstance(action.step, WriteSecret | Issue) else None

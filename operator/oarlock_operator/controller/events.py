@@ -27,7 +27,7 @@ log = structlog.get_logger(__name__)
 
 
 def event(cluster: Cluster, happening: StatusChange, now: datetime) -> Manifest:
-    """Returns the Event. Its name is a hash of its content and time, which deduplicates repeats within a second."""
+    """Returns the Event. Its name is a hash of its content and time, so a repeat within a second is dropped."""
     stamp = now.strftime("%Y-%m-%dT%H:%M:%SZ")
     digest = hashlib.sha256(f"{cluster.uid} {happening.reason} {happening.message} {stamp}".encode()).hexdigest()[:16]
     return {
@@ -53,7 +53,7 @@ def event(cluster: Cluster, happening: StatusChange, now: datetime) -> Manifest:
 
 
 def of(action: Action | TakeSnapshot | KeepRights) -> list[StatusChange]:
-    """Returns the events for a completed action. `cluster_status.status_changes` covers changes of the status."""
+    """Returns the events for a completed action. For changes of the status, see `cluster_status.status_changes`."""
     match action:
         case WriteOperation(operation=None, before=before) if before is not None:
             return [StatusChange(f"{before.type}Finished", action_descriptions.sentence(action))]

@@ -4,7 +4,7 @@ The operator uses dry runs, which need no permission to read LimitRanges, quotas
 
 * If a LimitRange supplies a resource request, the operator does not set that request. The operator's default could be
   above the LimitRange's default limit or below the LimitRange's minimum.
-* Pods specify their user and group IDs, unless the namespace rejects Pods because of these IDs, as OpenShift does.
+* By default, Pods specify their user and group IDs. The IDs are omitted if the namespace rejects them, as on OpenShift.
 """
 
 from __future__ import annotations
@@ -19,11 +19,11 @@ from ..resources.recorded_defaults import NONE, REQUESTS, Defaults
 from ..resources.statefulset import CONTAINER, sample_pod, template
 from ..state.observed import Manifest, ObservedState
 
-REJECTED = (400, 403, 422, 500)  # An admission webhook that is down causes 500.
+REJECTED = (400, 403, 422, 500)  # The status is 500 if an admission webhook is down.
 NOT_READY = re.compile(
     r'status unknown for quota|serviceaccount "default" not found|unable to find annotation openshift'
 )
-"""Errors with which a newly created namespace briefly rejects every Pod. After such an error, the reconcile retries."""
+"""A newly created namespace briefly rejects every Pod with one of these errors. The reconcile is then retried."""
 
 
 async def new_defaults(kube: Kube, world: ObservedState) -> str:
@@ -35,7 +35,7 @@ async def new_defaults(kube: Kube, world: ObservedState) -> str:
 
 
 async def assigns_ids(kube: Kube, pod: Manifest) -> bool:
-    """Returns True if the Pod is rejected for its user or group IDs, and omitting them fixes that. Raises KubeError."""
+    """Returns True if the Pod is rejected with its user or group IDs, and omitting the IDs helps. Raises KubeError."""
 
     async def rejects_ids(spec: Manifest) -> bool:
         result = await _dry_run(kube, {**pod, "spec": spec})
@@ -47,8 +47,8 @@ async def assigns_ids(kube: Kube, pod: Manifest) -> bool:
 async def _with_requests(kube: Kube, world: ObservedState, base: Defaults) -> Defaults:
     """Returns the defaults with the resource requests that the namespace accepts.
 
-    If the namespace rejects the Pod with every combination of requests, the requests are not the cause. The cluster's
-    status reports the real cause later.
+    If the namespace rejects the Pod with every combination of resource requests, the rejection has a different cause.
+    The cluster's status reports that cause later.
     """
     bare = await _dry_run(kube, _pod(world, base))
     supplied = {} if isinstance(bare, str) else _requests(bare)
@@ -62,7 +62,7 @@ async def _with_requests(kube: Kube, world: ObservedState, base: Defaults) -> De
 
 
 def _requests(pod: Manifest) -> Manifest:
-    """Returns the requests of the member's container, which may not be first if a service mesh injected a sidecar."""
+    """Returns the resource requests of the member's container. A service mesh may have put a sidecar before it."""
     member = next(one for one in pod["spec"]["containers"] if one["name"] == CONTAINER)
     return dict(member.get("resources", {}).get("requests", {}))
 

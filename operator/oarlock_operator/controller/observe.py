@@ -1,7 +1,7 @@
 """Reads the objects of one cluster from Kubernetes, and asks each member for its status.
 
-This module makes no decisions. A response counts only if it has the name and UID of the Pod that was queried, so a Pod
-that has taken over an IP address is never mistaken for the previous Pod.
+This module makes no decisions. A response counts only if it has the name and UID of the queried Pod. If a new Pod takes
+over an IP address, it is therefore never mistaken for the previous Pod.
 """
 
 from __future__ import annotations
@@ -100,7 +100,7 @@ async def objects(kube: Kube, namespace: str, name: str, uid: str) -> ObservedSt
 
 
 async def _pod_services(kube: Kube, world: ObservedState) -> dict[str, Manifest]:
-    """Returns this cluster's per-Pod Services, and any unrelated Service that has the name of a desired Service."""
+    """Returns this cluster's per-Pod Services. If an unrelated Service has one of the desired names, it is included."""
     of, selector = world.cluster, f"{names.CLUSTER_LABEL}={world.cluster.name}"
     try:
         listed = await kube.list("v1", "Service", of.namespace, selector)
@@ -119,7 +119,7 @@ async def _pod_services(kube: Kube, world: ObservedState) -> dict[str, Manifest]
 
 
 async def certificates(kube: Kube, world: ObservedState) -> ObservedState:
-    """Adds the operator's certificate objects and the Secret named by `spec.tls.secretName` to the returned state."""
+    """Returns the state with the operator's certificate objects and the Secret from `spec.tls.secretName` added."""
     of, present = world.cluster, dict(world.children)
     given = of.spec.tls.secret_name if of.spec.tls is not None else None
 
@@ -149,10 +149,10 @@ async def _permitted(kube: Kube, api: str, kind: str, namespace: str, name: str)
 async def members(members: MemberClient, world: ObservedState) -> ObservedState:
     """Queries each member's status, sends a barrier to the leader, and returns the state with the results.
 
-    A barrier is a linearizable read that proves that the leader has a quorum. A member's error is never raised.
+    A barrier is a linearizable read. It proves that the leader has a quorum. A member's error is never raised.
 
-    If no member accepts the token in the admin Secret, that Secret may have been edited, so the token in the copy of
-    the Secret is tried as well.
+    If no member accepts the token in the admin Secret, someone may have edited that Secret. The operator then also
+    tries the token from the copy of the Secret.
     """
     refused = False
 
@@ -178,7 +178,7 @@ async def members(members: MemberClient, world: ObservedState) -> ObservedState:
         seen = tuple(await asyncio.gather(*(ask(pod) for pod in world.pods)))
     leading = [one for one in seen if one.status is not None and one.status.role is Role.LEADER]
     founded = world.cluster.status.bootstrap
-    # After a quorum recovery, members of the old cluster may return with a higher term.
+    # After a quorum recovery, members of the old cluster may come back and report a higher term.
     if founded is not None and founded.recovered_from:
         leading = [one for one in leading if one.status and one.status.cluster_id == founded.cluster_id]
     barrier = None
@@ -207,7 +207,7 @@ async def _good_template(kube: Kube, of: Cluster, live: Manifest | None) -> Mani
 
 
 async def around(kube: Kube, world: ObservedState) -> Surroundings | None:
-    """Reads warning events, the Nodes of unreachable members' volumes, and the Pods that use each PVC.
+    """Reads warning events, the Pods that use each PVC, and the Nodes that hold the volumes of unreachable members.
 
     Returns None if all members respond and no PVC is being deleted or replaced. Nodes and PersistentVolumes are
     cluster-scoped. If the operator cannot read them, the result omits them and explains this in `hidden`.
@@ -248,7 +248,7 @@ async def _warnings(kube: Kube, world: ObservedState) -> dict[str, str]:
 
 
 async def _hosts(kube: Kube, world: ObservedState, volume: Volume) -> tuple[KubeNode, ...] | None:
-    """Returns the Node that this volume is tied to, as a tuple that is empty if the Node does not exist.
+    """Returns a tuple with the Node that this volume is tied to. The tuple is empty if that Node does not exist.
 
     Returns None if other Nodes may be able to use the volume. Nodes are queried by name or label, never all at once.
     """
@@ -310,8 +310,8 @@ def cluster(raw: Manifest) -> Cluster:
 def awaits_backup(cluster: Cluster, statefulset: Manifest | None) -> bool:
     """Returns True if the cluster is being deleted, but a finalizer holds it until its final backup exists.
 
-    Returns False if its children are already being deleted or orphaned (`--cascade=foreground`, `--cascade=orphan`),
-    because the operator must not recreate or adopt them.
+    Returns False if the cluster's children are already being deleted or orphaned (`--cascade=foreground`,
+    `--cascade=orphan`). The operator must not recreate or adopt such children.
     """
     if not cluster.deleting or names.FINAL_FINALIZER not in cluster.finalizers or cluster.spec.last_backup_to is None:
         return False

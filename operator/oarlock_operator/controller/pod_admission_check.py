@@ -1,12 +1,13 @@
 """Checks whether Kubernetes would reject the Pods of a new template, before any member is restarted for it.
 
 * The API server validates a StatefulSet's template, but many checks apply only to Pods: Pod Security, quotas, admission
-  webhooks, and the existence of a PriorityClass or ServiceAccount. So both the StatefulSet and a Pod are submitted as
-  dry runs, which run every check but create nothing.
-* A dry run that gets no response counts as a rejection until the next check, because an admission webhook that is down
-  would also block the real Pods.
-* If a webhook does not support dry runs, or the operator lacks a permission, the error says nothing about the template.
-  The rolling update then starts, and any problem shows up in the first updated Pod.
+  webhooks, and the existence of a PriorityClass or ServiceAccount. The operator therefore submits both the StatefulSet
+  and a Pod as dry runs. A dry run performs every check but creates nothing.
+* If a dry run gets no response, the template counts as rejected until the next check. An admission webhook may be down,
+  and it would then block the real Pods too.
+* A dry run can also fail because a webhook does not support dry runs, or because the operator lacks a permission. Such
+  an error says nothing about the template. The rolling update then starts, and any problem shows up in the first
+  updated Pod.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ from ..state.observed import Manifest, ObservedState
 
 
 async def template_rejection(kube: Kube, world: ObservedState) -> str:
-    """Returns the API server's error, or an empty string if the Pods are accepted or no update is about to start."""
+    """Returns the API server's error. It is empty if the Pods are accepted, or if no update is about to start."""
     live, want = world.statefulset, pod_templates.wanted(world)
     if live is None or world.cluster.deleting or pod_templates.is_recorded(world) or not pod_templates.outdated(world):
         return ""
@@ -52,7 +53,7 @@ def _unable(why: str) -> bool:
 
 
 def _fits(why: str, world: ObservedState, want: Template) -> bool:
-    """Returns True for a quota error if the new Pods fit in the quota once they replace the old Pods."""
+    """Returns True if `why` is a quota error, but the new Pods will fit in the quota after replacing the old Pods."""
     told = re.search(r"exceeded quota: .*, requested: .*, used: (\S+), limited: (\S+)", why)
     if told is None or world.statefulset is None:
         return False
@@ -63,7 +64,7 @@ def _fits(why: str, world: ObservedState, want: Template) -> bool:
 
 
 def _asked(template: Manifest, name: str) -> Decimal:
-    """Returns how much of this quota resource a Pod uses, ignoring amounts that are the same for every template."""
+    """Returns a Pod's usage of this quota resource. Amounts are ignored if they are the same for every template."""
     (container,) = template["spec"]["containers"]
     kind, _, resource = name.rpartition(".")
     resources = container.get("resources") or {}

@@ -4,7 +4,7 @@ Invariants:
 
 * Each attempt has its own request ID, as safety rule 37 (quorum recovery) requires.
 * If a step cannot be proven safe, `ActionDeferred` is raised with a message that names the obstacle.
-* A recovery can be interrupted at any point and started again by another operator.
+* A recovery can be interrupted at any point. Another operator process can then start it again.
 """
 
 from __future__ import annotations
@@ -72,7 +72,7 @@ async def recover_cluster(action: Recover, world: ObservedState, kube: Kube, mem
     lost, request_id = action.latch.cluster_id, f"{action.latch.request_id}.{secrets.token_hex(8)}"
     urls = [_url(world, seen.pod, seen.status) for seen in world.seen if seen.status is not None]
     everybody = await drive(freeze(request_id, lost, urls), world, members)
-    # The members' logs also list members that left long ago, and the logs of a copied cluster list the members of the
+    # The members' logs also list members that left long ago. In a copied cluster, they also list the members of the
     # original cluster. Such members have no Pod here, so a failure to freeze them is ignored. If the recovery still
     # needs one of them, `judge` reports that member as missing.
     asked = {url: one for url, one in everybody.refused.items() if _pod_at(url, world) is not None}
@@ -117,9 +117,11 @@ async def wake(action: Wake, world: ObservedState, members: MemberClient) -> str
 
 
 async def quarantine_member(action: Reset, world: ObservedState, members: MemberClient) -> str:
-    """Resets a member that still belongs to the old cluster after a recovery or a copy. Raises MemberError.
+    """Resets a member that still has the old cluster ID after a recovery, or after a copy was detached.
 
-    The member is frozen first, because a member that missed the recovery still participates in the old cluster.
+    Raises MemberError.
+
+    The member is frozen first. If it missed the recovery, it is still participating in the old cluster.
     """
     assert action.lost is not None
     founded = world.cluster.status.bootstrap
@@ -173,8 +175,8 @@ def _obstacle(everybody: StepResults, judgement: RecoveryDecision, refused: dict
     if judgement.missing:
         ids = ", ".join(member.id for member in judgement.missing)
         return (
-            f"{ids} may have newer data. Start each missing member, or if its disk is permanently lost, add its node "
-            f"ID to the annotation {names.REPLACE_ANNOTATION}."
+            f"{ids} may have newer data. Start each missing member. If a member's disk is permanently lost, add its "
+            f"node ID to the annotation {names.REPLACE_ANNOTATION} instead."
         )
     if judgement.returned:
         return (
@@ -183,8 +185,8 @@ def _obstacle(everybody: StepResults, judgement: RecoveryDecision, refused: dict
         )
     if judgement.chosen:
         return (
-            f"The cluster may already have been recovered from {', '.join(judgement.chosen)}. Start that member, or if "
-            "its disk is also lost, run `oarlock cluster recover --start-over` in a member's Pod."
+            f"The cluster may already have been recovered from {', '.join(judgement.chosen)}. Start that member. If "
+            "its disk is also lost, run `oarlock cluster recover --start-over` in a member's Pod instead."
         )
     if judgement.contested or judgement.silent:
         return "Another recovery of this cluster is running, or a member just became unreachable. The operator retries."

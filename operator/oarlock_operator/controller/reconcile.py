@@ -1,7 +1,7 @@
 """Runs one reconcile of one cluster: observe, diagnose, ensure the children, plan, act, and write the status.
 
 The members are queried in every reconcile. The Kubernetes objects are read after a watch event, before any write, and
-at least every 30 s. A reconcile may therefore discover from cached objects that there is work to do, but it reads the
+at least every 30 s. A reconcile may therefore find work to do based on cached objects. In that case, it reads the
 objects again before it acts.
 """
 
@@ -58,7 +58,7 @@ class _Read:
 
 
 class Reconciler:
-    """Reconciles one RaftCluster. Its in-memory state may be lost on a restart. `monotonic` and `wall` are clocks."""
+    """Reconciles one RaftCluster. Its in-memory state is safe to lose. `monotonic` and `wall` are clocks."""
 
     def __init__(
         self,
@@ -140,7 +140,7 @@ class Reconciler:
             assert self._read is not None
             world = await observe.members(self._members, self._read.world)
             if fresh:
-                # The objects did not show that a certificate is needed, but the members report https URLs.
+                # The Kubernetes objects showed no need for a certificate, but the members report https URLs.
                 if needed(world) and not needed(self._read.world):
                     self._read.world = read = await observe.certificates(self._kube, self._read.world)
                     world = replace(world, children=read.children)
@@ -196,7 +196,7 @@ class Reconciler:
     ) -> float:
         """Writes the children, performs at most one action, and writes the status. Returns the next delay in seconds.
 
-        Before each write of a child and before the action, this checks that the operator still holds the Lease.
+        The operator checks that it still holds the Lease before it writes each child and before it performs the action.
         """
         error, doing, done, acted, refused = "", "Creating the child objects", [], False, False
         required = [step for step in steps if not children.is_optional(step)]
@@ -256,7 +256,7 @@ class Reconciler:
     def _delay(
         self, decision: Decision, done: list[str], error: str, *, required: bool, acted: bool, refused: bool
     ) -> float:
-        """Returns the seconds until the next reconcile. The backoff ignores an error's text, which may vary."""
+        """Returns the seconds until the next reconcile. The backoff ignores an error's text, as that text may vary."""
         outcome = (done, bool(error), decision.reason if isinstance(decision, Wait) else type(decision))
         if acted or (required and not error):
             return self._backoff.after(outcome, AT_ONCE_SECONDS)
@@ -264,8 +264,8 @@ class Reconciler:
             slowly = not required and isinstance(decision, Wait)
             return self._backoff.after("error", QUIET_SECONDS if slowly else BUSY_SECONDS)
         quiet = isinstance(decision, Wait) and (decision.blocked or decision.reason in QUIET_REASONS)
-        # A reconcile that only waits is cheap, because it queries just the members. Its delay therefore grows no
-        # further than the polling interval of an idle cluster.
+        # If a reconcile only waits, it is cheap, because it queries just the members. Its delay is therefore limited to
+        # the polling interval of an idle cluster.
         most = LONGEST_SECONDS if refused else QUIET_SECONDS
         waiting = outcome if refused else (outcome, decision)
         return self._backoff.after(waiting, QUIET_SECONDS if quiet else BUSY_SECONDS, most)
@@ -282,10 +282,10 @@ class Reconciler:
         return cluster_status.status(world, diagnosis, decision, error or self._logins.error, self._wall(), stall)
 
     def _known(self, live: Status) -> Status:
-        """Returns the status to compare a new status with.
+        """Returns the previous status, against which a new status is compared.
 
-        This is normally the live status. If the live status differs from the operator's last write only because an
-        older CRD pruned some fields, it is the status that the operator wrote.
+        This is normally the live status. However, an older CRD may have pruned some fields from the operator's last
+        write. If that is the only difference, the status is returned as the operator wrote it.
         """
         seen = cluster_status.seen_part(live)
         return self._told[0] if self._told is not None and self._told[1] == seen else seen

@@ -1,7 +1,7 @@
 """Reports a reconcile that failed before it could write the status.
 
-The report is built only from the error and the raw RaftCluster, because the code that parses or interprets the object
-may be the cause of the failure. The report uses its own field manager, so the rest of the status is kept. The next
+The report is built only from the error and the raw RaftCluster. The object is not parsed or interpreted, because that
+code may have caused the failure. The report uses its own field manager, so the rest of the status is kept. The next
 successful reconcile overwrites the report.
 """
 

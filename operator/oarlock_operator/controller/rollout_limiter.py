@@ -1,15 +1,18 @@
 """Limits how many of an operator's clusters can be in a rolling update at the same time.
 
 The limit is a fixed number of slots. A RaftCluster, identified by its UID, holds a slot for as long as its
-`status.operation` is a rolling update, so a restarted operator can tell from the statuses which slots are taken. An
-update that repairs a cluster may start even if no slot is free, but still counts toward the limit.
+`status.operation` is a rolling update. A restarted operator can therefore tell from the statuses which slots are taken.
+If an update repairs a cluster, it may start without a free slot. Such an update still counts toward the limit.
 """
 
 from __future__ import annotations
 
 
 class RolloutLimiter:
-    """The slots that all reconcile loops share. No lock is needed, as no caller awaits between checking and taking."""
+    """The slots, shared by all reconcile loops.
+
+    No lock is needed, because a caller checks for a free slot and takes it without an `await` in between.
+    """
 
     def __init__(self, most: int):
         self._most = most

@@ -1,12 +1,12 @@
 """Reconciles RaftUsers whose RaftCluster is missing, has no `spec.auth`, or is not available yet.
 
 A cluster's own reconcile loop writes the status of its RaftUsers only while the operator can reach a leader. The loop
-in this module handles all other RaftUsers. Its writes are conditional on the resourceVersion that it has read, so it
-never overwrites a newer status from a cluster's loop.
+in this module handles all other RaftUsers. Each of its writes has the resourceVersion as a precondition, so it never
+overwrites a newer status from a cluster's loop.
 
 This loop also gives a new endpoint and token to client Secrets that were copied from another namespace. Such a Secret
-holds the original cluster's endpoint and a token that is valid there. Applications next to the copied cluster would
-otherwise write to the original cluster until the copied cluster has a leader.
+holds the original cluster's endpoint and a valid token for that cluster. Without the change, applications in the new
+namespace would write to the original cluster until the copied cluster has a leader.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ log = structlog.get_logger(__name__)
 
 POLL_SECONDS = 30.0
 GATHER_SECONDS = 1.0  # batches a burst of changes into one list request
-MOST = 100  # the maximum number of statuses written, and of Secrets read, per reconcile
+MOST = 100  # each reconcile writes at most this many statuses, and reads at most this many Secrets
 WITHOUT_CLUSTER = ("ClusterNotFound", "AuthNotConfigured", "ClusterNotWatched")
 
 
@@ -56,7 +56,7 @@ def ready(one: User, cluster: Manifest | None, watched: str) -> ConditionValue |
 
 
 def _is_deleted(cluster: Manifest) -> bool:
-    """Returns True if the cluster is being deleted. A cluster that awaits its final backup still serves its users."""
+    """Returns True if the cluster is being deleted. Until its final backup exists, it still serves its users."""
     meta = cluster["metadata"]
     return "deletionTimestamp" in meta and names.FINAL_FINALIZER not in (meta.get("finalizers") or ())
 
@@ -66,7 +66,7 @@ def _is_bootstrapped(cluster: Manifest) -> bool:
 
 
 class UnservedUsersReconciler:
-    """Reconciles the unserved RaftUsers. `namespace` is the namespace that the operator watches, or empty for all."""
+    """Reconciles the RaftUsers that no cluster's loop handles. An empty `namespace` means all namespaces."""
 
     def __init__(
         self, kube: Kube, namespace: str, wall: Callable[[], datetime], gather_seconds: float = GATHER_SECONDS

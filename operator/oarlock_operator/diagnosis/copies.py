@@ -4,7 +4,7 @@ A cluster's *scope* is `NAMESPACE/NAME`. Data, Pod templates and credentials rec
 
 * A copy has the node IDs and the peer URLs of the original cluster, but the operator never manages it as the original.
 * A copy never uses the admin token or the CA of the original. This keeps the two clusters apart even if their members
-  run a version that cannot detect a copy.
+  run an older version, which cannot detect that it was copied.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ def copied_from(world: ObservedState, cluster_id: str) -> str:
     """Returns the scope of the original cluster if this cluster's data or Pods were copied, or else an empty string.
 
     Members with a different cluster ID are ignored. A copy gets a new cluster ID when a user detaches it from the
-    original, and members that still have the old ID are only waiting to be reset.
+    original. If a member still has the old ID after that, it is only waiting to be reset.
     """
     answers = [seen.status for seen in world.seen if seen.status is not None]
     scopes = [scope for one in answers if cluster_id in ("", one.cluster_id) for scope in _scopes_of_data(one)]
@@ -57,7 +57,8 @@ def copied_from(world: ObservedState, cluster_id: str) -> str:
 def _scopes_of_data(status: StatusResponse) -> Iterator[str]:
     """Yields the scopes that a member's data was created for.
 
-    A member of an older version cannot detect that it was copied, but its configuration has its original peer URL.
+    A member of an older version cannot detect that it was copied. However, the peer URL in its configuration still
+    shows the original scope.
     """
     yield status.copied_from or ""
     for member in members_of(status.configuration) if status.configuration is not None else ():
@@ -68,7 +69,8 @@ def _scopes_of_data(status: StatusResponse) -> Iterator[str]:
 def restored(world: ObservedState, configuration: ConfigurationModel | None, lost: frozenset[str]) -> frozenset[str]:
     """Returns the voters that run on restored volumes, or an empty set if they can be replaced one at a time.
 
-    To replace them one at a time, the voters that are not lost must form a quorum once one voter has been removed.
+    Replacing them one at a time requires a quorum of voters that are not lost. The quorum is computed for the
+    configuration with one voter fewer.
     """
     voters = voters_of(configuration) if configuration is not None else frozenset()
     if len(voters - lost) >= quorum(len(voters) - 1):
@@ -95,10 +97,10 @@ def our_secret(world: ObservedState, name: str) -> Manifest | None:
 
 
 def inherits_token(world: ObservedState, *, is_copy: bool) -> bool:
-    """Returns True if another cluster might accept the admin token, so that the token must be replaced.
+    """Returns True if the admin token must be replaced because another cluster might accept it.
 
-    A token whose Secret records no scope is also replaced if the Secret was restored without Pods, because no member
-    uses the token yet.
+    If the Secret records no scope and was restored without Pods, the token is also replaced. This is safe because no
+    member uses the token yet.
     """
     name = world.cluster.name
     admin = our_secret(world, names.admin_secret(name))

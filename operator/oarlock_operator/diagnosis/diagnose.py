@@ -1,13 +1,13 @@
 """Derives a `Diagnosis` from the observed state, and defines the terms that the planner relies on. Pure.
 
-* A configuration is **confirmed** if it is committed, is not joint, and was reported by a leader that completed a
-  barrier (a linearizable read) in this reconcile. The operator changes the membership or lowers the number of replicas
-  only if the configuration is confirmed.
+* A configuration is **confirmed** if it is committed, is not joint, and was reported by the leader. That leader must
+  have completed a barrier (a linearizable read) in this reconcile. The operator changes the membership or lowers the
+  number of replicas only if the configuration is confirmed.
 * A voter of this cluster is **participating** if it reports the state Participating, follows the current leader, and
   has a healthy disk. Safety checks count only participating voters.
 * A member is **lost** if there is proof that its disk is lost. `disk_loss.py` lists what counts as proof. Being
-  unreachable is never proof. A member that is *given up* (marked for replacement) is also lost, but it still counts as
-  participating while it meets the conditions above.
+  unreachable is never proof. A member is also lost if it is *given up* (marked for replacement). Such a member still
+  counts as participating while it meets the conditions above.
 """
 
 from __future__ import annotations
@@ -27,15 +27,15 @@ from .tls_migration import place
 
 
 class ClusterHealth(StrEnum):
-    HIBERNATED = "Hibernated"  # No Pods should run, so members are not evaluated and none counts as lost.
+    HIBERNATED = "Hibernated"  # No Pods should run, so the members' health is not checked and no member counts as lost.
     UNINITIALISED = "Uninitialised"  # No member holds data, and none ever did.
-    FOREIGN_VOLUMES = "ForeignVolumes"  # The volumes hold an earlier cluster of this name, and it has no quorum.
+    FOREIGN_VOLUMES = "ForeignVolumes"  # The volumes hold an earlier cluster of this name, which has no quorum.
     SPLIT_IDENTITY = "SplitIdentity"  # There are conflicting cluster IDs.
     DATA_LOST = "DataLost"  # The cluster was bootstrapped, but every disk is empty.
     HEALTHY = "Healthy"
     DEGRADED = "Degraded"  # There is a quorum, but not every voter is participating.
     QUORUM_UNCERTAIN = "QuorumUncertain"  # There is no quorum, but enough members may still return.
-    QUORUM_LOST = "QuorumLost"  # So many disks are proven lost that a quorum cannot return.
+    QUORUM_LOST = "QuorumLost"  # Too many disks are proven lost for the remaining members to form a quorum.
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,7 +51,7 @@ class Diagnosis:
     replicas: int  # the number of replicas that the StatefulSet should have at the moment
     losses: Mapping[str, DiskLoss] = field(default_factory=dict)  # the evidence for each lost member, by node ID
     copied_from: str = ""  # the scope of the original, if this cluster is a copy; a copy never has a leader
-    restored: frozenset[str] = frozenset()  # voters on restored volumes that only a recovery can replace
+    restored: frozenset[str] = frozenset()  # voters on restored volumes, if only a quorum recovery can replace them
 
     @property
     def initialised(self) -> bool:
@@ -65,7 +65,7 @@ def diagnose(world: ObservedState) -> Diagnosis:
     claims = _cluster_ids(world, founded)
     cluster_id = founded or (claims[0] if len(claims) == 1 else "")
     original = copied_from(world, cluster_id)
-    # If a copy elected a leader, it would be for a configuration that lists the members of the original cluster.
+    # A leader in a copy is ignored, because its configuration still lists the members of the original cluster.
     leader = None if original else _leader(world, cluster_id)
     configuration = _configuration(world, leader, cluster_id)
     if hibernates(world, configuration):
@@ -101,8 +101,8 @@ def diagnose(world: ObservedState) -> Diagnosis:
 def _cluster_ids(world: ObservedState, founded: str) -> list[str]:
     """Returns the cluster IDs that the members report.
 
-    If no cluster ID is recorded yet, an ID that a quorum recovery has replaced is omitted. Otherwise a retained volume
-    from before the recovery would prevent the operator from adopting the recovered cluster.
+    If no cluster ID is recorded yet, the IDs from before a quorum recovery are omitted. Otherwise, an old ID on a
+    retained volume would prevent the operator from adopting the recovered cluster.
     """
     found = {status.cluster_id for _, status in answers(world) if status.cluster_id and status.state != State.STALE}
     replaced = set() if founded else {status.recovered_from for _, status in answers(world)}
@@ -142,11 +142,11 @@ def differing(diagnosis: Diagnosis) -> list[str]:
 
 
 def transfer_target(diagnosis: Diagnosis, leaving: Set[str]) -> str:
-    """Returns the participating voter outside `leaving` that should become the leader, or an empty string.
+    """Returns the node ID of the voter that should become the leader, or an empty string.
 
-    Members that are not lost are preferred. Among those, members whose state differs from the current leader's are
-    preferred, because a user may be replacing the leader for having the wrong state. Ties are broken by match index,
-    then by node ID.
+    The voter must be participating and must not be in `leaving`. The first preference is for a member that is not lost.
+    The second preference is for a member whose state differs from the current leader's. A user may be replacing the
+    leader because the leader's state is wrong. Ties are broken by match index, then by node ID.
     """
     assert diagnosis.leader is not None
     assert diagnosis.leader.status is not None
@@ -157,7 +157,7 @@ def transfer_target(diagnosis: Diagnosis, leaving: Set[str]) -> str:
 
 
 def blocked_claims(world: ObservedState, diagnosis: Diagnosis) -> list[str]:
-    """Returns the terminating PVCs. While one exists, Kubernetes creates no Pod with the same or a higher ordinal."""
+    """Returns the terminating PVCs. Until such a PVC is gone, Kubernetes creates no Pod at its ordinal or above."""
     return [volume.name for volume in world.volumes if volume.terminating and volume.ordinal < diagnosis.replicas]
 
 
@@ -183,7 +183,10 @@ def _leader(world: ObservedState, cluster_id: str) -> MemberObservation | None:
 def _configuration(
     world: ObservedState, leader: MemberObservation | None, cluster_id: str
 ) -> ConfigurationModel | None:
-    """Returns the leader's configuration, or else the newest (by term, then index) from a member of this cluster."""
+    """Returns the leader's configuration, or else the newest configuration that a member of this cluster reports.
+
+    Configurations are ordered by term, and then by log index.
+    """
     if leader is not None and leader.status is not None:
         return leader.status.configuration
     told = [
@@ -263,11 +266,11 @@ def foreign(world: ObservedState) -> list[str]:
 def _replicas(
     world: ObservedState, configuration: ConfigurationModel | None, confirmed: bool, target: int, *, adopted: bool
 ) -> int:
-    """Returns the desired number of Pods. Only a confirmed configuration can lower the number, but any can raise it.
+    """Returns the desired number of Pods. Any configuration can raise the number, but only a confirmed one lowers it.
 
-    A removed member still reports its old configuration, which includes itself. Node IDs that have a tombstone in any
-    committed configuration are therefore ignored. Otherwise the StatefulSet would scale up and down for as long as that
-    member's Pod is terminating.
+    A removed member still reports its old configuration, in which it is still a member. A node ID is therefore ignored
+    if any committed configuration has a tombstone for it. Otherwise the StatefulSet would scale up and down for as long
+    as that member's Pod is terminating.
     """
     spec = max(world.cluster.spec.replicas, target)
     if confirmed and adopted and configuration is not None:
@@ -276,7 +279,7 @@ def _replicas(
     dead = frozenset(id_ for one in told if one.committed for id_ in one.tombstones)
     needed = max((_pods_for(world, one, dead) for one in told), default=0)
     before = replicas_before(world)
-    if world.live_replicas is None:  # The StatefulSet is being recreated, which must not delete any of its Pods.
+    if world.live_replicas is None:  # The StatefulSet is being recreated, and the new one must keep all existing Pods.
         before = max((pod.ordinal + 1 for pod in world.pods), default=0)
     # Before a cluster is bootstrapped or adopted, every existing volume gets a Pod, because only a member can report
     # what its disk holds. Every volume also gets a Pod if the previous number of replicas is unknown.

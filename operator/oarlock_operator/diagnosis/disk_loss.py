@@ -5,13 +5,14 @@ proven lost only in these cases:
 
 * The member's Pod responds with a different node ID, and has empty or unusable data.
 * The member reports that its data is damaged (Corrupt) or belongs to another cluster (Stale).
-* The member runs on a different PVC than it joined with. An old copy of a volume may hold an outdated vote.
+* The member runs on a different PVC than the one that it joined with. An old copy of a volume may hold an outdated
+  vote.
 * The member's PVC is being deleted or does not exist.
 * Only one Node can use the member's volume, and that Node is deleted or out of service. This does not cover a network
-  disk in a zone without Nodes, because that disk becomes usable again as soon as the zone has a Node.
+  disk in a zone without Nodes. Such a disk becomes usable again as soon as the zone has a Node.
 * A user has put the member's node ID in the annotation `oarlock.dev/replace`.
 
-A quorum recovery needs stronger proof (see `permanently_gone`), because a member whose PVC was deleted may still be
+A quorum recovery needs stronger proof (see `permanently_gone`). Even after its PVC was deleted, a member may still be
 running on an unreachable Node.
 
 A member in the state Outdated is not lost. Its disk is intact, and it only needs a newer version of Oarlock.
@@ -70,9 +71,10 @@ def loss(world: ObservedState, node_id: str) -> DiskLoss | None:
 
 
 def permanently_gone(world: ObservedState, node_id: str) -> bool:
-    """Returns True if this member can never run with its data again, so that a recovery may proceed without it.
+    """Returns True if this member can never run with its data again. A recovery may then proceed without the member.
 
-    See safety rule 37 (quorum recovery). A member that responds with this node ID is never gone; it is frozen instead.
+    See safety rule 37 (quorum recovery). If a member responds with this node ID, it is not gone, and the recovery
+    freezes it instead.
     """
     ordinal = world.ordinal(node_id)
     seen = world.at(ordinal) if ordinal is not None else None
@@ -97,8 +99,8 @@ def condemned(world: ObservedState, ordinal: int) -> str:
     """Returns a clause that explains why the PVC at this ordinal must be replaced, or an empty string.
 
     Call this only for ordinals that have no member in the confirmed configuration. If the Pod at the ordinal responds,
-    its PVC is replaced only if the PVC is terminating or needs a different storage class. Otherwise the member in that
-    Pod is reset, which keeps its data in quarantine.
+    its member is normally reset, which keeps the data in quarantine. The PVC of such a Pod is replaced only if the PVC
+    is terminating or needs a different storage class.
     """
     volume, seen = world.volume(ordinal), world.at(ordinal)
     if volume is None:
@@ -116,7 +118,7 @@ def condemned(world: ObservedState, ordinal: int) -> str:
 
 
 def stranded(world: ObservedState, pod: Pod | None, volume: Volume) -> str:
-    """Returns a clause that explains why no Node can use this volume, or an empty string if that is not proven."""
+    """Returns a clause that explains why no Node can use this volume. The result is empty if there is no such proof."""
     hosts = world.around.hosts.get(volume.disk) if world.around is not None else None
     if hosts is None or any(not node.out_of_service for node in hosts):
         return ""
@@ -125,11 +127,11 @@ def stranded(world: ObservedState, pod: Pod | None, volume: Volume) -> str:
 
 
 def only_host(disk: Manifest, nodes: Collection[str]) -> tuple[str, str] | None:
-    """Returns the label and value that tie a PersistentVolume to a single Node, or None if other Nodes might use it.
+    """Returns the label and value that tie a PersistentVolume to one Node, or None if other Nodes might use the volume.
 
     `nodes` holds the names of the Nodes on which the volume has been used. A hostname always identifies a single Node.
-    Local volume drivers have their own labels, and such a label identifies a Node if its value is in `nodes`. A zone
-    never identifies a Node, even if it currently contains only one.
+    Local volume drivers have their own labels. Such a label identifies a Node if its value is in `nodes`. A zone never
+    identifies a Node, even if the zone currently has only one Node.
     """
     required = disk.get("spec", {}).get("nodeAffinity", {}).get("required", {})
     terms = required.get("nodeSelectorTerms") or []

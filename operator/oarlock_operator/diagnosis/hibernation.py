@@ -2,9 +2,9 @@
 
     spec.hibernated: true --> no Pods --> spec.hibernated: false --> as many Pods as before --> all voters participate
 
-The write that scales the StatefulSet to zero also records the previous number of replicas in an annotation, so an
-operator crash cannot lose that number. The annotation stays until every voter participates again. If `spec.replicas`
-was lowered in the meantime, all members resume first and the cluster then scales in normally.
+The operator scales the StatefulSet to zero and records the previous number of replicas in an annotation. Both happen in
+one write, so an operator crash cannot lose that number. The annotation stays until every voter participates again. If
+`spec.replicas` was lowered in the meantime, all members resume first and the cluster then scales in normally.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from .. import names
 from ..state.observed import ObservedState
 
 START_SECONDS = 120.0
-"""The time that the Pods of a resuming cluster get to start before the operator treats them as broken."""
+"""When a cluster resumes, its Pods have this long to start. After that, the operator treats them as broken."""
 
 
 def hibernates(world: ObservedState, configuration: ConfigurationModel | None) -> bool:
@@ -29,7 +29,8 @@ def hibernates(world: ObservedState, configuration: ConfigurationModel | None) -
 def ending(world: ObservedState, configuration: ConfigurationModel | None) -> list[str]:
     """Returns the members' terminating PVCs, which would be deleted as soon as their Pods stop.
 
-    `configuration` is the newest that any member reported. If it is None, every PVC with a member annotation counts.
+    `configuration` is the newest configuration that any member reported. If it is None, every PVC with a member
+    annotation counts as a member's PVC.
     """
     running = {pod.ordinal for pod in world.pods}
     members = {member.id for member in (*configuration.voters, *configuration.learners)} if configuration else None

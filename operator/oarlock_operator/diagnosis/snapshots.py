@@ -1,8 +1,8 @@
 """Tracks each member's last snapshot, and the snapshots that a user has requested. Pure.
 
-The status has a record of each member's last snapshot. A record changes only when a snapshot succeeds or fails, whether
-the operator or the member started the snapshot. Each reconcile compares the member's report with the record. The time
-in the record is the time of the reconcile that first saw a difference.
+The status has a record of each member's last snapshot. A record changes only when a snapshot succeeds or fails. It does
+not matter whether the operator or the member started the snapshot. Each reconcile compares the member's report with the
+record. When a reconcile finds a difference, it stores the current time in the record.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ REQUEST_LENGTH = 128
 
 
 def requested(cluster: Cluster) -> str:
-    """Returns the value of the snapshot annotation, truncated because the status repeats it for each member."""
+    """Returns the value of the snapshot annotation. It is truncated, because the status repeats it for each member."""
     return cluster.annotations.get(names.SNAPSHOT_ANNOTATION, "")[:REQUEST_LENGTH]
 
 
@@ -57,7 +57,8 @@ def failures(world: ObservedState) -> Iterator[str]:
 def age(record: LastSnapshot, now: float) -> float:
     """Returns the seconds since the last snapshot attempt.
 
-    Returns infinity if the clock was set back to before that attempt, so that the next snapshot is not delayed.
+    If the clock was set back and the attempt appears to be in the future, the result is infinity. The next snapshot is
+    then not delayed.
     """
     seconds = now - datetime.fromisoformat(record.time).timestamp()
     return seconds if seconds >= 0 else float("inf")

@@ -1,13 +1,13 @@
 """Determines which volumes must be replaced when the storage class of a running cluster changes. Pure.
 
-1. The StatefulSet is recreated with the new class. Nothing starts before this, because a replacement volume would
+1. The StatefulSet is recreated with the new class. No volume is replaced before this, because the new volume would
    still get the old class.
 2. An extra member joins and becomes a voter.
 3. Each member in turn is removed, gets a new volume, and rejoins as a new voter. The leader goes last.
 4. The extra member is removed.
 
 Progress is derived entirely from the classes of the existing PVCs. A restarted operator therefore continues where the
-previous one stopped, and changing back to the old class needs no separate rollback procedure.
+previous one stopped. For the same reason, a change back to the old class needs no separate rollback procedure.
 """
 
 from __future__ import annotations
@@ -16,10 +16,10 @@ from ..state.observed import Manifest, ObservedState, Volume
 
 
 def differs(world: ObservedState, volume: Volume) -> bool:
-    """Returns True if the PVC's storage class differs from the spec. A spec without a class accepts any class.
+    """Returns True if the PVC's storage class differs from the spec. If the spec has no class, every class matches.
 
-    The result is False if the PVC was created while the StatefulSet already requested the class in the spec. In that
-    case an admission policy changed the PVC's class, and would also change the class of a replacement PVC.
+    The result is False if the StatefulSet already requested the spec's class when the PVC was created. In that case, an
+    admission policy has changed the PVC's class. That policy would also change the class of a replacement PVC.
     """
     wanted, spec = world.cluster.spec.storage.storage_class_name, volume.manifest.get("spec")
     if wanted is None or spec is None or spec.get("storageClassName") == wanted:
@@ -41,10 +41,10 @@ def _makes_new_ones(world: ObservedState) -> bool:
 
 
 def outlived(world: ObservedState, volume: Volume) -> bool:
-    """Returns True if the PVC must be replaced for its storage class, and a new PVC would get the requested class.
+    """Returns True if the PVC has the wrong storage class, and a replacement PVC would get the requested class.
 
-    A PVC whose ordinal is `spec.replicas` or higher qualifies only if it was never bound. A bound PVC at such an
-    ordinal may hold data that a user chose to retain.
+    At ordinals of `spec.replicas` or higher, a PVC qualifies only if it was never bound. A bound PVC at such an ordinal
+    may hold data that a user chose to retain.
     """
     kept = volume.ordinal >= world.cluster.spec.replicas and not volume.pending
     return not kept and differs(world, volume) and _makes_new_ones(world)

@@ -2,9 +2,9 @@
 
     Plain --> Both (every Pod has a certificate) --> the members' URLs change to https --> Permissive or Required
 
-Disabling TLS takes the same steps in reverse. A step starts only after every Pod has completed the previous step, so
-the members can always reach each other. The next step is derived from the URLs in the configuration, so a restarted
-operator continues where the previous one stopped.
+Disabling TLS takes the same steps in reverse. A step starts only after every Pod has completed the previous step. The
+members can therefore always reach each other. The next step is derived from the URLs in the configuration, so a
+restarted operator continues where the previous one stopped.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ def wanted(world: ObservedState) -> TlsStage:
 
 
 def stage(world: ObservedState) -> TlsStage:
-    """Returns the stage for a Pod that is created at this point of the migration."""
+    """Returns the TLS stage that a new Pod gets at this point of the migration."""
     want, live = wanted(world), world.statefulset
     there = of_template(live["spec"]["template"]) if live is not None else want
     if live is not None and not _mountable(world):

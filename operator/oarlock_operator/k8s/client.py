@@ -8,7 +8,7 @@ Invariants:
 * Every request has a timeout, because the library's default of 300 seconds is longer than any Lease.
 * Child objects are written with server-side apply, not with read-modify-write.
 * Nothing is cached.
-* Paths do not come from API discovery, because the paths of the few kinds that the operator uses never change.
+* The client does not use API discovery. The operator needs only a few kinds, and their paths never change.
 """
 
 from __future__ import annotations
@@ -142,8 +142,8 @@ class KubeClient:
     ) -> Manifest:
         """Writes a manifest with server-side apply.
 
-        A resourceVersion or UID in the manifest is a precondition, and the request fails with 409 or 422 if the live
-        object does not match. With `dry_run`, the API server runs all of its checks but stores nothing.
+        A resourceVersion or UID in the manifest is a precondition. If the live object does not match, the request fails
+        with 409 or 422. With `dry_run`, the API server runs all of its checks but stores nothing.
         """
         path = _path_of(manifest) + (f"/{subresource}" if subresource else "")
         return await self._request(
@@ -167,7 +167,8 @@ class KubeClient:
     async def merge(self, manifest: Manifest) -> Manifest:
         """Sends a merge patch, which sets the manifest's fields regardless of their field managers.
 
-        If the manifest has a resourceVersion, the request fails with 409 when the live object has a different version.
+        A resourceVersion in the manifest is a precondition. If the live object does not match, the request fails with
+        409.
         """
         kind = "application/merge-patch+json"
         return await self._request("patch", _path_of(manifest), body=manifest, content_type=kind)
@@ -209,7 +210,7 @@ class KubeClient:
                 raise
 
     async def served(self, plural: str = names.PLURAL) -> bool:
-        """Returns True if the API server serves this Oarlock resource. A watch started earlier never gets events."""
+        """Returns True if the API server serves this Oarlock resource. If a watch starts earlier, it gets no events."""
         try:
             answer = await self._request("get", f"/apis/{names.API_VERSION}")
         except KubeError as error:
@@ -240,7 +241,7 @@ class KubeClient:
         return await _ask(self._client, method, path, **parameters)
 
     async def _renew(self, refused: DynamicClient) -> bool:
-        """Reloads the credentials after the API server rejected those of `refused`.
+        """Reloads the credentials. `refused` is the client whose credentials the API server has rejected.
 
         Returns True if the request can be retried with reloaded credentials. Raises KubeError if loading them fails.
         """
@@ -300,8 +301,8 @@ def _path(api: str, kind: str, namespace: str, name: str = "") -> str:
 def _segment(name: str) -> str:
     """Returns a name as one segment of a path. Names also come from fields that users fill in freely.
 
-    Quoting is not enough for slashes and dots, because servers decode a path before they resolve it. Kubernetes allows
-    no such name, so the object does not exist.
+    Quoting is not enough for slashes and dots, because servers decode a path before they resolve it. If a name would
+    change the path, it is not a valid Kubernetes name, so the object cannot exist.
     """
     if name in (".", "..") or "/" in name or "%" in name:
         raise KubeError(404, f"{name!r} is not a valid name of a Kubernetes object")

@@ -5,9 +5,10 @@ log, and other changes have a UID and a resourceVersion as preconditions.
 
 Invariants:
 
-* Another holder's Lease expires when this process has seen it unchanged for its duration, measured on the local
-  monotonic clock. The timestamps in the Lease are ignored.
-* This process holds the Lease only until `DURATION_SECONDS` after the start of the request that last renewed it.
+* If another process holds the Lease, the Lease expires once this process has seen no change for the Lease's duration.
+  This time is measured on the local monotonic clock. The timestamps in the Lease are ignored.
+* After each renewal, this process holds the Lease for only `DURATION_SECONDS`. That time counts from the start of the
+  renewal request.
 """
 
 from __future__ import annotations
@@ -51,11 +52,11 @@ class ClusterLease:
         return self._held_since is not None and self._monotonic() - self._held_since < DURATION_SECONDS
 
     async def ensure(self) -> bool:
-        """Acquires or renews the Lease when that is due, and returns True if this process holds it.
+        """Acquires or renews the Lease if necessary. Returns True if this process holds the Lease.
 
         After a conflict or another error, the Lease still counts as held until the last renewal expires. Raises
-        KubeError if the request is forbidden and the Lease is not held, because the cluster would otherwise stay
-        unmanaged without any report of the cause.
+        KubeError if the request is forbidden and the Lease is not held. Without that error, the cluster would stay
+        unmanaged and nothing would report the cause.
         """
         began = self._monotonic()
         if self._held_since is not None and began - self._held_since < RENEW_SECONDS:

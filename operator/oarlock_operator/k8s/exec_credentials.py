@@ -1,8 +1,8 @@
 """Runs the credential plugin in a kubeconfig's `exec` section, which is how cloud providers issue tokens.
 
-The Kubernetes library has its own implementation, which does not suit a long-running process. It continues without
-credentials when the plugin fails, reports the failure only in the log, and leaves the plugin running after it has
-stopped waiting for it.
+The Kubernetes library has its own implementation, which does not suit a long-running process. When the plugin fails,
+the library only logs the failure and continues without credentials. When the library stops waiting for the plugin, it
+leaves the plugin running.
 """
 
 from __future__ import annotations

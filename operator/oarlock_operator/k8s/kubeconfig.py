@@ -1,7 +1,7 @@
 """Loads the API server's address and credentials, both for the operator's own client and for kopf's watches.
 
-Credentials expire, and cloud tokens do so within an hour. A client that receives a 401 response calls `load` again, at
-most once every `RENEW_SECONDS`. Each call reads all files again and runs the kubeconfig's `exec` plugin.
+Credentials expire, and a cloud token lasts at most an hour. After a 401 response, a client calls `load` again, at most
+once every `RENEW_SECONDS`. Each call reads all files again and runs the kubeconfig's `exec` plugin.
 """
 
 from __future__ import annotations
@@ -27,11 +27,11 @@ RENEW_SECONDS = 15.0  # longer than the timeout of a request
 
 
 class KubeconfigError(CannotStart):
-    """The API server's address or credentials could not be loaded. An operator that is already running retries."""
+    """The API server's address or credentials could not be loaded. If the operator is already running, it retries."""
 
 
 async def load() -> aio_client.Configuration:
-    """Loads the in-cluster configuration in a Pod, and a kubeconfig outside a Pod or if KUBECONFIG is set.
+    """Loads the in-cluster configuration. Outside a Pod, or if KUBECONFIG is set, it loads a kubeconfig instead.
 
     Raises KubeconfigError if the configuration is missing or unusable.
     """

@@ -1,7 +1,7 @@
 """Wakes the backup loop of a namespace when a RaftBackup or a RaftBackupSchedule in that namespace changes.
 
-Status updates do not wake the loop, because the operator writes them itself. This module keeps one record for each
-existing object.
+A status update does not wake the loop, because the operator writes the status itself. This module keeps one record for
+each existing object.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ class BackupEvents:
             self._wake(meta["namespace"])
 
     def cluster(self, raw: Mapping[str, Any], *, gone: bool = False) -> None:
-        """Handles a watch event of a RaftCluster, whose restore and final backup also run in the backup loop."""
+        """Handles a watch event of a RaftCluster. The backup loop also runs each cluster's restore and final backup."""
         if gone:
             self._known.pop(raw["metadata"]["uid"], None)
             return

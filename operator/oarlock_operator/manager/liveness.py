@@ -1,7 +1,8 @@
 """Decides when the operator must restart because it has stopped receiving watch events.
 
-kopf does not report the state of its watches. It retries a rejected watch forever, and after a watch has failed its
-shutdown can hang. So the watch requests are observed here, and the process exits when a background task ends.
+kopf does not report the state of its watches, and it retries a rejected watch forever. After a watch has failed, kopf
+can also hang during shutdown. This module therefore observes the watch requests, and makes the process exit when a
+background task ends.
 """
 
 from __future__ import annotations
@@ -66,8 +67,8 @@ class WatchHealth:
     def dead(self) -> str:
         """Returns why the operator should restart, or an empty string.
 
-        A rejected watch that has never worked in this process does not count, because another restart would not repair
-        it. An unreachable API server does not count either, because the watches resume when it is back.
+        A rejected watch does not count if it has never worked in this process, because a restart would not repair it.
+        An unreachable API server does not count either, because the watches resume when the API server is back.
         """
         for plural, watch in self._watches.items():
             if self._monotonic() - watch.requested_at > SILENT_SECONDS:
@@ -88,7 +89,7 @@ class WatchHealth:
 
 
 async def supervise(main: asyncio.Task[None], background: Collection[asyncio.Task[Any]]) -> None:
-    """Returns when `main` returns. Raises MustRestart if it fails, or if a background task ends before it."""
+    """Returns when `main` returns. Raises MustRestart if `main` fails, or if a background task ends first."""
     done, _ = await asyncio.wait({main, *background}, return_when=asyncio.FIRST_COMPLETED)
     task = main if main in done else done.pop()
     error = None if task.cancelled() else task.exception()

@@ -1,9 +1,9 @@
 """Runs one reconcile loop for each RaftCluster UID. Watch events wake the loop, which lives as long as its object.
 
-A change to the RaftCluster or to one of its Pods starts a reconcile immediately. A change to any other child object
-waits for the next reconcile, because it may result from the operator's own write, and reacting to each such write could
-keep the loop busy forever. For the same reason, only the generation, annotations and deletionTimestamp of a RaftCluster
-count as changes, and its status does not.
+A change to the RaftCluster or to one of its Pods starts a reconcile immediately. A change to any other child object is
+handled in the next regular reconcile. The operator's own write may have caused that change, and reacting to each such
+write could keep the loop busy forever. For the same reason, a change to the RaftCluster's status is ignored. Only its
+generation, annotations and deletionTimestamp are compared.
 
 Invariants:
 
@@ -25,7 +25,7 @@ from ..k8s.client import KubeError
 
 log = structlog.get_logger(__name__)
 
-PASS_SECONDS = 90.0  # a cluster's reconcile times out earlier, and then needs time to report that
+PASS_SECONDS = 90.0  # longer than a cluster reconciler's own timeout, so that it has time to report that timeout
 STALE_SECONDS = 180.0
 FIRST_RETRY_SECONDS, LAST_RETRY_SECONDS = 1.0, 30.0
 
@@ -115,7 +115,7 @@ class Loops:
     def cluster_seen(self, namespace: str, name: str, uid: str, mark: Any) -> bool:
         """Handles a watch event of an existing object, and returns True if a loop was started or woken.
 
-        `mark` contains the fields whose change should wake the loop.
+        `mark` contains selected fields of the object. The loop is woken when one of these fields changes.
         """
         key, news = (namespace, name), True
         loop = self._loops.get(key)
@@ -167,7 +167,7 @@ class Loops:
         self._on_count(len(self._loops))
 
     def _ended(self, key: tuple[str, str], loop: Loop, task: asyncio.Task[None]) -> None:
-        """Removes a loop that ended because its object is gone. A loop that died is kept and reported as stale."""
+        """Removes a loop that ended because its object is gone. A dead loop is kept and reported as stale."""
         loop.died = task.cancelled() or task.exception() is not None
         if not task.cancelled() and task.exception() is None and self._loops.get(key) is loop:
             del self._loops[key]

@@ -56,9 +56,9 @@ class EventLoopHeartbeat:
 
 
 async def until_served(kube: Kube, namespace: str) -> list[Manifest]:
-    """Waits until the API server serves RaftClusters, and returns those in `namespace`, or all if it is empty.
+    """Waits until the API server serves RaftClusters, and returns them. An empty `namespace` means all namespaces.
 
-    A watch that is started before its custom resource is served never receives events.
+    If a watch is started before its custom resource is served, it never receives events.
     """
     said = ""
     while True:
@@ -75,7 +75,7 @@ async def until_served(kube: Kube, namespace: str) -> list[Manifest]:
 
 
 async def users_served(kube: Kube) -> bool:
-    """Returns True if RaftUsers can be watched. The operator manages RaftClusters in either case."""
+    """Returns True if RaftUsers can be watched. The operator manages RaftClusters even if the result is False."""
     why = await _unserved(kube, names.USER_PLURAL, "does not watch RaftUsers for changes")
     if why:
         log.warning("raftusers_not_watched", why=why)
@@ -83,7 +83,7 @@ async def users_served(kube: Kube) -> bool:
 
 
 async def backups_served(kube: Kube) -> bool:
-    """Returns True if RaftBackups and their schedules can be watched. RaftClusters are managed in either case."""
+    """Returns True if RaftBackups and their schedules can be watched. RaftClusters are managed even if they cannot."""
     for plural in (names.BACKUP_PLURAL, names.SCHEDULE_PLURAL):
         if why := await _unserved(kube, plural, "takes no backups"):
             log.warning("raftbackups_not_watched", why=why)
@@ -94,8 +94,8 @@ async def backups_served(kube: Kube) -> bool:
 async def _unserved(kube: Kube, plural: str, otherwise: str) -> str:
     """Returns a warning if the resource is not served, or an empty string if it is.
 
-    The check is repeated for a few seconds, because CustomResourceDefinitions that are installed together are not all
-    served at the same moment. `otherwise` completes the warning with the consequence for the operator.
+    The check is repeated for a few seconds. Even if CustomResourceDefinitions are installed together, the API server
+    starts to serve them at different times. `otherwise` completes the warning with the consequence for the operator.
     """
     for _ in range(SERVED_SECONDS):
         try:
@@ -111,7 +111,10 @@ async def _unserved(kube: Kube, plural: str, otherwise: str) -> str:
 
 
 async def restart_when_served(kube: Kube, missing: Iterable[tuple[str, ...]]) -> None:
-    """Raises MustRestart once all resources of one of the `missing` groups are served. Watches are set up only once."""
+    """Raises MustRestart as soon as the API server serves every resource in one of the `missing` groups.
+
+    A restart is needed because the watches are set up only once.
+    """
     while True:
         await asyncio.sleep(SERVED_SECONDS)
         for plurals in missing:
@@ -121,17 +124,17 @@ async def restart_when_served(kube: Kube, missing: Iterable[tuple[str, ...]]) ->
 
 
 async def restart_when_hung(ended: asyncio.Event) -> None:
-    """Raises MustRestart if kopf does not return after its watches have ended, which happens after a failed watch."""
+    """Raises MustRestart if kopf hangs after its watches have ended. kopf hangs like this after a watch has failed."""
     await ended.wait()
     await asyncio.sleep(ENDING_SECONDS)
     raise MustRestart("the watches have ended; the preceding log lines have the cause")
 
 
 def take_up(clusters: Iterable[Manifest], turns: RolloutLimiter, loops: Loops) -> None:
-    """Reserves rollout slots for the clusters that a previous operator process left in a rolling update.
+    """Reserves rollout slots for the clusters that were in a rolling update when the previous operator process stopped.
 
-    This happens before any other cluster can request a slot. The loops of these clusters are started here, so that a
-    slot is also released if its RaftCluster has been deleted in the meantime.
+    This happens before any other cluster can request a slot. The loops of these clusters are also started here. If a
+    RaftCluster has been deleted in the meantime, its loop then releases the slot.
     """
     for cluster in clusters:
         meta, operation = cluster["metadata"], cluster.get("status", {}).get("operation") or {}
@@ -149,7 +152,7 @@ def end_on_signals() -> None:
 
 
 async def operate(settings: Settings) -> None:
-    """Runs the operator until SIGTERM or SIGINT. The call then returns, or is cancelled if it was still starting.
+    """Runs the operator until SIGTERM or SIGINT. If the signal arrives during startup, the call is cancelled.
 
     Raises CannotStart or MustRestart. After MustRestart, kopf may have left tasks that cannot be cancelled.
     """

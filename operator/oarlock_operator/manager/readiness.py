@@ -1,8 +1,8 @@
 """Reports the operator as ready while it can list RaftClusters from the API server.
 
 The check repeats one small, dedicated request. The operator's other requests are not a usable signal, because some of
-them fail in normal operation, for example when it may not read Nodes or when an object does not exist. A single failed
-check does not make the operator unready.
+them fail in normal operation. For example, an object may not exist, or the operator may lack permission to read Nodes.
+A single failed check does not make the operator unready.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ class Readiness:
         self._ready = -math.inf
 
     async def run(self, ask: Callable[[], Awaitable[str]]) -> None:
-        """Calls `ask` periodically. It returns why RaftClusters cannot be listed, or an empty string if they can."""
+        """Calls `ask` periodically. `ask` returns why RaftClusters cannot be listed, or an empty string if they can."""
         while True:
             why = await ask()
             self.note(why)
@@ -35,5 +35,5 @@ class Readiness:
         self._why = why or SILENCE
 
     def unready(self) -> str:
-        """Returns why the operator is not ready, or an empty string. It works from any thread, without the loop."""
+        """Returns why the operator is not ready, or an empty string. It is thread-safe and needs no event loop."""
         return self._why if self._monotonic() - self._ready > UNREADY_SECONDS else ""

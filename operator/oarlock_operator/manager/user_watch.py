@@ -1,7 +1,9 @@
-"""Wakes the loop of the RaftCluster that a changed RaftUser refers to, and of the one that it referred to before.
+"""Wakes the loop of a RaftCluster when one of its RaftUsers changes.
 
-Status updates do not wake a loop, because the operator writes them itself. This module keeps one record for each
-existing RaftUser.
+If the RaftUser referred to a different RaftCluster before the change, the loop of that RaftCluster is woken too.
+
+A status update does not wake a loop, because the operator writes the status itself. This module keeps one record for
+each existing RaftUser.
 """
 
 from __future__ import annotations

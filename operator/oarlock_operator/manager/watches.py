@@ -2,10 +2,10 @@
 
 These features of kopf are deliberately not used:
 
-* Daemons, because after a restart they never start for a terminating object, and their cleanup is cut short.
+* Daemons, because kopf cuts their cleanup short. After a restart, kopf also starts no daemon for a terminating object.
 * Change detection, because it would write annotations to every object.
 * Peering, because it pauses the operator based on clock times.
-* Its finalizer.
+* kopf's finalizer.
 """
 
 from __future__ import annotations
@@ -150,10 +150,11 @@ async def run_watches(
 ) -> None:
     """Watches `namespace`, or all namespaces if it is empty, until SIGTERM or SIGINT.
 
-    Call this only after RaftClusters are served, because a watch that is started earlier never receives events.
+    Call this only after the API server serves RaftClusters. If a watch is started earlier, it never receives events.
 
     `users` enables the watch of RaftUsers. `backups` runs the backup loops, and is None if the backup resources are not
-    served. `watches` records each watch request. `waiting` runs the single loop for RaftUsers that no cluster serves.
+    served. `watches` records each watch request. `waiting` runs a single loop for all RaftUsers that no cluster's loop
+    handles.
     """
     logging.getLogger("kopf.objects").setLevel(logging.WARNING)  # at INFO, kopf logs every successful handler call
     where: dict[str, Any] = {"namespaces": [namespace]} if namespace else {"clusterwide": True}

@@ -60,7 +60,7 @@ _OPERATIONS = {
 
 
 def activity(decision: Decision) -> str:
-    """Returns what the operator does for this decision, as the subject of a sentence."""
+    """Describes the operator's activity for this decision, as a phrase that can be the subject of a sentence."""
     return _ACTIONS.get(type(decision), _OTHER)[1]
 
 
@@ -71,7 +71,7 @@ def operation(running: OperationStatus) -> str:
 
 
 def reason(action: Action) -> str:
-    """Returns the reason of the condition Progressing while no operation is recorded."""
+    """Returns the reason for the Progressing condition. It applies only if no operation is recorded in the status."""
     if isinstance(action, WriteOperation) and action.operation is not None:
         return action.operation.type
     if isinstance(action, WriteLatch) and action.latch.recovered_from:

@@ -24,7 +24,7 @@ class WriteLatch:
 
 @dataclass(frozen=True, slots=True)
 class Bootstrap:
-    """Ask the seed (the first member) to bootstrap the cluster, after `status.bootstrap` is written and read back."""
+    """Ask the seed (the first member) to bootstrap the cluster. `status.bootstrap` is written and read back first."""
 
     pod: Pod
     latch: BootstrapStatus
@@ -76,7 +76,7 @@ class Wake:
 
 @dataclass(frozen=True, slots=True)
 class Configure:
-    """Change the membership, with a compare-and-set on the configuration that the change was planned from."""
+    """Change the membership, provided that the configuration has not changed since this action was planned."""
 
     leader: Pod
     voters: tuple[MemberModel, ...]
@@ -158,7 +158,7 @@ class TakeSnapshot:
     node_id: str
     request: str  # the value of the annotation that requested the snapshot, or empty
     why: str
-    calm: Wait  # the decision that the condition Progressing reports in the meantime
+    calm: Wait  # the `Wait` decision that the Progressing condition keeps reporting during this action
 
 
 @dataclass(frozen=True, slots=True)
@@ -172,7 +172,7 @@ class KeepRights:
 
 @dataclass(frozen=True, slots=True)
 class Wait:
-    """Take no action, for the given reason. `blocked` is True if the situation does not resolve without a user."""
+    """Take no action, for the given reason. `blocked` is True if a user must act to resolve the situation."""
 
     reason: str  # a condition reason, in CamelCase
     message: str  # one or more complete sentences

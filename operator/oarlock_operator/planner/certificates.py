@@ -1,11 +1,11 @@
-"""Plans the certificate that all members of a cluster share, and its CA. Pure; `controller/act.py` generates the keys.
+"""Plans the members' shared certificate and its CA. This module is pure, and `controller/act.py` generates the keys.
 
 * The certificate is always stored in a Secret that the operator manages, even if another issuer signed the certificate.
   This lets the operator change the trusted CAs before it changes the certificate.
 * A new CA is first published alongside the old CA. The new CA starts signing once every member trusts it and it has
-  been published for a day. The day is for applications, which cannot report which CAs they trust. The old CA's key is
-  already gone during this period, but the certificates that the old CA signed remain valid.
-* An old CA stays trusted until the last certificate that it signed has expired.
+  been published for a day. The one-day delay is for applications, because they cannot report which CAs they trust. The
+  old CA's key is already gone during this period, but its existing certificates remain valid.
+* An old CA stays trusted until all of its certificates have expired.
 """
 
 from __future__ import annotations
@@ -30,8 +30,8 @@ from ..state.tls_stage import TlsStage
 CA_DAYS, AUTHORITY_ENDS = 3 * 365, timedelta(days=365)
 DAYS, ENDS = 90, timedelta(days=30)  # a certificate's lifetime, and how long before expiry it is renewed
 MISSING = "CertificateMissing"
-SOON = timedelta(days=14)  # A certificate this close to expiry is reported, because it should have been renewed.
-# This close to expiry, a certificate is replaced without waiting until the new CA is trusted. For a short-lived
+SOON = timedelta(days=14)  # If a certificate expires this soon, its renewal is overdue and the status reports it.
+# If a certificate expires this soon, it is replaced even if the new CA is not trusted yet. For a short-lived
 # certificate, the threshold is a sixth of its lifetime instead.
 LAST_MOMENT = timedelta(days=2)
 NAMED_PODS = 9  # the largest `spec.replicas`
@@ -70,7 +70,7 @@ class WriteCertificate:
 
 @dataclass(frozen=True, slots=True)
 class _Issuer:
-    """The CA that should sign the members' certificate. `given` is a certificate that an external issuer signed."""
+    """The CA that should sign the members' certificate. `given` is a certificate from an external issuer."""
 
     id: str
     authorities: bytes
@@ -115,8 +115,8 @@ def next_step(world: ObservedState) -> MakeCa | WriteCertificate | None:
         pair = shown
     if taken_up:
         signed_by, old_until = issuer.id, before.until
-    # The old CA stays trusted while the new CA is not signing yet, because the old CA signed the certificate in use.
-    # If `old_until` has passed in that situation, it was recorded for an even earlier CA.
+    # Until the new CA starts signing, the old CA stays trusted because it signed the current certificate. If
+    # `old_until` has already passed at that point, it refers to an even earlier CA.
     keeps = waits or old_until is None or now < old_until
     authorities = _together(issuer.authorities, _authorities(live) if keeps else b"", now)
     if not new and not taken_up and authorities == _authorities(live):
@@ -127,12 +127,12 @@ def next_step(world: ObservedState) -> MakeCa | WriteCertificate | None:
 
 
 def hosts(cluster: Cluster) -> tuple[str, ...]:
-    """Returns all names that peers, clients and `kubectl port-forward` use to reach the members."""
+    """Returns every host name under which peers, clients or `kubectl port-forward` reach the members."""
     name, space, peers = cluster.name, cluster.namespace, f"*.{names.peers_service(cluster.name)}"
     places = ("", f".{space}", f".{space}.svc", f".{space}.svc.cluster.local")
     further = cluster.spec.tls.alternative_names if cluster.spec.tls is not None else ()
     own = (f"{one}{place}" for one in (name, peers) for place in places)
-    # OpenSSL ignores a wildcard that has only one label after it, so these short names are listed one by one.
+    # OpenSSL ignores a wildcard if only one label follows it, so these short names are listed one by one.
     short = (peers.replace("*", names.pod(name, ordinal)) for ordinal in range(NAMED_PODS))
     return tuple(dict.fromkeys((*own, *short, "localhost", "127.0.0.1", "::1", *map(_written, further))))
 
@@ -191,7 +191,7 @@ def trouble(world: ObservedState) -> tuple[str, str] | None:
 
 
 def _authority_due(world: ObservedState, live: Manifest | None, now: datetime) -> MakeCa | None:
-    """Returns a step that generates a CA if one is due. A rotation waits until the previous one has finished."""
+    """Returns a step that generates a CA, if a new CA is due. A rotation waits until the previous rotation is done."""
     cluster = world.cluster
     if cluster.spec.tls is not None and cluster.spec.tls.secret_name:
         return None
@@ -205,8 +205,8 @@ def _authority_due(world: ObservedState, live: Manifest | None, now: datetime) -
     if live is None:
         return None
     if _annotation(live, SIGNED_BY) != shown.id:
-        # If the operator's CA was published earlier but has since left the trust bundle, it is replaced. Reusing it
-        # would skip the day that applications get to trust it again.
+        # The operator's CA is replaced if it was published earlier and has since left the trust bundle. If the CA were
+        # reused, applications would not get a day to trust it again.
         since, forgotten = _time(_annotation(secret, SINCE)), shown.id not in _ids(_authorities(live))
         return MakeCa(secret, asked) if forgotten and since and now - since >= PUBLISHED else None
     return MakeCa(secret, asked) if asked not in ("", done) or shown.until - now < AUTHORITY_ENDS else None
@@ -244,7 +244,7 @@ def _unfit(world: ObservedState) -> str:
         return f"has an unusable CA file: {why}"
     if not (authorities := _given_authorities(world)):
         if _authorities(secret):
-            return "has a ca.crt whose certificates have all expired or are damaged"
+            return "has a ca.crt in which every certificate has expired or is damaged"
         return (
             "has no ca.crt, which the members need to verify each other. With cert-manager, use an issuer that "
             "provides its CA certificate"
@@ -260,8 +260,8 @@ def _unfit(world: ObservedState) -> str:
     if (start - CLOCK_SKEW).timestamp() > world.now:
         return f"holds a certificate that is not yet valid: it starts at {start:%Y-%m-%d %H:%M} UTC"
     missing = missing_usages(pair.certificate)
-    # A cluster with one member needs no clientAuth. However, if the certificate in use has that usage, the member does
-    # not load a replacement without it.
+    # A cluster with one member does not need the clientAuth usage. However, if the current certificate has clientAuth,
+    # the member loads a replacement only if the replacement has clientAuth too.
     in_use = pair_of(world.certificate)
     as_client = len(pods) > 1 or (in_use is not None and not missing_usages(in_use.certificate))
     if "serverAuth" in missing or (missing and as_client):
@@ -282,7 +282,7 @@ def _unfit_chain(pair: KeyPair, authorities: bytes, now: float, *, as_client: bo
 
 
 def _expiry(pair: KeyPair, authorities: bytes) -> datetime | None:
-    """Returns until when these CAs can verify the certificate, or None if they cannot."""
+    """Returns the time until which these CAs can verify the certificate, or None if they cannot verify it at all."""
     try:
         return chain_expiry(pair.certificate, authorities)
     except ValueError:
@@ -309,7 +309,10 @@ def _given_authorities(world: ObservedState) -> bytes:
 
 
 def _urgent(shown: KeyPair, authorities: bytes, now: datetime) -> bool:
-    """Returns whether the certificate in use, or its CA, expires too soon to wait until a new CA is trusted."""
+    """Returns True if the current certificate or its CA is about to expire.
+
+    The operator then cannot wait for a new CA to be trusted.
+    """
     until = _expiry(shown, authorities)
     if until is None:
         return True
@@ -322,7 +325,7 @@ def _trusted(world: ObservedState, issuer: _Issuer, now: datetime) -> bool:
     """Returns True if the members may start presenting a certificate from a new CA.
 
     Every member must report that it trusts the CA. If the operator created the CA, applications must also have had time
-    to trust it, unless a user has confirmed with an annotation that they already do.
+    to trust it. A user can skip that delay by confirming in an annotation that the applications trust the CA.
     """
     ids = set(issuer.id.split(","))
     for seen in world.seen:

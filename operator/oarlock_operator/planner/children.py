@@ -1,12 +1,12 @@
 """Plans the writes that bring the child objects to their desired state. Pure; `controller/act.py` performs them.
 
 An object is applied only if it differs from its desired manifest, so an idle cluster causes no writes. A live object
-matches if it contains every desired field and carries the hash of the desired manifest. It may also have defaults from
-the API server. The hash detects fields that were removed from the manifest.
+matches if it contains every desired field and carries the hash of the desired manifest. The live object may also have
+defaults from the API server. The hash detects fields that were removed from the manifest.
 
-An object that has a child's name but does not belong to this RaftCluster is never changed. The exception is an object
-that has no owner and that an operator created for a RaftCluster of the same name. Such an object was left behind by
-`--cascade=orphan`, and the operator adopts it.
+An object may have the name of a child without belonging to this RaftCluster. Such an object is never changed, with one
+exception: the operator adopts an object that was left behind by `--cascade=orphan`. That object has no owner, and an
+operator created it for a RaftCluster of the same name.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ from .secret_lifecycle import ReplaceSecret, ReplaceToken
 class Apply:
     """Apply a manifest. If `optional` is set, a failure is reported but does not block other steps.
 
-    For example, a storage class that cannot expand volumes must not block a repair.
+    For example, a repair must not be blocked because the storage class cannot expand volumes.
     """
 
     manifest: Manifest
@@ -84,7 +84,7 @@ def taken(world: ObservedState) -> list[str]:
 
 
 def _put_back(world: ObservedState, key: str, live: Manifest) -> bool:
-    """Returns True if this is the admin Secret, and a user has recreated it for Pods that are running."""
+    """Returns True if this is the admin Secret, and a user has recreated it while Pods are running."""
     admin = key == f"Secret/{names.admin_secret(world.cluster.name)}"
     running = any(pod.started for pod in world.pods)
     return (
@@ -96,10 +96,10 @@ def _put_back(world: ObservedState, key: str, live: Manifest) -> bool:
 
 
 def ensure(world: ObservedState, diagnosis: Diagnosis) -> list[ChildStep]:
-    """Returns the steps for the child objects in order. There are none while the cluster is paused or being deleted.
+    """Returns the steps for the child objects in order. The list is empty while the cluster is paused or being deleted.
 
-    There are also none for a new cluster if an unrelated object has the name of one of its children. An existing
-    cluster in that situation still has its other children reconciled, most importantly its PodDisruptionBudget.
+    For a new cluster, the list is also empty if an unrelated object has the name of one of the children. For an
+    existing cluster with such a conflict, the other children are still reconciled, above all the PodDisruptionBudget.
     """
     latch = world.cluster.status.bootstrap
     new = not diagnosis.initialised and not (latch is not None and latch.cluster_id)
@@ -156,7 +156,7 @@ def _steps(world: ObservedState, diagnosis: Diagnosis) -> Iterator[ChildStep]:
 def _restarted(world: ObservedState, pods: Iterable[Pod]) -> Iterator[ChildStep]:
     """Yields steps that delete the Pods of a copied cluster.
 
-    A Pod whose init container is still running is skipped, because that container may be restoring the volume.
+    A Pod is skipped while its init container is still running, because that container may be restoring the volume.
     """
     for pod in pods:
         if not (pod.terminating or pod.initializing):
@@ -165,7 +165,7 @@ def _restarted(world: ObservedState, pods: Iterable[Pod]) -> Iterator[ChildStep]
 
 
 def _unwanted_services(world: ObservedState) -> Iterator[ChildStep]:
-    """Yields steps that delete the per-Pod Services of removed Pods, or all of them if the spec requests none."""
+    """Yields steps that delete the per-Pod Services of removed Pods. If the spec requests none, all are deleted."""
     wanted = {one["metadata"]["name"] for one in services.pod_services(world.cluster, places(world))}
     for key, live in world.children.items():
         kind, _, name = key.partition("/")
@@ -177,7 +177,7 @@ def _unwanted_services(world: ObservedState) -> Iterator[ChildStep]:
 def _claim(world: ObservedState, diagnosis: Diagnosis, volume: Volume) -> Iterator[ChildStep]:
     """Yields steps that annotate a PVC with the node ID of its member, and that expand the PVC.
 
-    The annotation is written before the member can store data, so a PVC without the annotation has never held data.
+    The annotation is written before the member can store data. If a PVC lacks the annotation, it has never held data.
     """
     coming = _coming(world, diagnosis, volume)
     member = coming or _member_on(world, diagnosis, volume)
@@ -185,7 +185,7 @@ def _claim(world: ObservedState, diagnosis: Diagnosis, volume: Volume) -> Iterat
     if (manifest := pvc.marked(world.cluster, volume, member, new=new)) is not None:
         yield Apply(manifest, optional=not coming)
     if differs(world, volume) and _has_room(world, diagnosis, volume):
-        return  # The PVC will be replaced by one of the requested size, and its class may not support expansion.
+        return  # The PVC's class may not support expansion, and its replacement will have the requested size anyway.
     if _needed(world, diagnosis, volume) and (manifest := pvc.grown(world.cluster, volume, member, new=new)):
         yield Apply(manifest, optional=True)
 
@@ -193,7 +193,7 @@ def _claim(world: ObservedState, diagnosis: Diagnosis, volume: Volume) -> Iterat
 def _needed(world: ObservedState, diagnosis: Diagnosis, volume: Volume) -> bool:
     """Returns True if the volume must have the requested size. A retained volume grows when it is used again.
 
-    The volume of a leaving member grows only if it is short of space, since a full disk could block the scale-in.
+    If a member is leaving, its volume grows only when it is short of space. A full disk could block the scale-in.
     """
     seen = world.at(volume.ordinal)
     short = seen is not None and seen.status is not None and seen.status.storage.low_on_space
@@ -227,8 +227,8 @@ def _coming(world: ObservedState, diagnosis: Diagnosis, volume: Volume) -> str:
 def _secrets(world: ObservedState) -> Iterator[ChildStep]:
     """Yields the steps for the admin Secret and its copy.
 
-    A new token is never generated while Pods are running with the old token. The Secret is restored from its copy, or
-    the status asks a user to recreate it.
+    A new token is never generated while Pods are running with the old token. Instead, the Secret is restored from its
+    copy. If that is not possible, the status asks a user to recreate the Secret.
     """
     cluster = world.cluster
     live = world.children.get(f"Secret/{names.admin_secret(cluster.name)}")
@@ -274,19 +274,19 @@ def _certificates(world: ObservedState, diagnosis: Diagnosis) -> Iterator[ChildS
 
 
 def _renewed(world: ObservedState, diagnosis: Diagnosis) -> Iterator[ChildStep]:
-    """Yields a step that deletes the StatefulSet without its Pods, so that its immutable PVC template can be replaced.
+    """Yields a step that deletes the StatefulSet in order to replace its immutable PVC template. The Pods are kept.
 
     No Pod restarts, because a Pod's revision is a hash of the Pod template only. The step waits until every PVC has
     been expanded, no operation is in progress, and all voters are participating.
     """
     live, cluster = world.statefulset, world.cluster
-    # A cluster that awaits its final backup is managed only while its StatefulSet exists, so the StatefulSet must stay.
+    # While a cluster awaits its final backup, the StatefulSet must stay. Without it, the cluster would not be managed.
     if cluster.ending or taken(world):
         return
     if live is None or "deletionTimestamp" in live["metadata"] or diagnosis.verdict is not ClusterHealth.HEALTHY:
         return
     operation = cluster.status.operation
-    # A storage class change does not block this step, because a user may request yet another class during the change.
+    # A storage class change in progress does not block this step, because a user may request a third class meanwhile.
     under_way = operation is not None and operation.type != "ChangeStorageClass"
     busy = under_way or not diagnosis.confirmed or diagnosis.losses
     pods = [pod for pod in world.pods if not pod.terminating]
@@ -309,7 +309,7 @@ def _budget(world: ObservedState, diagnosis: Diagnosis) -> Iterator[ChildStep]:
             yield DeleteChild(live)
         return
     if diagnosis.configuration is None or (diagnosis.leader is None and live is not None):
-        return  # Without a leader, there is no better information than the existing budget.
+        return  # Without a leader, the membership is uncertain, so the existing budget is kept.
     available = pdb.min_available(diagnosis.configuration, len(joining(world, diagnosis)[1]))
     if available and blocked_claims(world, diagnosis):
         # Allow no evictions, because a terminating PVC might keep an evicted Pod from being recreated.

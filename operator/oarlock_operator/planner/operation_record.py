@@ -1,9 +1,9 @@
 """Maintains `status.operation`, which records the one operation that is in progress. Pure.
 
-An operation that takes several steps or is destructive is recorded, and read back, before its first action. The record
-does not drive the plan, because each reconcile plans again from the observed state. The record is cleared once the
-cluster matches its spec, even if the operation was abandoned. A more urgent operation overwrites the record, and the
-displaced operation is planned again later.
+If an operation takes several steps or is destructive, the operator records it and reads the record back before the
+first action. The record does not drive the plan, because each reconcile plans again from the observed state. The record
+is cleared once the cluster matches its spec, even if the operation was abandoned. A more urgent operation overwrites
+the record, and the displaced operation is planned again later.
 """
 
 from __future__ import annotations
@@ -35,7 +35,10 @@ DONE = ("Idle", "RolledBack", "TemplateRefused", "CertificateMissing")
 
 
 def with_operation_record(world: ObservedState, diagnosis: Diagnosis, decision: Decision) -> Decision:
-    """Returns the decision, or a write of `status.operation` if an operation must first be recorded or has finished."""
+    """Returns the decision, unless `status.operation` must be written first.
+
+    That write is returned instead if an operation is about to start or has finished.
+    """
     current, version = world.cluster.status.operation, world.cluster.resource_version
     if isinstance(decision, Wait) and decision.reason in DONE:
         if current is None or not _settled(world, diagnosis):
@@ -54,7 +57,7 @@ def with_operation_record(world: ObservedState, diagnosis: Diagnosis, decision: 
 def _goal(world: ObservedState, diagnosis: Diagnosis, decision: Decision) -> Goal | None:
     """Returns the operation that the decision belongs to.
 
-    Returns None if the decision needs no record, or if the rule that made the decision records the operation itself.
+    Returns None if the decision needs no record. Also returns None if the deciding rule records the operation itself.
     """
     goal = _goal_alone(world, diagnosis, decision)
     if goal is not None and goal[0] in OF_CLASS and changing(world):
@@ -116,7 +119,7 @@ def _part_of(current: OperationStatus, goal: Goal) -> bool:
         case "Bootstrap":
             return type_ in ("Bootstrap", "ScaleOut")
         case "ScaleOut":
-            return type_ == "ResetMember"  # A leftover disk is reset before its member joins.
+            return type_ == "ResetMember"  # If a disk has leftover data, it is reset before its member joins.
         case "ScaleIn":
             return type_ == "DeleteVolume"
         case "Replace":

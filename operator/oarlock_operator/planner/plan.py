@@ -2,28 +2,29 @@
 
 The rules run in this order:
 
-1. A cluster that is being deleted is left to garbage collection. The operator also leaves a cluster alone if it is
+1. If a cluster is being deleted, it is left to garbage collection. The operator also leaves a cluster alone if it is
    paused or hibernated, or if its admin token is missing. If a user has requested a quorum recovery, nothing else
    happens until the cluster has a leader again.
 2. If the members report different cluster IDs, a user must choose between them. Otherwise, Pods with an outdated
-   template are recreated if their members are not participating. This needs no quorum, and may restore the quorum.
-3. A copy of a cluster, or a cluster on restored volumes, waits until a user requests a recovery. A cluster that does
-   not exist yet is bootstrapped or adopted.
+   template are recreated if their members are not participating. Recreating them needs no quorum, and may restore it.
+3. If the cluster is a copy or runs on restored volumes, the operator waits until a user requests a recovery. If the
+   cluster does not exist yet, the operator bootstraps it or adopts the cluster on the volumes.
 4. The remaining rules require a leader that has proven its quorum by completing a barrier (a linearizable read).
-5. They also wait while a membership change is uncommitted. The log serializes changes, and the precondition
-   `if_config` would make a second change fail anyway.
-6. Before the cluster grows, lost members are removed and disks with leftover data are reset, because the quorum may
-   depend on these repairs.
+5. The remaining rules also wait while a membership change is uncommitted. The log serializes changes, and the
+   precondition `if_config` would make a second change fail anyway.
+6. Before the cluster grows, lost members are removed and disks with leftover data are reset. The quorum may depend on
+   these repairs.
 7. While members have diverged and the correct state is unknown, no action may copy or remove a member's state.
-8. Members are added before others are removed, so that a member's replacement has joined before another member leaves.
+8. Members are added before others are removed. One member's replacement has therefore joined before the next member
+   leaves.
 9. The volumes of removed members are deleted.
 10. During a storage class change, the next member gets a new volume.
 11. During a migration to or from TLS, the members' URLs are changed.
-12. The rolling update of participating members runs when none of the rules above has work to do.
+12. If none of the rules above has work to do, the rolling update restarts the participating members.
 13. The admin token is rotated.
 
-Whenever the result of these rules is a `Wait`, authentication is reconciled, because a Pod that cannot start must not
-delay the revocation of a token.
+Authentication is reconciled whenever these rules return a `Wait`. A token is therefore revoked without delay, even if a
+Pod cannot start.
 """
 
 from __future__ import annotations
@@ -51,7 +52,7 @@ from .rules.tls import readdress, uncertified
 from .rules.volume_replacement import drop_volumes, renew_disks
 from .rules.wait_for_detach import await_request
 
-# The reasons of `Wait` decisions during which no member is being changed, so that snapshots may be taken.
+# If a `Wait` has one of these reasons, no member is being changed, so snapshots may be taken.
 CALM = (
     "Idle",
     "RolledBack",

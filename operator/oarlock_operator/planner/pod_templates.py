@@ -3,10 +3,11 @@
 Invariants:
 
 * A new template is written to the StatefulSet only after its rolling update has been recorded in `status.operation`.
-  Until then, a Pod that is recreated for any reason gets the old template.
-* A template change during hibernation also waits. The cluster resumes with its old template, and is then updated Pod
-  by Pod.
-* If the first updated member fails to start, its template is not retried until the spec has requested a different one.
+  Until then, any recreated Pod gets the old template.
+* If the template changes during hibernation, the change is postponed. The cluster resumes with its old template, and is
+  then updated Pod by Pod.
+* If the first updated member fails to start, its template is marked as failed. That template is not retried until the
+  spec has requested a different template in between.
 * `updateRevision` is trusted only after the StatefulSet controller has observed the current generation.
 """
 
@@ -28,7 +29,7 @@ def rendered(world: ObservedState) -> Template:
 
 
 def failed(world: ObservedState) -> bool:
-    """Returns True if the template that the spec requests has failed, and there is a good template to roll back to."""
+    """Returns True if the spec requests a failed template, and there is a good template to roll back to."""
     rollout = world.cluster.status.rollout
     return rollout is not None and bool(rollout.good_hash) and rollout.failed_hash == rendered(world).hash
 
@@ -110,7 +111,10 @@ def refusal(world: ObservedState) -> str:
 
 
 def given_up(world: ObservedState, pod: Pod) -> bool:
-    """Returns True if this outdated Pod uses the failed template. Every revision except the last good one counts."""
+    """Returns True if this outdated Pod uses the failed template.
+
+    Every revision except the last good revision is treated as the failed template.
+    """
     latch = world.cluster.status.rollout
     return latch is not None and failed(world) and pod.revision != latch.revision
 
@@ -139,6 +143,6 @@ def of_revision(revision: Manifest) -> Manifest:
 
 
 def _as_applied(body: Manifest) -> Manifest:
-    """Returns the template without `creationTimestamp`, which older API servers add but clients may not apply."""
+    """Returns the template without `creationTimestamp`. Older API servers add it, but clients may not apply it."""
     meta = {key: value for key, value in body.get("metadata", {}).items() if key != "creationTimestamp"}
     return {**body, "metadata": meta}

@@ -1,7 +1,7 @@
 """Takes over the fields of a child object that a backup tool created. Pure.
 
-Server-side apply removes a field only if no other manager owns that field. A tool that restores a StatefulSet owns all
-of the StatefulSet's fields, so the operator could never remove an environment variable or a volume mount. Labels and
+Server-side apply removes a field only if no other manager owns that field. When a tool restores a StatefulSet, the tool
+owns all of its fields. The operator could then never remove an environment variable or a volume mount. Labels and
 annotations are not taken over, because the operator would then remove the labels and annotations that users added.
 """
 

@@ -15,7 +15,7 @@ from .certificates import MakeCa, WriteCertificate, next_step
 
 @dataclass(frozen=True, slots=True)
 class ReplaceToken:
-    """Write a new random token to the admin Secret and its copy. Unlike a rotation, this keeps no old token valid."""
+    """Write a new random token to the admin Secret and its copy. Unlike in a rotation, the old token is not kept."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,8 +28,8 @@ class ReplaceSecret:
 def uninherited(world: ObservedState, diagnosis: Diagnosis) -> list[ReplaceToken | MakeCa | WriteCertificate]:
     """Returns the next steps to replace credentials that were copied from another cluster.
 
-    A cluster that has a leader is not a copy. If such a cluster has another cluster's Secrets, a user put them there on
-    purpose, so they are kept.
+    If a cluster has a leader, it is not a copy. Such a cluster keeps any Secrets from another cluster, because a user
+    must have put them there on purpose.
     """
     if diagnosis.leader is not None:
         return []
@@ -52,7 +52,8 @@ def uninherited(world: ObservedState, diagnosis: Diagnosis) -> list[ReplaceToken
 def amended(world: ObservedState, diagnosis: Diagnosis, name: str, *, like_volumes: bool) -> Iterator[ReplaceSecret]:
     """Yields a step that annotates a Secret with the cluster's scope, once the configuration is confirmed.
 
-    With `like_volumes`, the step also sets the Secret's owner, so that the Secret is deleted only when the volumes are.
+    With `like_volumes`, the step also sets the Secret's owner. The Secret is then deleted only together with the
+    volumes.
     No step is yielded if the Secret needs no change.
     """
     live, cluster = copies.our_secret(world, name), world.cluster

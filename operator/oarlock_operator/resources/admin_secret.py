@@ -1,7 +1,7 @@
 """Builds the Secrets `<name>-admin` and `<name>-admin-copy`, which hold the admin token for the peer port (2380).
 
-* Requests use the key `token`. During a rotation, members also accept `next` or `previous`. Each key is mounted as a
-  file in the Pods.
+* The key `token` holds the token that is sent with requests. During a rotation, members also accept `next` or
+  `previous`. Each key is mounted as a file in the Pods.
 * The token must be kept for as long as Pods use it. Generating a different token would lock the operator out.
 * The copy has no labels, so it survives when a tool deletes the admin Secret with a label selector.
 """
@@ -39,7 +39,7 @@ def copy_of(cluster: Cluster, live: Manifest) -> Manifest:
 
 
 def is_copy(live: Manifest | None) -> bool:
-    """Returns True if an operator created this Secret, as opposed to an unrelated Secret with the copy's name."""
+    """Returns True if an operator created this Secret. An unrelated Secret may have the same name as the copy."""
     return live is not None and names.DESIRED_ANNOTATION in live["metadata"].get("annotations", {})
 
 
@@ -57,7 +57,7 @@ def with_tokens(live: Manifest, tokens: Mapping[str, str], request: str) -> Mani
 
 
 def tokens_in(live: Manifest | None) -> dict[str, str]:
-    """Returns the tokens by key, decoded as the members decode them. Tokens that members would reject are omitted."""
+    """Returns the tokens by key, decoded as the members decode them. A token is omitted if members would reject it."""
     found = {}
     for key in (TOKEN, NEXT, PREVIOUS):
         try:

@@ -2,10 +2,10 @@
 
 * The Secret `<name>-certificate` is mounted in the members' Pods. It has tls.crt, tls.key, and all trusted CAs in
   ca.crt.
-* The Secret `<name>-authority` has the key of the CA that the operator manages. It is not mounted in any Pod.
+* The Secret `<name>-authority` has the private key of the operator's CA. This Secret is not mounted in any Pod.
 * The ConfigMap `<name>-ca` publishes only ca.crt, for applications.
 
-Both Secrets are kept for as long as the volumes are, so that applications still trust a recreated RaftCluster.
+Both Secrets are kept for as long as the volumes exist, so that applications still trust a recreated RaftCluster.
 """
 
 from __future__ import annotations

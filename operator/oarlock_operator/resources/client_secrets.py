@@ -3,12 +3,12 @@
 In this module, a `user` of None stands for the administrator.
 
 * Only the function `login` determines the content of these Secrets.
-* The operator generates a token only once. If someone writes a different token with the same token name into the
-  Secret, the operator registers that token with the members.
-* The operator manages a Secret that the matching RaftCluster or RaftUser owns. It also manages a Secret that has no
+* The operator generates a token only once. Someone may replace the token in the Secret with a different token of the
+  same name. The operator then registers the new token with the members.
+* The operator manages a Secret if the matching RaftCluster or RaftUser owns it. It also manages a Secret that has no
   owner and contains a token with the expected name.
-* A Secret that was copied from another namespace is managed too. The operator replaces the token in that Secret,
-  because the original cluster still accepts the copied token.
+* If a Secret was copied from another namespace, the operator manages it too. The operator replaces the token in that
+  Secret, because the original cluster still accepts the copied token.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ SHORTEST_SECRET = 32  # characters
 def login(world: ObservedState, token: str) -> dict[str, str]:
     """Returns the Secret's data, which is everything that a client needs.
 
-    The endpoint uses https only if every Pod serves TLS, so that it also works during a migration to or from TLS.
+    The endpoint uses https only if every Pod serves TLS. The endpoint therefore also works during a TLS migration.
     """
     cluster, stages = world.cluster, {pod.tls_stage for pod in world.pods}
     comes, goes = of_spec(cluster.spec.tls) is not TlsStage.PLAIN, TlsStage.REQUIRED in stages
@@ -72,7 +72,7 @@ def token_in(live: Manifest | None, user: User | None) -> str:
 
 
 def is_copy(live: Manifest | None, user: User | None) -> bool:
-    """Returns True if this Secret has no owner and was copied from one that the operator made in another namespace."""
+    """Returns True if this Secret has no owner and is a copy of a client Secret from another namespace."""
     meta = (live or {}).get("metadata", {})
     if live is None or meta.get("ownerReferences") or names.DESIRED_ANNOTATION not in (meta.get("annotations") or {}):
         return False
@@ -93,7 +93,7 @@ def detached(live: Manifest, cluster: Key, token: str) -> Manifest:
 
 
 def kept_token(live: Manifest | None, user: User | None) -> str:
-    """Returns the token that a rewritten Secret keeps, or an empty string if it needs a new one."""
+    """Returns the token to keep when the Secret is rewritten, or an empty string if a new token is needed."""
     return "" if is_copy(live, user) else token_in(live, user)
 
 

@@ -1,7 +1,7 @@
 """Builds the metadata that all child objects share, and compares live objects with their desired manifests.
 
-Each manifest carries its own hash as an annotation. The hash reveals when the operator has stopped setting a field,
-which a field-by-field comparison with the live object cannot detect.
+Each manifest carries its own hash as an annotation. The hash reveals when the operator has stopped setting a field. A
+field-by-field comparison with the live object could not detect that.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ def marked(manifest: Manifest) -> Manifest:
 
 
 def orphaned(manifest: Manifest, cluster: Cluster) -> bool:
-    """Returns True if an operator created this object and it has no owner, as after `--cascade=orphan`."""
+    """Returns True if this object was created by an operator and has no owner, as after `--cascade=orphan`."""
     meta = manifest["metadata"]
     return not meta.get("ownerReferences") and names.DESIRED_ANNOTATION in meta.get("annotations", {})
 
@@ -65,8 +65,8 @@ def deletes_volumes(cluster: Cluster) -> bool:
 def covers(live: Any, wanted: Any) -> bool:
     """Returns True if the live object contains everything in `wanted`.
 
-    Extra keys are ignored, because the API server adds defaults. A missing key matches a wanted value that is empty, 0
-    or false, because the API server omits many such values. Lists must match item by item.
+    Extra keys are ignored, because the API server adds defaults. If a wanted value is empty, 0 or false, its key may be
+    missing, because the API server omits many such values. Lists must match item by item.
     """
     if isinstance(wanted, dict):
         return isinstance(live, dict) and all(

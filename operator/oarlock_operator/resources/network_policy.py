@@ -3,8 +3,8 @@
 * The client port (2379) is open to every source, because the operator does not know where the clients are.
 * The peer port (2380) is open to this cluster's members, the operator and the cluster's backup Jobs. The admin token
   is the primary protection of this port, and the policy adds a second layer.
-* The metrics port (2381) is open to Pods in all namespaces, because it is read-only and the operator does not know
-  which Prometheus scrapes the members. The port is closed to sources outside Kubernetes.
+* The metrics port (2381) is open to Pods in all namespaces. The port is read-only, and the operator does not know which
+  Prometheus scrapes the members. The port is closed to sources outside Kubernetes.
 
 The kubelet can always reach the Pods on its Node. NetworkPolicies are additive, so users can allow more with a policy
 of their own. Egress is not restricted, because members only connect to DNS and to each other.
@@ -25,8 +25,8 @@ OPERATOR_LABELS = {"app.kubernetes.io/name": "oarlock-operator"}  # as the chart
 def policy(cluster: Cluster, operator_namespace: str) -> Manifest:
     """Returns the NetworkPolicy.
 
-    `operator_namespace` is empty if the operator runs outside a Pod. The policy then admits Pods that have the
-    operator's label from every namespace.
+    `operator_namespace` is empty if the operator runs outside a Pod. The policy then admits a Pod from any namespace,
+    provided that the Pod has the operator's label.
     """
     members = {"podSelector": {"matchLabels": names.selector(cluster.name)}}
     home = {"matchLabels": {NAMESPACE_LABEL: operator_namespace}} if operator_namespace else {}

@@ -1,10 +1,10 @@
 """Builds the PodDisruptionBudget `<name>`, which prevents evictions from taking away the quorum.
 
 The budget uses `minAvailable`. `maxUnavailable` is relative to the StatefulSet's size, so it would allow further
-evictions while that size changes. During a membership change, the larger quorum of the two configurations applies.
+evictions while that size changes. During a membership change, the budget uses the larger of the old and new quorums.
 
 A single-member cluster has no budget, because a budget would prevent its Node from ever being drained. A two-member
-cluster has a `minAvailable` of 1. It tolerates no failure anyway, and requiring its quorum of 2 would block all drains.
+cluster has a `minAvailable` of 1. Such a cluster tolerates no failure anyway, and a value of 2 would block all drains.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ def min_available(configuration: ConfigurationModel, joining: int = 0) -> int:
     """Returns the budget's `minAvailable`, or 0 if the cluster should have no budget.
 
     `joining` is the number of members that the next change adds. They are counted in advance, because the leader
-    promotes them automatically, and the operator might not be running at that moment to raise the budget.
+    promotes them automatically. The operator might not be running at that moment, and could then not raise the budget.
     """
     new = len(configuration.voters)
     promoted = new + sum(member.promote for member in configuration.learners) + joining

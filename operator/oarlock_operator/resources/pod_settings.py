@@ -1,7 +1,7 @@
 """Applies `spec.pod` to the operator's Pod template.
 
-An unset field leaves the template unchanged. The operator's own values are kept, unless the description of a field says
-that the field replaces them.
+An unset field leaves the template unchanged. A field replaces the operator's own values only if the field's description
+says so.
 """
 
 from __future__ import annotations
@@ -28,8 +28,9 @@ def settle(body: Manifest, settings: PodSettings) -> None:
     meta["annotations"] = {**meta["annotations"], **asked.get("annotations", {})}
     spec |= {field: asked[field] for field in AS_IN_A_POD if asked.get(field)}
     if "serviceAccountName" in spec:
-        # The API server copies `serviceAccountName` to the deprecated `serviceAccount`, and copies it back if only
-        # `serviceAccountName` is removed. The operator must own both, or the ServiceAccount could never be unset.
+        # The API server copies `serviceAccountName` to the deprecated field `serviceAccount`. If only
+        # `serviceAccountName` is removed, the API server copies the value back. The operator must own both fields, or
+        # the ServiceAccount could never be unset.
         spec["serviceAccount"] = spec["serviceAccountName"]
     if "topologySpreadConstraints" in asked:
         (own,) = spec["topologySpreadConstraints"]
@@ -47,6 +48,6 @@ def settle(body: Manifest, settings: PodSettings) -> None:
 
 
 def without_ids(spec: Manifest) -> Manifest:
-    """Returns the spec of a pod without its user and groups, so that the platform can assign them."""
+    """Returns a Pod spec without its user and group IDs, so that the platform can assign them."""
     kept = {key: value for key, value in spec.get("securityContext", {}).items() if key not in IDS}
     return {**spec, "securityContext": kept}

@@ -4,9 +4,9 @@ The StatefulSet creates the PVCs. This module only changes PVCs that were create
 
 Expansion does not wait for a quorum or any other condition, because it must be able to fix a cluster with full disks.
 
-With `whenDeleted: Delete`, the RaftCluster is an owner (but not the controller) of the PVCs, so garbage collection
-deletes them even if the operator is not running. The PVCs have no owner with `Retain`, or while a required final backup
-has not been taken.
+With `whenDeleted: Delete`, the RaftCluster is an owner (but not the controller) of the PVCs. Garbage collection then
+deletes them even if the operator is not running. With `Retain`, the PVCs have no owner. They also have no owner until a
+required final backup has been taken.
 """
 
 from __future__ import annotations
@@ -17,8 +17,8 @@ from ..state.observed import Cluster, Manifest, Volume
 from .common import deletes_volumes, owned
 
 LEAST = "128Mi"
-"""The minimum volume size. It fits a new member's log, state file and ballast file (reserved space), and leaves the
-64 MiB of free space below which a member rejects puts."""
+"""The minimum volume size. It fits a new member's log, state file and ballast file (reserved space), with 64 MiB left
+free. A member rejects puts if less than 64 MiB is free."""
 
 
 def marked(cluster: Cluster, volume: Volume, member: str = "", *, new: bool = False) -> Manifest | None:
@@ -29,9 +29,9 @@ def marked(cluster: Cluster, volume: Volume, member: str = "", *, new: bool = Fa
     `member` is the node ID of the member that has, or is about to have, data on the volume. If it is empty, the
     recorded node ID is kept. `new` means that the volume has never held data.
 
-    The manifest repeats the current size, because server-side apply removes a field that was applied before and is then
-    omitted. Expansion is a separate request (`grown`), because Kubernetes rejects a request as a whole, and a rejected
-    expansion must not block the owner reference, which decides whether the data outlives the cluster.
+    The manifest repeats the current size, because server-side apply removes a previously applied field if it is
+    omitted. Expansion is a separate request (`grown`), because Kubernetes rejects a request as a whole. A rejected
+    expansion must not block a change of the owner reference, which decides whether the data outlives the cluster.
     """
     if not ours(cluster, volume) or volume.terminating or not volume.manifest:
         return None
@@ -44,7 +44,7 @@ def marked(cluster: Cluster, volume: Volume, member: str = "", *, new: bool = Fa
 
 
 def grown(cluster: Cluster, volume: Volume, member: str = "", *, new: bool = False) -> Manifest | None:
-    """Returns a manifest that expands the PVC to `spec.storage.size`, or None if it cannot or need not be expanded."""
+    """Returns a manifest that expands the PVC to `spec.storage.size`, or None if that is impossible or unneeded."""
     if not ours(cluster, volume) or volume.terminating or not volume.manifest or not grows(cluster, volume):
         return None
     temporary = _temporary(cluster, volume, new=new)
@@ -58,13 +58,13 @@ def _annotations(volume: Volume) -> dict[str, str]:
 def _temporary(cluster: Cluster, volume: Volume, *, new: bool) -> bool:
     """Returns True if the volume exists only for the extra member during a change of storage class.
 
-    A volume stops being temporary when `spec.replicas` covers its ordinal. A retained volume never becomes temporary.
+    A volume stops being temporary once its ordinal is below `spec.replicas`. A retained volume is never made temporary.
     """
     return volume.ordinal >= cluster.spec.replicas and (volume.temporary or new)
 
 
 def _claim(cluster: Cluster, volume: Volume, noted: str, size: str, *, temporary: bool) -> Manifest:
-    # The claim template of an older StatefulSet lacks the annotations for Argo CD. Values that a user set are kept.
+    # The claim template of an older StatefulSet lacks the annotations for Argo CD. A user's own values are kept.
     annotations = {key: _annotations(volume).get(key, value) for key, value in names.UNPRUNED.items()}
     annotations |= {names.MEMBER_ANNOTATION: noted} if noted else {}
     if temporary or volume.temporary:  # "false" is explicit, because another field manager could keep an omitted key
@@ -96,7 +96,7 @@ def requested(volume: Volume) -> str:
 
 
 def grows(cluster: Cluster, volume: Volume) -> bool:
-    """Returns True if the PVC is bound and requests less than the spec. An unbound PVC cannot be expanded yet."""
+    """Returns True if the PVC is bound and its requested size is below the spec. An unbound PVC cannot be expanded."""
     bound = volume.manifest.get("status", {}).get("phase") == "Bound"
     return bound and quantity(cluster.spec.storage.size) > quantity(requested(volume))
 
@@ -111,12 +111,12 @@ def too_small(cluster: Cluster) -> str:
 
 
 def shrinks(cluster: Cluster, volume: Volume) -> bool:
-    """Returns True if the spec asks for less than the PVC requests. The operator reports this, and shrinks nothing."""
+    """Returns True if the size in the spec is below the PVC's requested size. The operator only reports this."""
     return quantity(cluster.spec.storage.size) < quantity(requested(volume))
 
 
 def growing(volume: Volume) -> str:
-    """Returns a condition message if the volume is smaller than its PVC requests, or else an empty string."""
+    """Returns a condition message if the volume has not reached the PVC's requested size, or else an empty string."""
     status, wanted = volume.manifest.get("status", {}), requested(volume)
     capacity = status.get("capacity", {}).get("storage")
     if capacity is None or quantity(capacity) >= quantity(wanted):

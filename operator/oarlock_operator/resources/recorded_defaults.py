@@ -1,9 +1,9 @@
 """Records and reads the defaults that were chosen for a cluster when it was created.
 
-They are recorded on the PVCs, because only the PVCs live as long as the data does. A StatefulSet or a RaftCluster that
-is recreated for existing PVCs therefore gets the same Pods. PVCs without a record belong to a cluster that an older
-operator created, and such a cluster never gets these defaults, because a new resource request could make a Pod
-unschedulable on the only Node that can use its volume.
+The defaults are recorded on the PVCs, because only the PVCs live as long as the data does. If a StatefulSet or a
+RaftCluster is recreated for existing PVCs, it therefore gets the same Pods. If the PVCs have no record, an older
+operator created the cluster. Such a cluster never gets these defaults, because a new resource request could make a Pod
+unschedulable. The Pod's volume may be usable on only one Node.
 """
 
 from __future__ import annotations
@@ -42,12 +42,12 @@ NONE = Defaults()
 
 
 def is_new(world: ObservedState) -> bool:
-    """Returns True if nothing exists yet from which the cluster's defaults could be read."""
+    """Returns True if the cluster has no objects yet that could hold recorded defaults."""
     return world.statefulset is None and all(volume.terminating for volume in world.volumes)
 
 
 def of(world: ObservedState) -> Defaults:
-    """Returns the recorded defaults or, for a new cluster, those that `namespace_limits.new_defaults` chose."""
+    """Returns the recorded defaults. For a new cluster, returns the defaults from `namespace_limits.new_defaults`."""
     if is_new(world):
         return Defaults.model_validate_json(world.new_defaults or "{}")
     if world.statefulset is not None:
@@ -59,5 +59,5 @@ def of(world: ObservedState) -> Defaults:
             try:
                 return Defaults.model_validate_json(text)
             except ValidationError:
-                continue  # An annotation that was edited by hand must not stop the reconcile.
+                continue  # Someone edited the annotation by hand. This must not stop the reconcile.
     return NONE

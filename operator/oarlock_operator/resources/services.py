@@ -1,13 +1,13 @@
 """Builds the client Service `<name>`, the headless Service `<name>-peers`, and the optional Service for each Pod.
 
-The headless Service gives each Pod its DNS name. It publishes the addresses of unready Pods too, because the members
-must find each other before any of them can become ready.
+The headless Service gives each Pod its DNS name. It also publishes the addresses of unready Pods, because the members
+must find each other in order to become ready.
 
-The Services only select labels that a recreated Pod has immediately: the labels of the Pod template, and the Pod name
-label that Kubernetes adds. A label that the operator had to add would be missing at first.
+The Services only select labels that a recreated Pod has immediately. These are the labels of the Pod template, and the
+Pod name label from Kubernetes. If the operator had to add a label, that label would be missing at first.
 
-A service mesh parses traffic as `appProtocol` declares it. The headless Service declares `tcp`, because members and the
-operator connect to Pod addresses, which a mesh does not route as HTTP.
+A service mesh parses traffic according to `appProtocol`. The headless Service declares `tcp`, because members and the
+operator connect directly to Pod addresses. A mesh does not route such connections as HTTP.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ def _port(name: str, number: int, protocol: str = "tcp") -> dict[str, Any]:
 def client_protocol(cluster: Cluster, stages: Iterable[TlsStage]) -> str:
     """Returns the client port's `appProtocol`, which is `tcp` if clients may use both HTTP and HTTPS.
 
-    `stages` are the TLS stages of the existing Pods, which differ from the spec during a migration.
+    `stages` are the TLS stages of the existing Pods. During a migration, these stages differ from the spec.
     """
     found = {of_spec(cluster.spec.tls), *stages}
     return "http" if found == {TlsStage.PLAIN} else "https" if found == {TlsStage.REQUIRED} else "tcp"

@@ -38,14 +38,14 @@ SCRAPED = {
 }
 CERTIFICATE_DIRECTORY = "/etc/oarlock/certificate"
 NAMESPACE_DIRECTORY = "/etc/oarlock/namespace"
-"""The admin token is mounted in a subdirectory named after the namespace that the template was rendered for. The member
-reads the token from the subdirectory named after the namespace that its Pod runs in. A Pod that was copied into another
-namespace therefore finds no token, and its member exits before it opens its volume or contacts the original cluster."""
+"""The admin token is mounted in a subdirectory, and the template fixes its name to the cluster's namespace. The member
+builds the token's path from the namespace in which its Pod actually runs. If a Pod is copied into another namespace,
+its member therefore finds no token. It exits before it opens its volume or contacts the original cluster."""
 NAMESPACE_VARIABLE = "OARLOCK_POD_NAMESPACE"  # `spec.pod.env` cannot set names with this prefix.
 EVERY_ADDRESS = "*"
 """The listen host for all IPv4 and IPv6 addresses. Older images pass this value to the resolver and listen on IPv4. An
-empty host is not an option because the first release rejects it, and `[::]` fails on a kernel without IPv6."""
-DRAIN_SECONDS = 3  # lets the Pod's removal from the Service endpoints propagate before the process receives SIGTERM
+empty host cannot be used, because the first release rejects it. `[::]` would fail on a kernel without IPv6."""
+DRAIN_SECONDS = 3  # delays SIGTERM, so that the Pod's removal from the Service endpoints has time to propagate
 
 
 @dataclass(frozen=True, slots=True)
@@ -110,8 +110,8 @@ def statefulset(
     `replicas` comes from the diagnosis, which takes the Raft membership into account. `live` is the existing object, if
     there is one. A nonzero `hibernated` records the number of replicas before hibernation.
 
-    The manifest's hash is computed from the template's hash, not from the template's body. Keeping the live template,
-    which includes the API server's defaults, therefore does not count as a change.
+    The manifest's hash is computed from the template's hash, not from the template's body. Reusing the live template
+    therefore does not count as a change, even though that template includes the API server's defaults.
     """
     fixed = live["spec"] if live is not None else {}
     spec = {
@@ -120,7 +120,7 @@ def statefulset(
         "podManagementPolicy": fixed.get("podManagementPolicy", "Parallel"),
         "selector": fixed.get("selector", {"matchLabels": names.selector(cluster.name)}),
         "updateStrategy": {"type": "OnDelete"},
-        # The StatefulSet never deletes a volume. The operator deletes it once the member's removal is committed.
+        # The StatefulSet never deletes a volume. Only the operator does, once the member's removal is committed.
         "persistentVolumeClaimRetentionPolicy": {"whenDeleted": "Retain", "whenScaled": "Retain"},
         "volumeClaimTemplates": _claims(fixed.get("volumeClaimTemplates"), cluster, defaults),
         "template": template.hash,

@@ -54,7 +54,7 @@ class Cluster:
 
     @property
     def given_up(self) -> frozenset[str]:
-        """The node IDs of the members whose disks a user has declared lost with the replace annotation."""
+        """The node IDs in the replace annotation. A user has declared that these members have lost their disks."""
         return frozenset(filter(None, map(str.strip, self.annotations.get(names.REPLACE_ANNOTATION, "").split(","))))
 
     @property
@@ -157,7 +157,7 @@ class Volume:
 
     @property
     def temporary(self) -> bool:
-        """Whether the PVC was created for a temporary extra member, and is deleted when that member leaves."""
+        """Whether the PVC was created for a temporary extra member. Such a PVC is deleted when that member leaves."""
         return self._annotation(names.TEMPORARY_ANNOTATION) == "true"
 
     @property
@@ -181,8 +181,8 @@ class KubeNode:
 class Surroundings:
     """Additional objects that are read only when needed, such as when a member is unreachable or a PVC is terminating.
 
-    `hosts` has an entry for each PersistentVolume that only one Node can use, and for no other volume. The value holds
-    the matching Nodes that still exist, so it is empty if the Node was deleted.
+    `hosts` has an entry for a PersistentVolume only if the volume is tied to a single Node. The value holds the
+    matching Nodes that still exist. It is empty if the Node was deleted.
     """
 
     hosts: Mapping[str, tuple[KubeNode, ...]] = field(default_factory=dict)
@@ -216,7 +216,7 @@ class SnapshotAttempt:
     """The result of a snapshot request in this reconcile. `failure` is empty if the member took the snapshot."""
 
     node_id: str
-    request: str  # the value of the annotation that requested the snapshot, or empty if `spec.snapshots` made it due
+    request: str  # the value of the annotation that requested the snapshot; empty if `spec.snapshots` triggered it
     index: int = 0
     failure: str = ""
 
@@ -267,9 +267,9 @@ class ObservedState:
 
     @property
     def signer(self) -> KeyPair | None:
-        """The operator's CA, but only while it is the issuer of the members' certificate.
+        """The operator's CA if it issued the members' current certificate, or else None.
 
-        At any other time, the members reject client certificates that this CA has signed.
+        If the members' certificate has a different issuer, the members reject client certificates from this CA.
         """
         own, secret = self.authority, self.certificate or {"metadata": {}}
         signed_by = secret["metadata"].get("annotations", {}).get(names.SIGNED_BY_ANNOTATION)
@@ -277,7 +277,7 @@ class ObservedState:
 
     @property
     def certificate(self) -> Manifest | None:
-        """The Secret that holds the certificate shared by all members, and the CAs that the members trust."""
+        """The Secret with the members' shared certificate and their trusted CAs."""
         return self.children.get(f"Secret/{names.certificate_secret(self.cluster.name)}")
 
     @property
@@ -288,7 +288,7 @@ class ObservedState:
 
     @property
     def certified(self) -> bool:
-        """Whether a certificate exists that Pods can mount."""
+        """Whether a certificate exists for the Pods to mount."""
         return bool(((self.certificate or {}).get("data") or {}).get("ca.crt"))
 
     def at(self, ordinal: int) -> MemberObservation | None:

@@ -75,7 +75,7 @@ class WriteSecret:
 
 @dataclass(frozen=True, slots=True)
 class Switch:
-    """Enable authentication with the administrator token that has this digest, or disable authentication."""
+    """Enable or disable authentication. Enabling it requires the digest of the administrator's token."""
 
     on: bool
     sha256: str = ""

@@ -1,8 +1,9 @@
 """Computes `RaftCluster.status` from the observed state, and derives events from changes of the status. Pure.
 
-The status is written only when it changes, always in full, by server-side apply with its own field manager. This write
-never includes the fields in `LATCHES`, such as `status.operation`. These fields are called recorded intents, because
-most of them record what the operator is about to do. They are written separately, by other field managers.
+The status is written only when it changes. It is always written in full, by server-side apply with its own field
+manager. This write never includes the fields in `LATCHES`, such as `status.operation`. These fields are called recorded
+intents, because most of them record what the operator is about to do. They are written separately, by other field
+managers.
 """
 
 from __future__ import annotations
@@ -62,7 +63,7 @@ def status(
     return Status(
         observed_generation=cluster.generation,
         selector=",".join(f"{key}={value}" for key, value in names.selector(cluster.name).items()),
-        # Keep the last value if no member responds, because the membership is unknown and `kubectl scale` reads this.
+        # If no member responds, the membership is unknown. Keep the last value, because `kubectl scale` reads it.
         replicas=len(configuration.voters) if configuration is not None else cluster.status.replicas,
         ready_replicas=sum(pod.ready for pod in world.pods),
         version=min(versions, key=_version_key, default=cluster.status.version),
@@ -80,8 +81,8 @@ def status(
 def served(wanted: Status, cluster: Cluster) -> bool | None:
     """Returns whether the cluster serves clients, according to the condition Available.
 
-    Returns None if availability is unknown or not expected: before the cluster reaches its initial number of voters,
-    and while it is hibernated, paused or being deleted.
+    Returns None if the availability is unknown. Also returns None if the cluster is not expected to be available. That
+    is the case before it reaches its initial number of voters, and while it is hibernated, paused or being deleted.
     """
     available = next(one for one in wanted.conditions if one.type == "Available")
     silent = available.reason in ("AwaitingBootstrap", "WaitingForVoters", "Hibernated")
@@ -112,7 +113,7 @@ def manifest(world: ObservedState, wanted: Status) -> dict[str, object]:
 
 
 def seen_part(whole: Status) -> Status:
-    """Returns the status without the recorded intents, which is the part that `status` computes."""
+    """Returns the part of the status that the function `status` computes. The fields in `LATCHES` are omitted."""
     return whole.model_copy(update=dict.fromkeys(LATCHES))
 
 
@@ -154,7 +155,7 @@ def _silent(before: MemberStatus, diagnosis: Diagnosis) -> MemberStatus:
 
 
 def _updated(world: ObservedState, seen: MemberObservation | None, before: bool) -> bool:
-    """Returns whether the Pod has the desired template, or `before` until the StatefulSet controller has caught up."""
+    """Returns whether the Pod has the desired template. Returns `before` while the StatefulSet controller lags."""
     known = pod_templates.updated(world, seen.pod) if seen is not None else False
     return before if known is None else known
 

@@ -23,8 +23,8 @@ from ..state.observed import ObservedState, Pod, Volume, quorum, voters_of
 
 RECENT_SECONDS = 600.0
 DUPLICATES = (
-    "The members recently rejected a second process that uses the node ID {}. It probably runs on a copy of a volume. "
-    "The members' logs show its address. Stop that process, or detach its cluster."
+    "The members recently rejected a second process that uses the node ID {}. That process probably runs on a copy of "
+    "a volume. The members' logs show its address. Stop that process, or detach the copied cluster that it belongs to."
 )
 HIBERNATED = (
     "The cluster is hibernated because spec.hibernated is true. No member is running, and all volumes are kept."
@@ -136,7 +136,7 @@ def progressing(world: ObservedState, diagnosis: Diagnosis, decision: Decision, 
 
 
 def degraded(world: ObservedState, diagnosis: Diagnosis) -> ConditionValue:
-    """Returns the condition Degraded, which is True if fault tolerance is reduced or a part of the spec is not met."""
+    """Returns the condition Degraded. It is True if fault tolerance is reduced, or if a part of the spec is not met."""
     say = partial(ConditionValue, "Degraded")
     if diagnosis.verdict is ClusterHealth.HIBERNATED:
         return say(False, "Hibernated", HIBERNATED)
@@ -145,8 +145,8 @@ def degraded(world: ObservedState, diagnosis: Diagnosis) -> ConditionValue:
             True,
             "PodCreationBlocked",
             " ".join(_ending(world, diagnosis, name) for name in blocked)
-            + " Until the deletion finishes, Kubernetes creates no Pod with the same or a higher ordinal, and the "
-            "operator restarts no other Pod.",
+            + " Until the deletion finishes, Kubernetes creates no Pod with the same or a higher ordinal. In the "
+            "meantime, the operator restarts no other Pod.",
         )
     configuration = diagnosis.configuration
     if diagnosis.copied_from:
@@ -236,7 +236,7 @@ def _remedy(world: ObservedState) -> str:
 
 
 def _used(world: ObservedState, diagnosis: Diagnosis) -> list[Volume]:
-    """Returns the volumes, except those that were retained after a scale-in and that no Pod mounts."""
+    """Returns the volumes in use. A volume is omitted if it was retained after a scale-in and no Pod mounts it."""
     mounted = {pod.ordinal for pod in world.pods}
     return [one for one in world.volumes if one.ordinal < diagnosis.target or one.ordinal in mounted]
 
@@ -246,7 +246,7 @@ def _growing(world: ObservedState, diagnosis: Diagnosis) -> str:
 
 
 def _even(voters: int) -> str:
-    """Explains that an even number of voters, although allowed, raises the quorum without adding fault tolerance."""
+    """Explains that an even number of voters is allowed, but raises the quorum without adding fault tolerance."""
     tolerated = voters - quorum(voters)
     more = {0: "no failures", 1: "one failure"}.get(tolerated, f"{tolerated} failures")
     return (
@@ -264,7 +264,10 @@ def _ending(world: ObservedState, diagnosis: Diagnosis, name: str) -> str:
 
 
 def _shared_node(world: ObservedState, voters: frozenset[str]) -> str:
-    """Returns a message if several voters share a Node whose failure would cost the quorum, or else an empty string."""
+    """Returns a message if the failure of a single Node would take away the quorum, or else an empty string.
+
+    Only a Node that runs several voters is reported.
+    """
     at: dict[str, list[str]] = {}
     places = {world.ordinal(id_) for id_ in voters}
     for pod in world.pods:

@@ -1,8 +1,9 @@
 """Detects that a cluster is making no progress, and reports it in the condition Progressing. It performs no I/O.
 
-A cluster makes progress when it reaches a state, or the operator makes a write, that has not occurred since the cluster
-was last idle. A member that keeps crashing is therefore not progress, and neither are two steps that undo each other.
-The operator keeps trying when a cluster is stuck. Only the status and the delay before the next reconcile change.
+A cluster makes progress when it reaches a new state, or when the operator makes a new write. A state or write is new if
+it has not occurred since the cluster was last idle. A crash loop therefore does not count as progress, and neither do
+two steps that undo each other. The operator keeps trying when a cluster is stuck. Being stuck affects only the status
+and the delay before the next reconcile.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ from .conditions import ConditionValue, progressing
 
 STUCK, PODS_REFUSED = "Stuck", "PodsRefused"
 PATIENCE_SECONDS = 300.0
-COPYING_SECONDS = 3600.0  # the limit while a member copies or replays data, because the operator cannot see progress
+COPYING_SECONDS = 3600.0  # the limit while a member copies or replays data; the operator cannot see that progress
 # How long to wait before reporting that a Pod was rejected. A Pod is briefly missing during every restart, and the
 # StatefulSet's warning event may be old.
 REFUSED_SECONDS = 10.0
@@ -35,7 +36,7 @@ _REJECTION = re.compile(r"is forbidden|denied|is invalid|failed calling webhook"
 
 @dataclass(frozen=True, slots=True)
 class Stall:
-    """How long a cluster has made no progress, and the write that keeps being repeated, if there is one."""
+    """How long a cluster has made no progress. If the operator keeps repeating a write, `repeated` describes it."""
 
     seconds: float = 0.0
     repeated: str = ""
@@ -65,7 +66,7 @@ class ProgressTracker:
             self._since = now - _inherited_seconds(world, diagnosis, found)
 
     def wrote(self, what: str, identity: Hashable, now: float) -> None:
-        """Records the writes of one reconcile. `identity` is equal for equal writes."""
+        """Records the writes of one reconcile. Two equal writes have the same `identity`."""
         if self._is_new(identity):
             self._since, self._repeats = now, 0
         else:
@@ -81,7 +82,7 @@ class ProgressTracker:
         return Stall(seconds, self._last_write if repeating else "")
 
     def delay_seconds(self) -> float:
-        """Returns the minimum delay after a write. It doubles with each write that repeats any earlier write."""
+        """Returns the minimum delay after a write. The delay doubles whenever the operator repeats an earlier write."""
         return min(LONGEST_SECONDS, 2.0 ** min(self._repeats - 2, 10)) if self._repeats >= 2 else 0.0
 
     def _is_new(self, what: Hashable) -> bool:
@@ -93,7 +94,7 @@ class ProgressTracker:
 
 
 def judged(found: ConditionValue, world: ObservedState, diagnosis: Diagnosis, stall: Stall) -> ConditionValue:
-    """Returns the condition Progressing: `found`, or a condition with the status False if the cluster is stuck."""
+    """Returns the condition Progressing. This is `found`, unless the cluster is stuck, in which case it is False."""
     if found.reason == "ReconcileError":
         return found
     if stall.repeated:
@@ -147,9 +148,9 @@ def _patience_seconds(world: ObservedState, diagnosis: Diagnosis, found: Conditi
 
 
 def _inherited_seconds(world: ObservedState, diagnosis: Diagnosis, found: ConditionValue) -> float:
-    """Returns for how long the cluster counts as stalled when the operator starts.
+    """Returns the stall duration to assume for this cluster when the operator starts.
 
-    A cluster that was reported as stuck stays stuck across an operator restart, provided that the cause is the same.
+    If a cluster was reported as stuck, it stays stuck after an operator restart, provided that the cause is the same.
     """
     for told in world.cluster.status.conditions:
         if told.type != "Progressing" or told.observed_generation != world.cluster.generation:
@@ -182,5 +183,5 @@ def _refused(world: ObservedState) -> str:
 
 
 def rejects(warning: str, pods: Sequence[str]) -> bool:
-    """Returns True if this StatefulSet warning reports that one of these Pods, or its PVC, was rejected."""
+    """Returns True if this StatefulSet warning reports the rejection of one of these Pods or of its PVC."""
     return _REJECTION.search(warning) is not None and any(f"Pod {pod} " in warning for pod in pods)

@@ -39,7 +39,7 @@ async def entries(store: BackupStore) -> list[CatalogEntry]:
 
 
 def _sharing_spec(entry: CatalogEntry, specs: dict[str, Any]) -> CatalogEntry:
-    """Shares equal specs between entries, because thousands of separate copies would exceed the Pod's memory limit."""
+    """Lets entries with equal specs share one spec object. Thousands of copies would exceed the Pod's memory limit."""
     if entry.taken is None or entry.taken.spec is None:
         return entry
     spec = specs.setdefault(repr(entry.taken.spec), entry.taken.spec)
@@ -53,7 +53,7 @@ async def _entry(store: BackupStore, directory: str, files: Mapping[str, int]) -
     try:
         taken = await read_manifest(store.below(directory) if directory else store, files[MANIFEST])
         if taken is not None and not directory:
-            # This one backup is about to be restored. An archived snapshot is listed, but cannot be read.
+            # This backup is about to be restored, so check the snapshot. An archived snapshot is listed but unreadable.
             await store.size(taken.file)
     except StoreError as error:
         return CatalogEntry(directory=directory, state="Unreadable", problem=str(error))

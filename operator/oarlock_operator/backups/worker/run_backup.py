@@ -1,10 +1,11 @@
 """Takes one backup: it copies a member's snapshot to the store, and reads it back to verify it.
 
-* The snapshot includes every write that was committed when the Job contacted the leader. It comes from a follower if
-  possible.
-* The snapshot is written first, then verified, and the manifest is written last. A killed attempt therefore leaves no
-  manifest and no backup. The next attempt deletes its files if the credentials permit that.
-* An existing manifest belongs to an attempt whose result was lost. That backup is used if its snapshot is intact.
+* The snapshot includes every write that was already committed when the Job contacted the leader. If possible, the
+  snapshot comes from a follower.
+* The snapshot is written and verified before the manifest is written. A killed attempt therefore leaves no manifest and
+  no backup. The next attempt deletes the leftover files if the credentials permit that.
+* If a manifest already exists, an earlier attempt has finished but its result was lost. That backup is used if its
+  snapshot is intact.
 """
 
 from __future__ import annotations
@@ -72,7 +73,7 @@ async def take(
         taken = await _copy(order, source, members, store, now, progress)
     await _verify(store, taken)
     _agree(await _leader(members, endpoints))  # The members may have diverged during the copy.
-    with suppress(ObjectExists):  # Another Pod of this Job that was presumed dead may have written it.
+    with suppress(ObjectExists):  # Another Pod of this Job may still be running, and may have written the manifest.
         await store.create(MANIFEST, taken.model_dump_json(indent=1).encode())
     if await manifest(store) == taken and await store.size(taken.file) == taken.size_bytes:
         return taken
@@ -162,7 +163,7 @@ async def _copy(
 
 
 async def _stored(order: JobOrder, store: BackupStore) -> BackupManifest | None:
-    """Returns the intact backup that is already there. A damaged one is deleted only if this RaftBackup wrote it."""
+    """Returns the stored backup if it is intact. A damaged backup is deleted only if this RaftBackup wrote it."""
     taken = await manifest(store)
     if taken is not None:
         check_owner(order, store, taken)
@@ -217,7 +218,7 @@ def _leading(answers: list[tuple[Endpoint, StatusResponse]]) -> tuple[Endpoint, 
 
 
 def _agree(leader: StatusResponse) -> None:
-    """Raises AttemptFailed if members have diverged, because it is then unknown which state is correct."""
+    """Raises AttemptFailed if the members' states have diverged, because the correct state is then unknown."""
     others = sorted(node_id for node_id, peer in leader.peers.items() if peer.diverged)
     if others:
         raise AttemptFailed(

@@ -1,8 +1,8 @@
 """Bootstraps a cluster from a stored backup.
 
-It downloads the snapshot and runs `oarlock cluster bootstrap --from`, which validates the file, sends it to the seed
-member, and compares the result. Nothing is changed until the file matches its manifest and the seed member has the
-expected node ID.
+It downloads the snapshot and runs `oarlock cluster bootstrap --from`. That command validates the file, sends it to the
+seed member, and compares the restored data with the backup. The seed member is changed only if the file matches its
+manifest and the member has the expected node ID.
 """
 
 from __future__ import annotations

@@ -11,7 +11,7 @@ MAX_CHARACTERS = 500
 
 @dataclass(frozen=True, slots=True)
 class S3Error:
-    """`status` is 0 if there was no HTTP response, and `code` is empty if the response had no S3 error document."""
+    """An S3 error. `status` is 0 if there was no HTTP response. `code` is empty if there was no S3 error document."""
 
     status: int
     code: str
@@ -27,11 +27,15 @@ class S3Error:
 
     @property
     def no_such_object(self) -> bool:
-        """Whether the object is missing. A missing bucket, and on some servers an unknown key ID, also gives 404."""
+        """Whether the object is missing.
+
+        The status 404 does not prove this, because a missing bucket also causes a 404. On some servers, so does an
+        unknown key ID.
+        """
         return self.status == 404 and self.code in ("", "NoSuchKey", "NotFound")
 
     def rejects(self, *feature: str) -> bool:
-        """Returns True if the store may not support a request header. `feature` lists lowercase words that name it."""
+        """Returns True if the store may not support a request header. `feature` has lowercase words for that header."""
         if self.status == 501 or self.code in ("NotImplemented", "InvalidArgument"):
             return True
         return self.status == 400 and any(word in f"{self.code} {self.message}".lower() for word in feature)

@@ -1,7 +1,7 @@
 """Reads, finds and deletes stored backups.
 
 * Any Job may read a stored backup. Only the backup's owner may delete it or write to its directory.
-* The manifest identifies the owner. Until the manifest exists, a tag in the snapshot's file name identifies it.
+* The manifest identifies the owner. Until the manifest exists, a tag in the snapshot's file name identifies the owner.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ async def read_manifest(store: BackupStore, size: int) -> BackupManifest | None:
 
 
 def snapshot_name(order: JobOrder) -> str:
-    """Returns a new, unique file name that carries the tag of the order's owner."""
+    """Returns a new, unique file name. The name contains a tag that identifies the backup's owner."""
     owner = order.owned_by
     return f"{secrets.token_hex(8)}{f'-{_tag(owner)}' if owner else ''}.snapshot"
 
@@ -60,7 +60,7 @@ def _snapshots(names: list[str]) -> list[str]:
 
 
 def check_owner(order: JobOrder, store: BackupStore, taken: BackupManifest) -> None:
-    """Raises AttemptFailed if the manifest names a different owner than the order."""
+    """Raises AttemptFailed if the owner in the manifest differs from the owner in the Job's order."""
     if taken.owned_by not in (None, order.owned_by):
         raise AttemptFailed(NOT_OWNER, f"{store.location} belongs to {taken.owned_by}, so it was left unchanged")
 
@@ -128,7 +128,10 @@ async def _newest(order: JobOrder, store: BackupStore) -> tuple[str, BackupManif
 
 
 async def _candidate(order: JobOrder, wanted: BackupOwner, store: BackupStore) -> BackupManifest | None:
-    """Like `manifest`, but skips an unreadable (for example, archived) manifest that cannot be the wanted backup."""
+    """Like `manifest`, but skips an unreadable manifest if it cannot belong to the wanted backup.
+
+    For example, an archived manifest is unreadable.
+    """
     try:
         return await manifest(store)
     except StoreError:

@@ -53,13 +53,14 @@ class ObjectExists(StoreError):
 
 
 class ChecksumsRejected(StoreError):
-    """The store rejected an upload with checksums. The caller may repeat the write, which then sends none."""
+    """The store rejected an upload with checksums. The caller may repeat the write, which then omits the checksums."""
 
 
 class BackupStore(Protocol):
     """A directory of stored objects. `size` returns None for a missing object. Every failure raises StoreError.
 
-    `walk` yields the path and size of every object at any depth, and the size None for a directory that it cannot list.
+    `walk` yields the path and size of every object at any depth. If it cannot list a directory, it yields that
+    directory with the size None.
     """
 
     location: str
@@ -210,7 +211,11 @@ class Bucket:
         return f"{self._prefix}/{name}" if self._prefix else name
 
     async def write(self, name: str, chunks: AsyncIterator[bytes], size: int) -> None:
-        """Uploads an object. obstore aborts an upload only if its source fails, so cancellation fails the source."""
+        """Uploads an object.
+
+        obstore aborts an upload only if the data source raises an error. If this call is canceled, it therefore makes
+        the source raise one.
+        """
         part, source = max(PART_BYTES, -(-size // MAX_PARTS)), _Interruptible(chunks)
         upload = asyncio.ensure_future(
             obstore.put_async(
@@ -230,13 +235,16 @@ class Bucket:
             raise self._failed(error) from error
 
     def _check_checksums(self, error: Exception) -> None:
-        """Raises ChecksumsRejected if the store may not support checksums. Later writes then send none."""
+        """Raises ChecksumsRejected if the store may not support checksums. Later uploads then omit the checksums."""
         if self._writer is not self._store and parse(error).rejects("checksum"):
             self._writer = self._store
             raise ChecksumsRejected(str(self._failed(error))) from error
 
     async def create(self, name: str, data: bytes) -> None:
-        """Checks for the object first, because some stores reject conditional writes, and others ignore them."""
+        """Creates an object.
+
+        It first checks whether the object exists, because some stores reject or ignore conditional writes.
+        """
         if await self.size(name) is not None:
             raise ObjectExists(f"{self.location}/{name} already exists")
         try:
@@ -263,7 +271,7 @@ class Bucket:
             raise self._failed(error) from error
 
     async def read(self, name: str, size: int) -> AsyncIterator[bytes]:
-        """Reads the object in parts, so that a broken connection repeats the request for only one part."""
+        """Reads the object in parts, so that only one part must be requested again after a broken connection."""
         try:
             for start in range(0, size, PART_BYTES):
                 end = min(size, start + PART_BYTES)
@@ -298,8 +306,8 @@ class Bucket:
     async def _check_paging(self, keys: int, last: str) -> None:
         """Raises StoreError if a listing of exactly one full page may be incomplete.
 
-        A store without ListObjectsV2 sends no continuation token, which obstore treats as the end of the listing. Such
-        a store also ignores `start-after`, and this method detects that.
+        If a store does not support ListObjectsV2, it sends no continuation token. obstore then assumes that the listing
+        is complete. This method detects such a store, because the store also ignores `start-after`.
         """
         if keys != PAGE_KEYS:
             return
@@ -307,7 +315,7 @@ class Bucket:
         if following and following[0]["path"] < last:
             raise StoreError(
                 f"{self.location}: the store does not support ListObjectsV2, so only the first {PAGE_KEYS} entries can "
-                "be listed: use a longer prefix, or specify the directory of a single backup"
+                "be listed. Use a longer prefix, or specify the directory of a single backup"
             )
 
     async def delete(self, name: str) -> None:
@@ -324,8 +332,7 @@ class Bucket:
 def client(place: S3Destination, environment: Mapping[str, str], **settings: Any) -> S3Store:
     """Returns an S3 client.
 
-    Raises StoreError unless one set of credentials is complete, because obstore would otherwise use the Node's
-    identity.
+    Raises StoreError if there is no complete set of credentials. obstore would otherwise use the Node's identity.
     """
     # The values of a Secret often end in a newline.
     given = {name: value.strip() for name, value in environment.items() if value.strip()}
@@ -333,7 +340,8 @@ def client(place: S3Destination, environment: Mapping[str, str], **settings: Any
     if identity is None:
         raise StoreError(
             "there are no credentials: set s3.credentialsSecretName to a Secret with AWS_ACCESS_KEY_ID and "
-            "AWS_SECRET_ACCESS_KEY, or on Amazon EKS set serviceAccountName to a ServiceAccount that has an IAM role"
+            "AWS_SECRET_ACCESS_KEY. On Amazon EKS, you can instead set serviceAccountName to a ServiceAccount that has "
+            "an IAM role"
         )
     for name in ("AWS_ACCESS_KEY_ID", "AWS_SESSION_TOKEN"):  # obstore panics if the value is invalid in a header.
         if not given.get(name, "").isprintable():

@@ -6,7 +6,7 @@ A rotation changes the keys of the admin Secret in three steps:
 2. The new token becomes `token` and the old token becomes `previous`. The members start to send the new token.
 3. The old token is removed.
 
-A member reloads its token files after Kubernetes has updated them, which takes up to two minutes, and reports the
+Kubernetes takes up to two minutes to update the token files in a Pod. The member then reloads the files and reports the
 `token_id` of each token. Each step waits until every Pod has completed the previous step, including Pods that have not
 joined the cluster yet.
 """
@@ -49,7 +49,7 @@ def tokenless(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
 
 
 def rotate(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
-    """Returns the next step of a token rotation. A rotation in progress finishes before another starts."""
+    """Returns the next step of a token rotation. A new rotation starts only after the current one has finished."""
     live = world.children.get(f"Secret/{names.admin_secret(world.cluster.name)}")
     if live is None or not owned(live, world.cluster) or world.cluster.status.operation is not None:
         return None
@@ -76,7 +76,7 @@ def rotate(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
 
 
 def _without(world: ObservedState, has: Callable[[list[str]], bool]) -> str:
-    """Lists the Pods whose tokens do not satisfy `has`, with the cause if it is known, or returns an empty string."""
+    """Lists the Pods whose tokens do not satisfy `has`, each with the cause if it is known. The result may be empty."""
     away = [seen for seen in world.seen if seen.status is None or not has(seen.status.tokens)]
     return ", ".join(f"{seen.pod.name}{_why(seen)}" for seen in away)
 

@@ -2,11 +2,11 @@
 
 The operator writes a token to a Secret, and then registers the token's digest with the members. It registers the token
 again if the Secret or the permissions change. It revokes the token if the RaftUser is deleted, or if the cluster does
-not accept RaftUsers from that namespace.
+not accept RaftUsers from that RaftUser's namespace.
 
-The Secret is always written first, because a token that is registered but not stored would be lost if the operator
-stopped. Every reconcile compares the Secrets with the registered tokens, so an operator can be interrupted at any step.
-Only a leader is needed, so an unreachable member or a Pod that cannot start does not delay a revocation.
+The Secret is always written first. Otherwise, a registered token would be lost if the operator stopped before storing
+it. Every reconcile compares the Secrets with the registered tokens, so an operator can be interrupted at any step.
+These steps need only a leader. A revocation is therefore not delayed if a member is unreachable or a Pod cannot start.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ def reconcile_auth(world: ObservedState, diagnosis: Diagnosis, calm: Wait) -> Ke
 
 
 def may_ask(world: ObservedState, diagnosis: Diagnosis) -> bool:
-    """Returns True if the operator manages the cluster and it has a leader that can list and change tokens."""
+    """Returns True if the operator manages the cluster, and the cluster's leader can list and change tokens."""
     latch, configuration = world.cluster.status.bootstrap, diagnosis.configuration
     founded = latch is not None and bool(latch.cluster_id) and diagnosis.verdict is not ClusterHealth.SPLIT_IDENTITY
     writable = diagnosis.leader is not None and configuration is not None and not configuration.min_voters
@@ -137,8 +137,8 @@ def _name_taken(cluster: Cluster, access: ObservedAuth) -> Wait | None:
     name = names.client_admin(cluster.name)
     return Wait(
         "SecretTaken",
-        f"Authentication cannot be enabled, because Secret {name}, which must hold the administrator's token, already "
-        "exists and belongs to something else. To delete it, run: "
+        f"Authentication cannot be enabled, because Secret {name} already exists and belongs to something else. The "
+        "operator needs that name for the administrator's token. To delete the existing Secret, run: "
         f"kubectl delete -n {cluster.namespace} secret {name}",
         blocked=True,
     )

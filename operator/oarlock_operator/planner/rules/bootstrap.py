@@ -1,15 +1,15 @@
 """Bootstraps a new cluster, or adopts the cluster that is already on the volumes.
 
-Bootstrapping twice would create two clusters with the same name, so the operator never bootstraps next to an old disk.
-All of the following must hold in a single reconcile:
+Bootstrapping twice would create two clusters with the same name. The operator therefore never bootstraps while an old
+disk may still hold a cluster. All of the following must hold in a single reconcile:
 
 * Every PVC with this cluster's name belongs to this exact RaftCluster object.
 * The member in every Pod reports Idle, along with the Pod's current UID.
 * `status.bootstrap` has been written and read back. It names the seed, which is the first member of the new cluster.
 
-If a RaftCluster is deleted before it has data and is then applied again, it finds the PVCs of its predecessor. An Idle
-member does not prove that such a PVC never held data, because a member on a wiped or reset disk also reports Idle. The
-PVCs are therefore adopted only with the additional proof that `_held` requires.
+A RaftCluster may be deleted before it has data, and then applied again. The new object then finds the PVCs of its
+predecessor. The state Idle does not prove that such a PVC never held data, because a member on a wiped or reset disk
+also reports Idle. The PVCs are therefore adopted only with the additional proof that `_held` requires.
 
     all Idle --> record the seed --> bootstrap --> the seed reports a cluster ID --> record the cluster ID
 
@@ -80,7 +80,7 @@ def _held(world: ObservedState, volume: Volume) -> str:
 
 
 def _goes(world: ObservedState, volume: Volume) -> bool:
-    """Returns True if an earlier RaftCluster owns the PVC, so that garbage collection will delete it."""
+    """Returns True if an earlier RaftCluster owns the PVC. Garbage collection will delete such a PVC."""
     return any(owner["uid"] != world.cluster.uid for owner in volume.owners if owner["kind"] == names.KIND)
 
 
@@ -155,7 +155,7 @@ def _found(world: ObservedState, latch: BootstrapStatus | None) -> Decision:
         return Wait("WaitingForPods", "Waiting for the first member to respond.")
     node_id = seed.status.node_id
     if latch is None or latch.node_id != node_id:
-        # A node ID has a random suffix for each disk, so the request ID changes exactly when the seed gets a new disk.
+        # A node ID has a random suffix for each disk. The request ID thus changes only if the seed gets a new disk.
         wanted = BootstrapStatus(
             seed=seed.pod.name,
             node_id=node_id,

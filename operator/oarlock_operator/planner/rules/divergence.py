@@ -1,6 +1,6 @@
-"""Protects the members' data while their states have diverged and it is not known which state is correct.
+"""Protects the members' data while their states have diverged and the correct state is unknown.
 
-Earlier rules still replace a member that is proven lost, or that a user has named in the replace annotation.
+Earlier rules still replace a member if it is proven lost, or if a user has named it in the replace annotation.
 """
 
 from __future__ import annotations
@@ -15,8 +15,8 @@ from .rolling_update import roll_pods
 def wait_while_diverged(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     """Blocks the later rules, which could copy or remove a member's state.
 
-    There are two exceptions. A leader that is marked for replacement transfers its leadership. A cluster with a custom
-    state machine still gets rolling updates, because the next version may fix the cause of the divergence.
+    There are two exceptions. If the leader is marked for replacement, it transfers its leadership. A cluster with a
+    custom state machine still gets rolling updates, because the next version may fix the cause of the divergence.
     """
     leader = diagnosis.leader
     if leader is None or leader.status is None or not differing(diagnosis):
@@ -33,8 +33,9 @@ def sentence(diagnosis: Diagnosis) -> str:
     assert diagnosis.leader.status is not None
     leader, others = diagnosis.leader.status, ", ".join(differing(diagnosis))
     said = (
-        f"The state of {others} differs from the state of the leader {leader.node_id} after applying the same log. "
-        "If a majority agrees on one state, a diverged member is replaced within seconds. If this condition persists, "
+        f"The state of {others} differs from the state of the leader {leader.node_id}, although they applied the same "
+        "log. If a majority agrees on one state, a diverged member is replaced within seconds. If this condition "
+        "persists, "
     )
     if leader.class_version:
         return (

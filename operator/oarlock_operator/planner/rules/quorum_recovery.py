@@ -8,11 +8,11 @@ docs/development/safety-rules.md.
 4. The recovery finishes when the cluster has grown back to its full size.
 
 The request is the annotation `oarlock.dev/recover` with the UID of this RaftCluster. A request is carried out only
-once, and its outcome stays in `status.recovery` until the annotation is removed. No member is frozen until, at every
-ordinal, either the member responds or its disk is permanently lost.
+once, and its outcome stays in `status.recovery` until the annotation is removed. No member is frozen until every
+ordinal is accounted for. At each ordinal, either the member must respond or its disk must be permanently lost.
 
-The same request detaches a copy from its original, and lets the operator manage a cluster on restored volumes (see
-`wait_for_detach.py`).
+The same request is also used to detach a copied cluster from its original, and to let the operator manage a cluster on
+restored volumes (see `wait_for_detach.py`).
 """
 
 from __future__ import annotations
@@ -71,7 +71,7 @@ def asked(cluster: Cluster) -> bool:
 
 
 def successors(world: ObservedState, lost: str) -> dict[str, MemberObservation]:
-    """Returns a member of each cluster that was recovered from the cluster `lost`, by cluster ID."""
+    """Finds the clusters that were recovered from the cluster ID `lost`. Returns one member of each, by cluster ID."""
     return {
         status.cluster_id: seen
         for seen, status in answers(world)
@@ -80,7 +80,7 @@ def successors(world: ObservedState, lost: str) -> dict[str, MemberObservation]:
 
 
 def accounts(world: ObservedState, diagnosis: Diagnosis) -> Iterator[str]:
-    """Yields a message for each member or volume that may still return with data, including what to do about it."""
+    """Yields a message for each member or volume that may still come back with data. The message says what to do."""
     replace, cluster = names.REPLACE_ANNOTATION, world.cluster
     known = {member.id for member in everybody(diagnosis.configuration)} if diagnosis.configuration else set()
     known |= {volume.member for volume in world.volumes if volume.member and _has_place(world, volume.ordinal)}
@@ -90,7 +90,7 @@ def accounts(world: ObservedState, diagnosis: Diagnosis) -> Iterator[str]:
             ordinal = world.ordinal(id_)
             why = why_unreachable(world, ordinal) if ordinal is not None else "it has no Pod"
             yield (
-                f"{id_} is unreachable but may still have its data ({why}). Start it, or if its disk is permanently "
+                f"{id_} is unreachable but may still have its data ({why}). Start it. If its disk is permanently "
                 f"lost, run: kubectl annotate -n {cluster.namespace} raft/{cluster.name} --overwrite {replace}={id_}."
             )
     placed = {world.ordinal(id_) for id_ in known}
@@ -138,7 +138,7 @@ def _begin(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
 
 
 def _take_over(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
-    """Records the ID of the cluster on the volumes. A recovery needs this ID, which a recreated RaftCluster lacks."""
+    """Records the ID of the cluster on the volumes. A recovery needs this ID, but a recreated RaftCluster lacks it."""
     holders = [(seen, status) for seen, status in answers(world) if status.cluster_id == diagnosis.cluster_id]
     if not holders or leaving(world):
         return None
@@ -181,7 +181,7 @@ def _adopt(world: ObservedState, latch: RecoveryStatus, found: dict[str, MemberO
 
 
 def _has_quorum(world: ObservedState, diagnosis: Diagnosis) -> bool:
-    """Returns True if enough voters respond with intact data to form a quorum once they are unfrozen."""
+    """Returns True if the responding voters with intact data would form a quorum after being unfrozen."""
     if diagnosis.configuration is None or diagnosis.copied_from:
         return False
     halves = [voters_of(diagnosis.configuration), frozenset(m.id for m in diagnosis.configuration.outgoing)]

@@ -1,8 +1,8 @@
 """Removes lost members from the configuration, and resets members whose old data must not rejoin the cluster.
 
-A lost member is removed before its replacement is added, so two node IDs never share an address. This costs no fault
-tolerance: with 2 of 3 voters alive the cluster tolerates no further failure, and the same is true with 2 of 2. Members
-are removed one at a time, and only while the remaining members form a quorum.
+A lost member is removed before its replacement is added, so two node IDs never share an address. This order costs no
+fault tolerance. With 2 of 3 voters alive, the cluster tolerates no further failure, just as with 2 of 2. Members are
+removed one at a time, and only while the remaining members form a quorum.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from .volume_replacement import obstacle
 def remove_lost(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     """Removes the first lost member that can be removed safely. The rule `add_members` then adds its replacement.
 
-    Members whose disks are already gone come before members that are marked for replacement but still participate.
+    If a member is marked for replacement but still participates, it is removed after the members without a disk.
     """
     configuration, leader = diagnosis.configuration, diagnosis.leader
     if configuration is None or leader is None or leader.status is None:
@@ -58,7 +58,7 @@ def _may_not_go(world: ObservedState, diagnosis: Diagnosis, victim: str) -> Wait
         away = ", ".join(sorted(remaining - staying))
         return Wait(
             "CannotReplace",
-            f"The disk of {victim} is lost ({loss.why}), but the member cannot be removed safely because too few "
+            f"The disk of {victim} is lost ({loss.why}). The member cannot be removed safely because too few "
             f"other voters are participating{f'. Waiting for {away} to participate again' if away else ''}.",
         )
     if not loss.given_up:
@@ -74,7 +74,7 @@ def _may_not_go(world: ObservedState, diagnosis: Diagnosis, victim: str) -> Wait
 
 
 def reset_leftover(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
-    """Quarantines the data of a member whose old node ID must not rejoin, so that the member can join empty.
+    """Quarantines a member's data if its old node ID must not rejoin. The member can then join with an empty disk.
 
     This is allowed only for a node ID that is not in the confirmed configuration. Ordinals at or above the target
     number of voters are skipped, because their Pods are deleted anyway.

@@ -1,15 +1,16 @@
 """Updates every Pod to the current template while keeping a quorum of members participating.
 
-When the spec changes, the operator records the last good template, records the operation, writes the new template to
-the StatefulSet, and recreates the Pods one by one. If the first updated member crashes or does not start in time, the
-operator records the template as failed and rolls out the last good template in the same way.
+When the spec changes, the operator first records the last good template and the operation. It then writes the new
+template to the StatefulSet, and recreates the Pods one by one. If the first updated member crashes or does not start in
+time, the operator records the template as failed. It then rolls out the last good template in the same way.
 
-* `repair_pods` needs no quorum. It recreates Pods whose members are not participating anyway, so that a corrected
-  template can reach a cluster that a bad template broke.
+* `repair_pods` needs no quorum, because it only recreates Pods whose members are not participating anyway. If a bad
+  template has broken a cluster, a corrected template can therefore still be rolled out.
 * `roll_pods` recreates Pods whose members are participating: first the followers, then the leader.
-* Only one Pod is removed at a time, whatever its state, because a member that the operator cannot reach may still be
-  part of a quorum.
-* No Pod is removed while another Pod is missing or terminating. A Pod that could not be recreated is never removed.
+* Only one Pod is removed at a time, whatever its state. Even if the operator cannot reach a member, that member may
+  still be part of a quorum.
+* No Pod is removed while another Pod is missing or terminating. A Pod is never removed if Kubernetes would be unable to
+  recreate it.
 """
 
 from __future__ import annotations
@@ -33,13 +34,13 @@ NAMED_SECONDS = 120.0
 """A new Pod has failed if Kubernetes reports an error (ImagePullBackOff, CrashLoopBackOff) after this long. The backoff
 has doubled several times by then, so another attempt is unlikely to succeed."""
 SILENT_SECONDS = 600.0
-"""A new Pod has failed if its member has not responded after this long, although Kubernetes reports no error. This
-allows for a slow image pull or a Node that is starting, and equals the default progress deadline of a Deployment. The
-deadline does not apply to a member that responds, even if it replays its log for an hour."""
+"""A new Pod has failed if its member has not responded after this long, even if Kubernetes reports no error. The value
+equals the default progress deadline of a Deployment, and allows for a slow image pull or a Node that is starting. The
+deadline does not apply once the member responds, even if the member then replays its log for an hour."""
 
 
 def repair_pods(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
-    """Marks a template as failed if its first member did not start, and recreates Pods that are not participating."""
+    """Marks a template as failed if the first updated member did not start. Also recreates non-participating Pods."""
     if world.statefulset is None:
         return None
     if (given_up := _give_up(world, diagnosis)) is not None:
@@ -55,12 +56,12 @@ def repair_pods(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
         return None
     if not unwritten and _moving(world, diagnosis, ends) is not None:
         return None  # No Pod can be removed yet, so do not displace the operation of another rule.
-    # This rule never waits, because it must not block repairs by later rules or be blocked by other clusters.
+    # This rule never returns a `Wait`. It must not block the repairs of later rules, or wait for other clusters.
     if (first := _begin(world, diagnosis, urgent=True)) is not None:
         return None if isinstance(first, Wait) else first
     if not broken or _moving(world, diagnosis, ends) is not None:
         return None
-    # Pods that are not Ready go first. The disruption budget may forbid evicting a Ready Pod until more Pods are Ready.
+    # Unready Pods are recreated first, because the disruption budget may protect a Ready Pod until more Pods are Ready.
     pod = max(broken, key=lambda one: (not one.ready, one.ordinal))
     return RemovePod(
         pod,
@@ -139,8 +140,8 @@ def _begin(world: ObservedState, diagnosis: Diagnosis, *, urgent: bool = False) 
 def _good_now(world: ObservedState, diagnosis: Diagnosis) -> RolloutStatus:
     """Returns the rollout status with the last good template.
 
-    The StatefulSet's template is good if the rolling update to that template has finished and a participating member
-    runs it. Otherwise the previously recorded template is kept.
+    The StatefulSet's template is good if the rolling update to it has finished and a participating member runs it.
+    Otherwise the previously recorded template is kept.
     """
     latch = world.cluster.status.rollout or RolloutStatus()
     live, revision, operation = (
@@ -217,7 +218,7 @@ def _finish(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
 
 
 def _forget(world: ObservedState) -> Decision | None:
-    """Clears the record of a failed template once the spec requests another, so that a user can retry the template."""
+    """Clears the record of a failed template once the spec requests a different one. A user can then retry it later."""
     latch = world.cluster.status.rollout
     if latch is None or not latch.failed_hash or pod_templates.failed(world):
         return None
@@ -267,7 +268,7 @@ def unsettled(world: ObservedState, diagnosis: Diagnosis) -> str | None:
 def _moving(world: ObservedState, diagnosis: Diagnosis, ends: int | None = None) -> str | None:
     """Returns a clause that names the terminating or missing Pods, or None.
 
-    Ordinals from `ends` upward are ignored, because their Pods cannot be created at the moment.
+    The ordinal `ends` and all higher ordinals are ignored, because their Pods cannot be created at the moment.
     """
     if ending := [pod.name for pod in world.pods if pod.terminating and (ends is None or pod.ordinal < ends)]:
         return f"waiting for {', '.join(ending)} to terminate"
@@ -277,7 +278,7 @@ def _moving(world: ObservedState, diagnosis: Diagnosis, ends: int | None = None)
 
 
 def _cannot_be_made(world: ObservedState, diagnosis: Diagnosis) -> int | None:
-    """Returns the first ordinal with a terminating PVC and no Pod. Kubernetes creates no Pod from that ordinal up."""
+    """Returns the first ordinal with a terminating PVC and no Pod. Kubernetes creates no Pod at or above it."""
     there = {pod.ordinal for pod in world.pods if not pod.terminating}
     blocked = [one.ordinal for one in world.volumes if one.name in blocked_claims(world, diagnosis)]
     return min((ordinal for ordinal in blocked if ordinal not in there), default=None)
@@ -307,9 +308,9 @@ def _not_back(world: ObservedState, diagnosis: Diagnosis) -> Iterator[str]:
 
 
 def _idle_pod(world: ObservedState, diagnosis: Diagnosis, pod: Pod) -> bool:
-    """Returns True if removing the Pod costs nothing, because it is not running or its member is doing no work.
+    """Returns True if the Pod can be removed without harm, because it is not running or its member is doing no work.
 
-    A member that is merely unreachable, or that is replaying its log or copying data, is left alone.
+    The result is False if the member is merely unreachable, is replaying its log, or is copying data.
     """
     seen = world.at(pod.ordinal)
     if seen is None or pod.terminating:

@@ -2,7 +2,7 @@
 
 If the leader is surplus, leadership is transferred first. One membership change removes all surplus members. Their Pods
 are deleted only afterward, because the number of replicas follows the confirmed configuration (see `diagnose`). A
-member whose name is not of the form `<cluster>-<ordinal>` is never removed.
+member is never removed unless its name has the form `<cluster>-<ordinal>`.
 """
 
 from __future__ import annotations

@@ -1,8 +1,9 @@
 """Adds members. A new member starts as an empty Pod, joins as a learner, and is then promoted to voter.
 
-All missing members are added in one change, and the leader promotes them together once they have caught up. This avoids
-passing through an even number of voters, which tolerates no more failures than the odd number below it. If some Pods
-are not available yet, the operator adds only as many members as it can while keeping the number of voters odd.
+All missing members are added in one change, and the leader promotes them together once they have caught up. The cluster
+therefore never passes through an even number of voters. An even number tolerates no more failures than the odd number
+below it. If some Pods are not available yet, the operator adds as many members as it can without making the number of
+voters even.
 """
 
 from __future__ import annotations
@@ -47,7 +48,7 @@ def add_members(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
 
 
 def joining(world: ObservedState, diagnosis: Diagnosis) -> tuple[list[int], list[MemberObservation]]:
-    """Returns the ordinals that have no member, and the Pods at those ordinals that the next membership change adds."""
+    """Returns the ordinals that have no member, and the Pods that will join in the next membership change."""
     configuration = diagnosis.configuration
     if configuration is None:
         return [], []

@@ -1,4 +1,4 @@
-"""Requests snapshots while the cluster is otherwise idle, from one member at a time and from the leader last.
+"""Requests snapshots while the cluster is otherwise idle. The members take turns, and the leader goes last.
 
 Members take snapshots automatically as their logs grow. This rule requests additional snapshots after a time interval,
 after a number of log entries, or when a user asks for them.
@@ -47,7 +47,7 @@ def _asked(request: str, record: LastSnapshot | None, cluster: Cluster) -> bool:
 
 
 def _due(cluster: Cluster, status: StatusResponse, since: float) -> str:
-    """Returns why `spec.snapshots` makes a snapshot due, or an empty string. `since` is the last snapshot's age."""
+    """Returns why a snapshot is due under `spec.snapshots`, or an empty string. `since` is the last snapshot's age."""
     wanted = cluster.spec.snapshots
     new = status.applied_index - (status.snapshot.index if status.snapshot is not None else 0)
     if wanted is None or new <= 0:

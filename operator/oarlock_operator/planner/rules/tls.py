@@ -1,6 +1,7 @@
 """Changes the members' URLs during a migration between plain HTTP and TLS, and reports a missing certificate.
 
-URLs change only between rolling updates, because a rollback must return to a template that works with the current URLs.
+URLs never change during a rolling update. Otherwise a rollback could return to a template that does not work with the
+new URLs.
 """
 
 from __future__ import annotations

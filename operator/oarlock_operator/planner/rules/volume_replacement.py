@@ -3,7 +3,7 @@
     the member leaves the configuration --> delete the PVC --> remove the Pod --> the StatefulSet recreates both
 
 The PVC is deleted first. In the opposite order, the Pod would return on the old disk and the PVC would stay Terminating
-forever. A member that still responds is normally reset instead, which keeps its data in quarantine. A PVC is replaced
+forever. If a member still responds, it is normally reset instead, which keeps its data in quarantine. A PVC is replaced
 only while all other voters participate, because the cluster has less fault tolerance until the Pod is back.
 """
 
@@ -20,7 +20,7 @@ PROTECTION = "kubernetes.io/pvc-protection"
 
 
 def renew_disks(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
-    """Returns the next step for the first volume that must be replaced and whose replacement is not blocked."""
+    """Returns the next step for the first volume that must be replaced. Blocked replacements are skipped."""
     configuration = diagnosis.configuration
     if configuration is None or not diagnosis.confirmed:
         return None
@@ -46,8 +46,9 @@ def obstacle(world: ObservedState, diagnosis: Diagnosis, volume: Volume, member:
     """
     if held := [finalizer for finalizer in volume.finalizers if finalizer != PROTECTION]:
         return (
-            f"PVC {volume.name} has the finalizer {', '.join(held)}, which the controller or user that set it must "
-            f"remove (see kubectl get pvc {volume.name} -o yaml). The operator disrupts no other member until then."
+            f"PVC {volume.name} has the finalizer {', '.join(held)}. The controller or user that set the finalizer "
+            f"must remove it (see kubectl get pvc {volume.name} -o yaml). The operator disrupts no other member until "
+            "then."
         )
     if not ours(world.cluster, volume):
         return f"PVC {volume.name} was created for another RaftCluster. Delete it manually if you do not need its data."

@@ -1,6 +1,6 @@
 """Leaves a copied or restored cluster unchanged until a user requests a recovery (see `quorum_recovery.py`).
 
-Volumes are copied at different times, so one member may lack a vote or a log entry that the others have recorded. A
+Volumes are copied at different times. One member may therefore lack a vote or log entry that the others recorded. A
 recovery continues with one member's log under a new cluster ID, and discards the other logs.
 """
 
@@ -35,6 +35,6 @@ def restored_message(world: ObservedState, diagnosis: Diagnosis) -> str:
     cluster = world.cluster
     return (
         f"The volumes of {', '.join(sorted(diagnosis.restored))} were restored, possibly from different times, so "
-        "the members may disagree. The operator does not scale, update or repair the cluster until you run: "
+        "the members' data may differ. The operator does not scale, update or repair the cluster until you run: "
         f"kubectl raft recover {cluster.name} -n {cluster.namespace}"
     )
