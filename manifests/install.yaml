@@ -111,15 +111,15 @@ spec:
                   enabled:
                     default: true
                     description: Whether clients must present a token. The operator
-                      issues tokens for RaftUsers even while this is false, so you
-                      can distribute the tokens before you enable authentication.
+                      issues tokens for RaftUsers even while this field is false.
+                      You can therefore distribute the tokens before you enable authentication.
                     type: boolean
                   userNamespaces:
                     default: []
                     description: Namespaces whose RaftUsers may access this cluster,
-                      in addition to the cluster's own namespace. Anyone who can create
-                      a RaftUser in one of these namespaces can grant it access to
-                      any key.
+                      in addition to the cluster's own namespace. If someone can create
+                      a RaftUser in one of these namespaces, they can give that RaftUser
+                      access to any key.
                     items:
                       maxLength: 63
                       minLength: 1
@@ -181,16 +181,17 @@ spec:
                           checksums:
                             default: true
                             description: Whether to send a SHA-256 checksum with each
-                              upload, which a bucket with Object Lock requires. Set
-                              it to false for a service that does not support checksums.
+                              upload. The checksum is required if the bucket uses
+                              Object Lock. Set this field to false for a service that
+                              does not support checksums.
                             type: boolean
                           credentialsSecretName:
                             description: Name of a Secret with the keys AWS_ACCESS_KEY_ID
                               and AWS_SECRET_ACCESS_KEY. The Secret can also contain
-                              AWS_SESSION_TOKEN, and ca.crt if a private CA signed
-                              the service's certificate. If unset, serviceAccountName
-                              must name a ServiceAccount that has an AWS IAM role
-                              (Amazon EKS).
+                              AWS_SESSION_TOKEN. If a private CA signed the service's
+                              certificate, add that CA as ca.crt. If this field is
+                              unset, serviceAccountName must name a ServiceAccount
+                              that has an AWS IAM role (Amazon EKS).
                             maxLength: 253
                             minLength: 1
                             type: string
@@ -280,15 +281,17 @@ spec:
                       checksums:
                         default: true
                         description: Whether to send a SHA-256 checksum with each
-                          upload, which a bucket with Object Lock requires. Set it
-                          to false for a service that does not support checksums.
+                          upload. The checksum is required if the bucket uses Object
+                          Lock. Set this field to false for a service that does not
+                          support checksums.
                         type: boolean
                       credentialsSecretName:
                         description: Name of a Secret with the keys AWS_ACCESS_KEY_ID
-                          and AWS_SECRET_ACCESS_KEY. The Secret can also contain AWS_SESSION_TOKEN,
-                          and ca.crt if a private CA signed the service's certificate.
-                          If unset, serviceAccountName must name a ServiceAccount
-                          that has an AWS IAM role (Amazon EKS).
+                          and AWS_SECRET_ACCESS_KEY. The Secret can also contain AWS_SESSION_TOKEN.
+                          If a private CA signed the service's certificate, add that
+                          CA as ca.crt. If this field is unset, serviceAccountName
+                          must name a ServiceAccount that has an AWS IAM role (Amazon
+                          EKS).
                         maxLength: 253
                         minLength: 1
                         type: string
@@ -321,8 +324,8 @@ spec:
                     - bucket
                     type: object
                   serviceAccountName:
-                    description: Name of the ServiceAccount that the Job for the final
-                      backup runs as. Use it to give the Job a cloud identity.
+                    description: Name of the ServiceAccount for the Job that takes
+                      the final backup. Use it to give the Job a cloud identity.
                     maxLength: 253
                     minLength: 1
                     type: string
@@ -345,8 +348,9 @@ spec:
                 type: string
               job:
                 description: Pod settings for the Jobs that back up and restore this
-                  cluster, including the final backup. Each field that is set replaces
-                  the value that the Jobs would otherwise inherit from spec.pod.
+                  cluster, including the final backup. By default, the Jobs inherit
+                  some settings from spec.pod. If you set a field here, it replaces
+                  the inherited value.
                 properties:
                   affinity:
                     description: Affinity rules of the Job's Pod.
@@ -395,8 +399,8 @@ spec:
                     maxItems: 32
                     type: array
                   imagePullSecrets:
-                    description: Secrets for pulling the operator's image, which the
-                      Job runs.
+                    description: Secrets for pulling the Job's image, which is the
+                      operator's image.
                     items:
                       properties:
                         name:
@@ -426,10 +430,11 @@ spec:
                     maxLength: 253
                     type: string
                   resources:
-                    description: Compute resources of the Job's container. If set,
-                      they replace all of the defaults, which are requests of 200m
-                      CPU and 128Mi memory and limits of 500m CPU and 384Mi memory.
-                      Set this field to {} to let a LimitRange supply the values.
+                    description: Compute resources of the Job's container. By default,
+                      the container requests 200m CPU and 128Mi memory, and is limited
+                      to 500m CPU and 384Mi memory. If this field is set, it replaces
+                      all of these defaults. Set this field to {} to let a LimitRange
+                      supply the values.
                     properties:
                       limits:
                         additionalProperties:
@@ -468,9 +473,9 @@ spec:
               minReadySeconds:
                 default: 30
                 description: Number of seconds for which an updated member must stay
-                  Ready, without a restart, before a rolling update continues with
-                  the next member. If the first updated member crashes during this
-                  time, the update is rolled back.
+                  Ready without a restart. A rolling update continues with the next
+                  member only after this time. If the first updated member crashes
+                  during this time, the update is rolled back.
                 format: int32
                 maximum: 3600
                 minimum: 0
@@ -594,8 +599,8 @@ spec:
                   topologySpreadConstraints:
                     description: Constraints that spread the members across topology
                       domains, such as zones. If set, they replace the default constraint,
-                      which prefers one member per Node. A constraint without a labelSelector
-                      selects the members of this cluster.
+                      which prefers one member per Node. If a constraint has no labelSelector,
+                      it selects the members of this cluster.
                     items:
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
@@ -755,8 +760,9 @@ spec:
                     minimum: 100
                     type: integer
                   intervalSeconds:
-                    description: Age of a member's last snapshot, in seconds, at which
-                      the member takes another snapshot if there are new log entries.
+                    description: Interval between a member's snapshots, in seconds.
+                      When the last snapshot reaches this age, the member takes another
+                      snapshot if there are new log entries.
                     format: int32
                     minimum: 30
                     type: integer
@@ -781,10 +787,10 @@ spec:
                       whenScaled:
                         default: Retain
                         description: Whether a member's volume is kept (Retain) or
-                          deleted (Delete) when scaling in removes the member. If
-                          a later scale-out reuses a retained volume, the old data
-                          is moved to a quarantine directory, which the member can
-                          delete when disk space runs low.
+                          deleted (Delete) when the member is removed by a scale-in.
+                          If a later scale-out reuses a retained volume, the old data
+                          is moved to a quarantine directory. The member can delete
+                          that directory when disk space runs low.
                         enum:
                         - Retain
                         - Delete
@@ -793,8 +799,9 @@ spec:
                   size:
                     default: 10Gi
                     description: Size of each member's volume. Increasing the size
-                      expands the existing volumes. Volumes cannot shrink, so a smaller
-                      size is reported in the Degraded condition and otherwise ignored.
+                      expands the existing volumes. Volumes cannot shrink. If you
+                      decrease the size, the operator only reports this in the Degraded
+                      condition.
                     maxLength: 32
                     type: string
                     x-kubernetes-validations:
@@ -813,8 +820,9 @@ spec:
                 properties:
                   alternativeNames:
                     default: []
-                    description: Additional DNS names and IP addresses for the certificate
-                      that the operator issues, such as the address of a load balancer.
+                    description: Additional DNS names and IP addresses, such as the
+                      address of a load balancer. The operator adds them to the certificate
+                      that it issues.
                     items:
                       pattern: ^[A-Za-z0-9*:.-]{1,253}$
                       type: string
@@ -839,7 +847,8 @@ spec:
                   secretName:
                     description: Name of a Secret with the keys tls.crt, tls.key and
                       ca.crt, such as a Secret that cert-manager creates. If unset,
-                      the operator creates its own CA, and issues and renews the certificate.
+                      the operator creates its own CA. The operator then also issues
+                      and renews the certificate.
                     maxLength: 253
                     type: string
                 type: object
@@ -870,8 +879,8 @@ spec:
                       before it starts to accept writes.
                     type: integer
                   nodeID:
-                    description: Node ID of the seed member at the time when it was
-                      chosen.
+                    description: Node ID that the seed member had when the operator
+                      chose it as the seed.
                     type: string
                   recoveredFrom:
                     default: ""
@@ -902,7 +911,8 @@ spec:
                 description: Conditions of the cluster. Available is True when the
                   cluster serves clients. Progressing is True while the operator is
                   changing the cluster. Degraded is True when the cluster tolerates
-                  fewer failures than it should or otherwise falls short of its spec.
+                  fewer failures than it should, or when another part of its spec
+                  is not met.
                 items:
                   properties:
                     lastTransitionTime:
@@ -1041,7 +1051,8 @@ spec:
                       type: object
                     nodeID:
                       description: Node ID of the member. It consists of the member's
-                        name and a suffix that changes with each new data directory.
+                        name and a suffix. The suffix changes whenever the member
+                        gets a new data directory.
                       type: string
                     pod:
                       description: Name of the member's Pod.
@@ -1090,8 +1101,8 @@ spec:
                 minimum: 0
                 type: integer
               operation:
-                description: The operation in progress. Only operations that have
-                  several steps or that delete something are recorded.
+                description: The operation in progress. An operation is recorded only
+                  if it has several steps or deletes something.
                 properties:
                   startedTime:
                     description: Time when the operation started.
@@ -1102,9 +1113,9 @@ spec:
                       not updated as the operation proceeds.
                     type: string
                   target:
-                    description: Target of the operation. Depending on the type, it
-                      is a number of voters, a node ID, the name of a PersistentVolumeClaim
-                      or StorageClass, or the hash of a Pod template.
+                    description: Target of the operation. Depending on the operation's
+                      type, the target is a number of voters, a node ID, a PersistentVolumeClaim
+                      name, a StorageClass name, or the hash of a Pod template.
                     type: string
                   type:
                     description: Type of the operation.
@@ -1129,16 +1140,16 @@ spec:
                 description: Number of members whose Pod is Ready.
                 type: integer
               recovery:
-                description: Progress and result of the quorum recovery that the oarlock.dev/recover
-                  annotation requests.
+                description: Progress and result of the quorum recovery that was requested
+                  with the oarlock.dev/recover annotation.
                 properties:
                   clusterID:
                     description: ID of the cluster that lost its quorum.
                     type: string
                   lost:
                     default: []
-                    description: Node IDs of the members whose disks are lost. Writes
-                      that only these members stored cannot be recovered.
+                    description: Node IDs of the members whose disks are lost. If
+                      a write was stored only on these members, it cannot be recovered.
                     items:
                       type: string
                     type: array
@@ -1165,13 +1176,13 @@ spec:
                 description: Number of voters in the committed Raft configuration.
                 type: integer
               restore:
-                description: Progress and result of the restore that spec.bootstrap.restore
-                  requests.
+                description: Progress and result of the restore that is requested
+                  in spec.bootstrap.restore.
                 properties:
                   contentHash:
                     default: ""
-                    description: Hash of the restored keys. The restore verifies it
-                      against the content of the backup.
+                    description: Hash of the restored keys. It is verified against
+                      the content of the backup.
                     type: string
                   keys:
                     default: 0
@@ -1280,14 +1291,16 @@ spec:
                   mode:
                     default: "Off"
                     description: 'TLS mode that all Pods currently use: Off, Permissive
-                      or Required. It is Changing during a transition between modes.'
+                      or Required. During a transition between modes, the value is
+                      Changing.'
                     type: string
                   nextAuthority:
                     default: ""
                     description: During a CA rotation, the ID of the new CA. The operator
-                      publishes the new CA and starts to sign with it one day later,
-                      so that applications have time to trust it. To skip the wait,
-                      set the oarlock.dev/ca-trusted annotation to this ID.
+                      publishes the new CA one day before it starts to sign with that
+                      CA. This gives applications time to trust the new CA. To skip
+                      the wait, set the oarlock.dev/ca-trusted annotation to this
+                      ID.
                     type: string
                 required:
                 - expiresTime
@@ -1644,15 +1657,17 @@ spec:
                       checksums:
                         default: true
                         description: Whether to send a SHA-256 checksum with each
-                          upload, which a bucket with Object Lock requires. Set it
-                          to false for a service that does not support checksums.
+                          upload. The checksum is required if the bucket uses Object
+                          Lock. Set this field to false for a service that does not
+                          support checksums.
                         type: boolean
                       credentialsSecretName:
                         description: Name of a Secret with the keys AWS_ACCESS_KEY_ID
-                          and AWS_SECRET_ACCESS_KEY. The Secret can also contain AWS_SESSION_TOKEN,
-                          and ca.crt if a private CA signed the service's certificate.
-                          If unset, serviceAccountName must name a ServiceAccount
-                          that has an AWS IAM role (Amazon EKS).
+                          and AWS_SECRET_ACCESS_KEY. The Secret can also contain AWS_SESSION_TOKEN.
+                          If a private CA signed the service's certificate, add that
+                          CA as ca.crt. If this field is unset, serviceAccountName
+                          must name a ServiceAccount that has an AWS IAM role (Amazon
+                          EKS).
                         maxLength: 253
                         minLength: 1
                         type: string
@@ -1691,7 +1706,7 @@ spec:
               job:
                 description: Pod settings for the backup Jobs. Each field that is
                   set replaces the same field in the RaftCluster's spec.job. A change
-                  also applies to Jobs that are waiting to start.
+                  to these settings also applies to Jobs that have not started yet.
                 properties:
                   affinity:
                     description: Affinity rules of the Job's Pod.
@@ -1740,8 +1755,8 @@ spec:
                     maxItems: 32
                     type: array
                   imagePullSecrets:
-                    description: Secrets for pulling the operator's image, which the
-                      Job runs.
+                    description: Secrets for pulling the Job's image, which is the
+                      operator's image.
                     items:
                       properties:
                         name:
@@ -1771,10 +1786,11 @@ spec:
                     maxLength: 253
                     type: string
                   resources:
-                    description: Compute resources of the Job's container. If set,
-                      they replace all of the defaults, which are requests of 200m
-                      CPU and 128Mi memory and limits of 500m CPU and 384Mi memory.
-                      Set this field to {} to let a LimitRange supply the values.
+                    description: Compute resources of the Job's container. By default,
+                      the container requests 200m CPU and 128Mi memory, and is limited
+                      to 500m CPU and 384Mi memory. If this field is set, it replaces
+                      all of these defaults. Set this field to {} to let a LimitRange
+                      supply the values.
                     properties:
                       limits:
                         additionalProperties:
@@ -1852,7 +1868,8 @@ spec:
                   If Removed is False, its message explains what prevents the deletion.
                   Stalled is present while a Job cannot run. Owned is False if the
                   stored backup belongs to a RaftBackup in another namespace or Kubernetes
-                  cluster, in which case this RaftBackup never deletes it.
+                  cluster. In that case, this RaftBackup never deletes the stored
+                  backup.
                 items:
                   properties:
                     lastTransitionTime:
@@ -1915,8 +1932,9 @@ spec:
                 minimum: 0
                 type: integer
               revision:
-                description: Latest revision in the backup. It is 0 if the member's
-                  version is too old to report it.
+                description: Latest revision in the backup. It is 0 if the member
+                  that provided the snapshot runs a version that does not report the
+                  revision.
                 format: int64
                 type: integer
               sha256:
@@ -2060,8 +2078,8 @@ spec:
               concurrencyPolicy:
                 default: Forbid
                 description: What to do when a backup is due while the previous backup
-                  is still running. Forbid waits for the previous backup to finish,
-                  Replace cancels it, and Allow runs both concurrently.
+                  is still running. Forbid waits for the previous backup to finish.
+                  Replace cancels the previous backup. Allow runs both backups concurrently.
                 enum:
                 - Allow
                 - Forbid
@@ -2101,15 +2119,17 @@ spec:
                       checksums:
                         default: true
                         description: Whether to send a SHA-256 checksum with each
-                          upload, which a bucket with Object Lock requires. Set it
-                          to false for a service that does not support checksums.
+                          upload. The checksum is required if the bucket uses Object
+                          Lock. Set this field to false for a service that does not
+                          support checksums.
                         type: boolean
                       credentialsSecretName:
                         description: Name of a Secret with the keys AWS_ACCESS_KEY_ID
-                          and AWS_SECRET_ACCESS_KEY. The Secret can also contain AWS_SESSION_TOKEN,
-                          and ca.crt if a private CA signed the service's certificate.
-                          If unset, serviceAccountName must name a ServiceAccount
-                          that has an AWS IAM role (Amazon EKS).
+                          and AWS_SECRET_ACCESS_KEY. The Secret can also contain AWS_SESSION_TOKEN.
+                          If a private CA signed the service's certificate, add that
+                          CA as ca.crt. If this field is unset, serviceAccountName
+                          must name a ServiceAccount that has an AWS IAM role (Amazon
+                          EKS).
                         maxLength: 253
                         minLength: 1
                         type: string
@@ -2148,7 +2168,7 @@ spec:
               job:
                 description: Pod settings for the backup Jobs. Each field that is
                   set replaces the same field in the RaftCluster's spec.job. A change
-                  also applies to Jobs that are waiting to start.
+                  to these settings also applies to Jobs that have not started yet.
                 properties:
                   affinity:
                     description: Affinity rules of the Job's Pod.
@@ -2197,8 +2217,8 @@ spec:
                     maxItems: 32
                     type: array
                   imagePullSecrets:
-                    description: Secrets for pulling the operator's image, which the
-                      Job runs.
+                    description: Secrets for pulling the Job's image, which is the
+                      operator's image.
                     items:
                       properties:
                         name:
@@ -2228,10 +2248,11 @@ spec:
                     maxLength: 253
                     type: string
                   resources:
-                    description: Compute resources of the Job's container. If set,
-                      they replace all of the defaults, which are requests of 200m
-                      CPU and 128Mi memory and limits of 500m CPU and 384Mi memory.
-                      Set this field to {} to let a LimitRange supply the values.
+                    description: Compute resources of the Job's container. By default,
+                      the container requests 200m CPU and 128Mi memory, and is limited
+                      to 500m CPU and 384Mi memory. If this field is set, it replaces
+                      all of these defaults. Set this field to {} to let a LimitRange
+                      supply the values.
                     properties:
                       limits:
                         additionalProperties:
@@ -2304,8 +2325,8 @@ spec:
               startingDeadlineSeconds:
                 description: Deadline, in seconds, for starting a backup that has
                   missed its scheduled time. After the deadline, that backup is skipped.
-                  If unset, the most recently missed backup is always started, however
-                  late it is.
+                  If unset, the most recently missed backup is always started, no
+                  matter how late it is.
                 format: int64
                 minimum: 10
                 type: integer
@@ -2380,8 +2401,9 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               effectiveSchedule:
-                description: The schedule that the operator evaluates, which is spec.schedule
-                  translated to the syntax of Debian's cron.
+                description: The value of spec.schedule, translated to the syntax
+                  of Debian's cron. The operator uses this expression to compute when
+                  backups are due.
                 type: string
               lastScheduleTime:
                 description: Most recent scheduled time for which a backup was created.

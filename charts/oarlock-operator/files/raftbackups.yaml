@@ -128,12 +128,13 @@ spec:
                         minLength: 1
                         type: string
                         description: Name of a Secret with the keys AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. The Secret
-                          can also contain AWS_SESSION_TOKEN, and ca.crt if a private CA signed the service's certificate.
-                          If unset, serviceAccountName must name a ServiceAccount that has an AWS IAM role (Amazon EKS).
+                          can also contain AWS_SESSION_TOKEN. If a private CA signed the service's certificate, add that CA
+                          as ca.crt. If this field is unset, serviceAccountName must name a ServiceAccount that has an AWS
+                          IAM role (Amazon EKS).
                       checksums:
                         default: true
-                        description: Whether to send a SHA-256 checksum with each upload, which a bucket with Object Lock
-                          requires. Set it to false for a service that does not support checksums.
+                        description: Whether to send a SHA-256 checksum with each upload. The checksum is required if the
+                          bucket uses Object Lock. Set this field to false for a service that does not support checksums.
                         type: boolean
                       virtualHostedStyle:
                         default: false
@@ -194,9 +195,9 @@ spec:
                         type: object
                         description: Maximum amount of compute resources allowed.
                     type: object
-                    description: Compute resources of the Job's container. If set, they replace all of the defaults, which
-                      are requests of 200m CPU and 128Mi memory and limits of 500m CPU and 384Mi memory. Set this field to
-                      {} to let a LimitRange supply the values.
+                    description: Compute resources of the Job's container. By default, the container requests 200m CPU and
+                      128Mi memory, and is limited to 500m CPU and 384Mi memory. If this field is set, it replaces all of
+                      these defaults. Set this field to {} to let a LimitRange supply the values.
                   labels:
                     additionalProperties:
                       type: string
@@ -242,7 +243,7 @@ spec:
                       type: object
                     maxItems: 16
                     type: array
-                    description: Secrets for pulling the operator's image, which the Job runs.
+                    description: Secrets for pulling the Job's image, which is the operator's image.
                   securityContext:
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
@@ -283,7 +284,7 @@ spec:
                       to S3.
                 type: object
                 description: Pod settings for the backup Jobs. Each field that is set replaces the same field in the RaftCluster's
-                  spec.job. A change also applies to Jobs that are waiting to start.
+                  spec.job. A change to these settings also applies to Jobs that have not started yet.
               deletionPolicy:
                 default: Retain
                 description: Whether the stored backup is kept (Retain) or deleted (Delete) when the RaftBackup is deleted.
@@ -317,8 +318,8 @@ spec:
                 description: Conditions of the backup. Succeeded is True when the backup is stored and has been verified by
                   reading it back. Removed is present while the stored backup is being deleted with the RaftBackup. If Removed
                   is False, its message explains what prevents the deletion. Stalled is present while a Job cannot run. Owned
-                  is False if the stored backup belongs to a RaftBackup in another namespace or Kubernetes cluster, in which
-                  case this RaftBackup never deletes it.
+                  is False if the stored backup belongs to a RaftBackup in another namespace or Kubernetes cluster. In that
+                  case, this RaftBackup never deletes the stored backup.
                 items:
                   properties:
                     type:
@@ -394,7 +395,8 @@ spec:
                 format: int64
                 type: integer
               revision:
-                description: Latest revision in the backup. It is 0 if the member's version is too old to report it.
+                description: Latest revision in the backup. It is 0 if the member that provided the snapshot runs a version
+                  that does not report the revision.
                 format: int64
                 type: integer
               clusterID:

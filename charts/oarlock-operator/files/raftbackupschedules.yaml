@@ -128,12 +128,13 @@ spec:
                         minLength: 1
                         type: string
                         description: Name of a Secret with the keys AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. The Secret
-                          can also contain AWS_SESSION_TOKEN, and ca.crt if a private CA signed the service's certificate.
-                          If unset, serviceAccountName must name a ServiceAccount that has an AWS IAM role (Amazon EKS).
+                          can also contain AWS_SESSION_TOKEN. If a private CA signed the service's certificate, add that CA
+                          as ca.crt. If this field is unset, serviceAccountName must name a ServiceAccount that has an AWS
+                          IAM role (Amazon EKS).
                       checksums:
                         default: true
-                        description: Whether to send a SHA-256 checksum with each upload, which a bucket with Object Lock
-                          requires. Set it to false for a service that does not support checksums.
+                        description: Whether to send a SHA-256 checksum with each upload. The checksum is required if the
+                          bucket uses Object Lock. Set this field to false for a service that does not support checksums.
                         type: boolean
                       virtualHostedStyle:
                         default: false
@@ -194,9 +195,9 @@ spec:
                         type: object
                         description: Maximum amount of compute resources allowed.
                     type: object
-                    description: Compute resources of the Job's container. If set, they replace all of the defaults, which
-                      are requests of 200m CPU and 128Mi memory and limits of 500m CPU and 384Mi memory. Set this field to
-                      {} to let a LimitRange supply the values.
+                    description: Compute resources of the Job's container. By default, the container requests 200m CPU and
+                      128Mi memory, and is limited to 500m CPU and 384Mi memory. If this field is set, it replaces all of
+                      these defaults. Set this field to {} to let a LimitRange supply the values.
                   labels:
                     additionalProperties:
                       type: string
@@ -242,7 +243,7 @@ spec:
                       type: object
                     maxItems: 16
                     type: array
-                    description: Secrets for pulling the operator's image, which the Job runs.
+                    description: Secrets for pulling the Job's image, which is the operator's image.
                   securityContext:
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
@@ -283,7 +284,7 @@ spec:
                       to S3.
                 type: object
                 description: Pod settings for the backup Jobs. Each field that is set replaces the same field in the RaftCluster's
-                  spec.job. A change also applies to Jobs that are waiting to start.
+                  spec.job. A change to these settings also applies to Jobs that have not started yet.
               schedule:
                 description: 'Schedule in the cron format of a CronJob: minute, hour, day of the month, month and day of the
                   week. The macros @hourly, @daily, @weekly, @monthly and @yearly are also supported.'
@@ -303,7 +304,7 @@ spec:
               concurrencyPolicy:
                 default: Forbid
                 description: What to do when a backup is due while the previous backup is still running. Forbid waits for
-                  the previous backup to finish, Replace cancels it, and Allow runs both concurrently.
+                  the previous backup to finish. Replace cancels the previous backup. Allow runs both backups concurrently.
                 enum:
                 - Allow
                 - Forbid
@@ -313,7 +314,8 @@ spec:
                 minimum: 10
                 type: integer
                 description: Deadline, in seconds, for starting a backup that has missed its scheduled time. After the deadline,
-                  that backup is skipped. If unset, the most recently missed backup is always started, however late it is.
+                  that backup is skipped. If unset, the most recently missed backup is always started, no matter how late
+                  it is.
                 format: int64
               retention:
                 description: Retention policy for this schedule's backups. An expired RaftBackup is deleted together with
@@ -395,8 +397,8 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               effectiveSchedule:
-                description: The schedule that the operator evaluates, which is spec.schedule translated to the syntax of
-                  Debian's cron.
+                description: The value of spec.schedule, translated to the syntax of Debian's cron. The operator uses this
+                  expression to compute when backups are due.
                 type: string
               lastScheduleTime:
                 type: string

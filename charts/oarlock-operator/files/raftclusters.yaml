@@ -99,7 +99,7 @@ spec:
                   size:
                     default: 10Gi
                     description: Size of each member's volume. Increasing the size expands the existing volumes. Volumes cannot
-                      shrink, so a smaller size is reported in the Degraded condition and otherwise ignored.
+                      shrink. If you decrease the size, the operator only reports this in the Degraded condition.
                     maxLength: 32
                     type: string
                     x-kubernetes-validations:
@@ -123,9 +123,9 @@ spec:
                         type: string
                       whenScaled:
                         default: Retain
-                        description: Whether a member's volume is kept (Retain) or deleted (Delete) when scaling in removes
-                          the member. If a later scale-out reuses a retained volume, the old data is moved to a quarantine
-                          directory, which the member can delete when disk space runs low.
+                        description: Whether a member's volume is kept (Retain) or deleted (Delete) when the member is removed
+                          by a scale-in. If a later scale-out reuses a retained volume, the old data is moved to a quarantine
+                          directory. The member can delete that directory when disk space runs low.
                         enum:
                         - Retain
                         - Delete
@@ -162,9 +162,9 @@ spec:
                 type: object
               minReadySeconds:
                 default: 30
-                description: Number of seconds for which an updated member must stay Ready, without a restart, before a rolling
-                  update continues with the next member. If the first updated member crashes during this time, the update
-                  is rolled back.
+                description: Number of seconds for which an updated member must stay Ready without a restart. A rolling update
+                  continues with the next member only after this time. If the first updated member crashes during this time,
+                  the update is rolled back.
                 format: int32
                 maximum: 3600
                 minimum: 0
@@ -217,8 +217,8 @@ spec:
                     maxItems: 16
                     type: array
                     description: Constraints that spread the members across topology domains, such as zones. If set, they
-                      replace the default constraint, which prefers one member per Node. A constraint without a labelSelector
-                      selects the members of this cluster.
+                      replace the default constraint, which prefers one member per Node. If a constraint has no labelSelector,
+                      it selects the members of this cluster.
                   priorityClassName:
                     maxLength: 253
                     type: string
@@ -399,11 +399,11 @@ spec:
                     maxLength: 253
                     type: string
                     description: Name of a Secret with the keys tls.crt, tls.key and ca.crt, such as a Secret that cert-manager
-                      creates. If unset, the operator creates its own CA, and issues and renews the certificate.
+                      creates. If unset, the operator creates its own CA. The operator then also issues and renews the certificate.
                   alternativeNames:
                     default: []
-                    description: Additional DNS names and IP addresses for the certificate that the operator issues, such
-                      as the address of a load balancer.
+                    description: Additional DNS names and IP addresses, such as the address of a load balancer. The operator
+                      adds them to the certificate that it issues.
                     items:
                       pattern: ^[A-Za-z0-9*:.-]{1,253}$
                       type: string
@@ -427,8 +427,8 @@ spec:
                   intervalSeconds:
                     minimum: 30
                     type: integer
-                    description: Age of a member's last snapshot, in seconds, at which the member takes another snapshot if
-                      there are new log entries.
+                    description: Interval between a member's snapshots, in seconds. When the last snapshot reaches this age,
+                      the member takes another snapshot if there are new log entries.
                     format: int32
                 type: object
               auth:
@@ -438,12 +438,13 @@ spec:
                   enabled:
                     default: true
                     description: Whether clients must present a token. The operator issues tokens for RaftUsers even while
-                      this is false, so you can distribute the tokens before you enable authentication.
+                      this field is false. You can therefore distribute the tokens before you enable authentication.
                     type: boolean
                   userNamespaces:
                     default: []
                     description: Namespaces whose RaftUsers may access this cluster, in addition to the cluster's own namespace.
-                      Anyone who can create a RaftUser in one of these namespaces can grant it access to any key.
+                      If someone can create a RaftUser in one of these namespaces, they can give that RaftUser access to any
+                      key.
                     items:
                       maxLength: 63
                       minLength: 1
@@ -507,12 +508,13 @@ spec:
                             minLength: 1
                             type: string
                             description: Name of a Secret with the keys AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. The Secret
-                              can also contain AWS_SESSION_TOKEN, and ca.crt if a private CA signed the service's certificate.
-                              If unset, serviceAccountName must name a ServiceAccount that has an AWS IAM role (Amazon EKS).
+                              can also contain AWS_SESSION_TOKEN. If a private CA signed the service's certificate, add that
+                              CA as ca.crt. If this field is unset, serviceAccountName must name a ServiceAccount that has
+                              an AWS IAM role (Amazon EKS).
                           checksums:
                             default: true
-                            description: Whether to send a SHA-256 checksum with each upload, which a bucket with Object Lock
-                              requires. Set it to false for a service that does not support checksums.
+                            description: Whether to send a SHA-256 checksum with each upload. The checksum is required if
+                              the bucket uses Object Lock. Set this field to false for a service that does not support checksums.
                             type: boolean
                           virtualHostedStyle:
                             default: false
@@ -569,9 +571,9 @@ spec:
                         type: object
                         description: Maximum amount of compute resources allowed.
                     type: object
-                    description: Compute resources of the Job's container. If set, they replace all of the defaults, which
-                      are requests of 200m CPU and 128Mi memory and limits of 500m CPU and 384Mi memory. Set this field to
-                      {} to let a LimitRange supply the values.
+                    description: Compute resources of the Job's container. By default, the container requests 200m CPU and
+                      128Mi memory, and is limited to 500m CPU and 384Mi memory. If this field is set, it replaces all of
+                      these defaults. Set this field to {} to let a LimitRange supply the values.
                   labels:
                     additionalProperties:
                       type: string
@@ -617,7 +619,7 @@ spec:
                       type: object
                     maxItems: 16
                     type: array
-                    description: Secrets for pulling the operator's image, which the Job runs.
+                    description: Secrets for pulling the Job's image, which is the operator's image.
                   securityContext:
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
@@ -658,7 +660,8 @@ spec:
                       to S3.
                 type: object
                 description: Pod settings for the Jobs that back up and restore this cluster, including the final backup.
-                  Each field that is set replaces the value that the Jobs would otherwise inherit from spec.pod.
+                  By default, the Jobs inherit some settings from spec.pod. If you set a field here, it replaces the inherited
+                  value.
               finalBackup:
                 default: None
                 description: Whether to back up the cluster before it is deleted. With Required, the deletion of the RaftCluster
@@ -719,12 +722,13 @@ spec:
                         minLength: 1
                         type: string
                         description: Name of a Secret with the keys AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. The Secret
-                          can also contain AWS_SESSION_TOKEN, and ca.crt if a private CA signed the service's certificate.
-                          If unset, serviceAccountName must name a ServiceAccount that has an AWS IAM role (Amazon EKS).
+                          can also contain AWS_SESSION_TOKEN. If a private CA signed the service's certificate, add that CA
+                          as ca.crt. If this field is unset, serviceAccountName must name a ServiceAccount that has an AWS
+                          IAM role (Amazon EKS).
                       checksums:
                         default: true
-                        description: Whether to send a SHA-256 checksum with each upload, which a bucket with Object Lock
-                          requires. Set it to false for a service that does not support checksums.
+                        description: Whether to send a SHA-256 checksum with each upload. The checksum is required if the
+                          bucket uses Object Lock. Set this field to false for a service that does not support checksums.
                         type: boolean
                       virtualHostedStyle:
                         default: false
@@ -739,8 +743,8 @@ spec:
                     maxLength: 253
                     minLength: 1
                     type: string
-                    description: Name of the ServiceAccount that the Job for the final backup runs as. Use it to give the
-                      Job a cloud identity.
+                    description: Name of the ServiceAccount for the Job that takes the final backup. Use it to give the Job
+                      a cloud identity.
                 type: object
                 x-kubernetes-validations:
                 - message: exactly one of persistentVolumeClaim and s3 must be set
@@ -786,7 +790,7 @@ spec:
                     description: Name of the Pod of the seed member, which is the first member of the new cluster.
                     type: string
                   nodeID:
-                    description: Node ID of the seed member at the time when it was chosen.
+                    description: Node ID that the seed member had when the operator chose it as the seed.
                     type: string
                   requestID:
                     default: ''
@@ -836,8 +840,8 @@ spec:
                     - ChangeStorageClass
                     type: string
                   target:
-                    description: Target of the operation. Depending on the type, it is a number of voters, a node ID, the
-                      name of a PersistentVolumeClaim or StorageClass, or the hash of a Pod template.
+                    description: Target of the operation. Depending on the operation's type, the target is a number of voters,
+                      a node ID, a PersistentVolumeClaim name, a StorageClass name, or the hash of a Pod template.
                     type: string
                   step:
                     description: Description of the operation's first step. It is not updated as the operation proceeds.
@@ -852,8 +856,7 @@ spec:
                 - step
                 - startedTime
                 type: object
-                description: The operation in progress. Only operations that have several steps or that delete something are
-                  recorded.
+                description: The operation in progress. An operation is recorded only if it has several steps or deletes something.
               restore:
                 properties:
                   reason:
@@ -880,12 +883,12 @@ spec:
                     type: integer
                   contentHash:
                     default: ''
-                    description: Hash of the restored keys. The restore verifies it against the content of the backup.
+                    description: Hash of the restored keys. It is verified against the content of the backup.
                     type: string
                 required:
                 - reason
                 type: object
-                description: Progress and result of the restore that spec.bootstrap.restore requests.
+                description: Progress and result of the restore that is requested in spec.bootstrap.restore.
               rollout:
                 description: 'Rollback information for rolling updates: the last working Pod template and the last template
                   that failed.'
@@ -936,7 +939,7 @@ spec:
                     type: string
                 type: object
               recovery:
-                description: Progress and result of the quorum recovery that the oarlock.dev/recover annotation requests.
+                description: Progress and result of the quorum recovery that was requested with the oarlock.dev/recover annotation.
                 properties:
                   requestID:
                     description: Prefix of the request IDs that the operator uses for this recovery.
@@ -946,8 +949,8 @@ spec:
                     type: string
                   lost:
                     default: []
-                    description: Node IDs of the members whose disks are lost. Writes that only these members stored cannot
-                      be recovered.
+                    description: Node IDs of the members whose disks are lost. If a write was stored only on these members,
+                      it cannot be recovered.
                     items:
                       type: string
                     type: array
@@ -1011,8 +1014,8 @@ spec:
                 properties:
                   mode:
                     default: 'Off'
-                    description: 'TLS mode that all Pods currently use: Off, Permissive or Required. It is Changing during
-                      a transition between modes.'
+                    description: 'TLS mode that all Pods currently use: Off, Permissive or Required. During a transition between
+                      modes, the value is Changing.'
                     type: string
                   expiresTime:
                     description: Time when the members' certificate expires.
@@ -1024,9 +1027,9 @@ spec:
                     type: string
                   nextAuthority:
                     default: ''
-                    description: During a CA rotation, the ID of the new CA. The operator publishes the new CA and starts
-                      to sign with it one day later, so that applications have time to trust it. To skip the wait, set the
-                      oarlock.dev/ca-trusted annotation to this ID.
+                    description: During a CA rotation, the ID of the new CA. The operator publishes the new CA one day before
+                      it starts to sign with that CA. This gives applications time to trust the new CA. To skip the wait,
+                      set the oarlock.dev/ca-trusted annotation to this ID.
                     type: string
                 required:
                 - expiresTime
@@ -1037,8 +1040,8 @@ spec:
                 items:
                   properties:
                     nodeID:
-                      description: Node ID of the member. It consists of the member's name and a suffix that changes with
-                        each new data directory.
+                      description: Node ID of the member. It consists of the member's name and a suffix. The suffix changes
+                        whenever the member gets a new data directory.
                       type: string
                     pod:
                       description: Name of the member's Pod.
@@ -1121,7 +1124,7 @@ spec:
               conditions:
                 description: Conditions of the cluster. Available is True when the cluster serves clients. Progressing is
                   True while the operator is changing the cluster. Degraded is True when the cluster tolerates fewer failures
-                  than it should or otherwise falls short of its spec.
+                  than it should, or when another part of its spec is not met.
                 items:
                   properties:
                     type:
