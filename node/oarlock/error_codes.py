@@ -36,7 +36,9 @@ CLIENT_ERRORS: Final = (
     ErrorCode(404, "lease_not_found", "The lease has expired, was revoked, or never existed."),
     ErrorCode(404, "not_elected", "The election has no leader."),
     ErrorCode(404, "token_not_found", "No token with this name exists."),
-    ErrorCode(404, "no_such_route", "The path is not a route of this port or this state machine."),
+    ErrorCode(
+        404, "no_such_route", "This port does not serve the path, or the cluster runs a different state machine."
+    ),
     ErrorCode(404, "no_such_command", "The custom state machine has no command with this name."),
     ErrorCode(404, "no_such_query", "The custom state machine has no query with this name."),
     ErrorCode(405, "method_not_allowed", "The route does not support the method. See the `Allow` header."),

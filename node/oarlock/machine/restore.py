@@ -61,7 +61,7 @@ def restore(
 
     Idempotency records are normally kept, because the state includes their writes. Without the records, a retry would
     apply a write twice. The records are dropped in two cases:
-    * There is a prefix, so some of the recorded writes may have been left out.
+    * The restore is limited to a key prefix, so the restored data may lack some of the recorded writes.
     * The backup's last write is older than a record's lifetime. The old records would otherwise match new requests that
       reuse an idempotency key.
 

@@ -168,7 +168,7 @@ class ResetResponse(_Answer):
 
 
 class FreezeRequest(_Request):
-    """A request to freeze a member, in order to perform or cancel a quorum recovery.
+    """A request to freeze a member. Freezing is the first step of a quorum recovery, and also of cancelling one.
 
     The most recent freeze request owns the freeze. Only its `request_id` can be used to unfreeze or recover the member.
     """

@@ -268,7 +268,7 @@ def unsettled(world: ObservedState, diagnosis: Diagnosis) -> str | None:
 def _moving(world: ObservedState, diagnosis: Diagnosis, ends: int | None = None) -> str | None:
     """Returns a clause that names the terminating or missing Pods, or None.
 
-    The ordinal `ends` and all higher ordinals are ignored, because their Pods cannot be created at the moment.
+    Ordinals that are at least `ends` are ignored, because their Pods cannot be created at the moment.
     """
     if ending := [pod.name for pod in world.pods if pod.terminating and (ends is None or pod.ordinal < ends)]:
         return f"waiting for {', '.join(ending)} to terminate"
