@@ -38,7 +38,8 @@ from oarlock_kubectl.doctor.report import examine
 from oarlock_kubectl.global_flags import HELP, RootWithGlobalFlags
 from oarlock_kubectl.kubectl import CLUSTERS, Kubectl
 from oarlock_kubectl.list_backups import backups
-from oarlock_kubectl.observe import TOKEN_FILE, find, own_url, read
+from oarlock_kubectl.member_commands import TOKEN_FILE, own_url
+from oarlock_kubectl.observe import find, read
 from oarlock_kubectl.observed_state import ObservedCluster
 from oarlock_kubectl.options import ContextOption, KubeconfigOption, NameArgument, NamespaceOption, connect, object_name
 from oarlock_kubectl.recover import detach, recover

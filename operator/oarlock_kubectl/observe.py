@@ -17,13 +17,12 @@ from oarlock.cli.output import USAGE, CommandError
 from oarlock.wire.admin_models import StatusResponse
 from oarlock_kubectl.doctor.backup_and_user_checks import without_cluster
 from oarlock_kubectl.kubectl import CLUSTERS, FoundObjects, Kubectl, Manifest, missing_permission
+from oarlock_kubectl.member_commands import TOKEN_FILE, own_url
 from oarlock_kubectl.observed_state import EXEC, ObservedCluster, OutsideNamespace, is_ready, why_absent
 from oarlock_operator import names
-from oarlock_operator.state.tls_stage import of_template
 
 Told = TypeVar("Told")
 
-TOKEN_FILE = "--token-file=/etc/oarlock/token/token"
 PATIENCE = "--timeout=2"  # how long to wait for each member that does not respond
 DEPENDENTS = (names.BACKUP_PLURAL, names.SCHEDULE_PLURAL, names.USER_PLURAL)
 OPERATOR = "app.kubernetes.io/name=oarlock-operator"
@@ -187,14 +186,6 @@ def understood(told: Any) -> dict[str, StatusResponse]:
     except (ValidationError, ValueError, TypeError) as e:
         raise CommandError(f"the status that a member returned cannot be parsed: {e}") from None
     return {names.member_name(one.node_id): one for one in answers}
-
-
-def own_url(pod: Manifest) -> str:
-    """Returns the member's peer URL for use inside its own Pod. The member's certificate may not cover 127.0.0.1."""
-    name, meta = pod["metadata"]["name"], pod["metadata"]
-    cluster = meta["labels"][names.CLUSTER_LABEL]
-    scheme = of_template(dict(pod)).scheme
-    return names.peer_url(cluster, meta["namespace"], name, scheme) if scheme == "https" else "http://127.0.0.1:2380"
 
 
 def together(questions: Sequence[Callable[[], Told]]) -> list[Told]:

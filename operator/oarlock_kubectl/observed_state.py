@@ -15,7 +15,6 @@ from typing import Any
 from oarlock.wire.admin_models import ConfigurationModel, Role, State, StatusResponse
 from oarlock_operator import names
 from oarlock_operator.api.status import Condition, Status
-from oarlock_operator.state.observed import is_paused
 
 Manifest = Mapping[str, Any]
 EXEC = "pods/exec"  # If this key is in `denied`, no member was queried.
@@ -67,7 +66,7 @@ class ObservedCluster:
 
     @property
     def paused(self) -> bool:
-        return is_paused(self.annotations)
+        return names.is_paused(self.annotations)
 
     @property
     def replicas(self) -> int:

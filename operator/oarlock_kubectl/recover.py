@@ -25,7 +25,6 @@ from oarlock_kubectl.observe import find
 from oarlock_kubectl.options import ContextOption, KubeconfigOption, NameArgument, NamespaceOption, connect
 from oarlock_operator import names
 from oarlock_operator.api.status import RecoveryStatus, Status
-from oarlock_operator.state.observed import is_paused
 
 PAUSE_SECONDS = 2.0
 COPIED, RESTORED = "Copied", "VolumesRestored"  # reasons of the Degraded condition
@@ -95,7 +94,7 @@ def detach(
     kubectl = connect(namespace, context, kubeconfig)
     meta = find(kubectl, name)["metadata"]
     follow = RecoveryTracker(kubectl, meta["name"], meta["uid"], time.monotonic() + timeout)
-    if not is_paused(meta.get("annotations")):
+    if not names.is_paused(meta.get("annotations")):
         follow.until(_is_identified)
     _request(follow, find(kubectl, meta["name"]), _not_a_copy, output, ask=not yes)
 
@@ -208,7 +207,7 @@ def _not_a_copy(cluster: Manifest) -> str:
 
 def _paused(cluster: Manifest) -> str:
     meta = cluster["metadata"]
-    if not is_paused(meta.get("annotations")):
+    if not names.is_paused(meta.get("annotations")):
         return ""
     return (
         f"{meta['name']} is paused, so the operator will not act on it. First run: kubectl raft resume {meta['name']}"

@@ -264,3 +264,8 @@ def labels(cluster: str) -> dict[str, str]:
 def selector(cluster: str) -> dict[str, str]:
     """Returns the immutable labels by which the Services, PodDisruptionBudget and StatefulSet select the Pods."""
     return {"app.kubernetes.io/name": "oarlock", CLUSTER_LABEL: cluster}
+
+
+def is_paused(annotations: Mapping[str, str] | None) -> bool:
+    """Returns whether the annotations of a RaftCluster pause the operator for that cluster."""
+    return (annotations or {}).get(PAUSED_ANNOTATION, "").strip().lower() in ("true", "yes", "on", "1")

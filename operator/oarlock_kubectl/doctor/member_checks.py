@@ -8,7 +8,7 @@ from decimal import Decimal
 
 from oarlock.wire.admin_models import State
 from oarlock_kubectl.doctor.finding import Finding, on, raft
-from oarlock_kubectl.observe import TOKEN_FILE, own_url
+from oarlock_kubectl.member_commands import TOKEN_FILE, own_url
 from oarlock_kubectl.observed_state import EXEC, ObservedCluster, is_ready, why_absent
 from oarlock_operator import names
 

@@ -37,7 +37,6 @@ from oarlock_kubectl.restore.spec import manifest
 from oarlock_kubectl.store_options import located
 from oarlock_operator import names
 from oarlock_operator.api.status import Condition, RestoreStatus, Status
-from oarlock_operator.state.observed import is_paused
 
 PAUSE_SECONDS = 2.0
 OPERATOR_SECONDS = 30.0  # how long to wait for the operator to reconcile a change
@@ -302,7 +301,7 @@ def _keep_ca(kubectl: Kubectl, old: Manifest) -> None:
     patch = json.dumps({"spec": {"storage": {"retention": {"whenDeleted": "Retain"}}}})
     kubectl.change("patch", f"{CLUSTERS}/{name}", "--type=merge", "-p", patch)
     end = time.monotonic() + OPERATOR_SECONDS
-    while time.monotonic() < end and not is_paused(old["metadata"].get("annotations")):
+    while time.monotonic() < end and not names.is_paused(old["metadata"].get("annotations")):
         found = _read(kubectl, CLUSTERS, name)
         if all((one.get("status") or {}).get("observedGeneration") == one["metadata"]["generation"] for one in found):
             return

@@ -23,11 +23,6 @@ from .users import ObservedAuth
 Manifest = dict[str, Any]
 
 
-def is_paused(annotations: Mapping[str, str] | None) -> bool:
-    """Returns whether the annotations of a RaftCluster pause the operator for that cluster."""
-    return (annotations or {}).get(names.PAUSED_ANNOTATION, "").strip().lower() in ("true", "yes", "on", "1")
-
-
 @dataclass(frozen=True, slots=True)
 class Cluster:
     """A RaftCluster object as read from the API server."""
@@ -59,7 +54,7 @@ class Cluster:
 
     @property
     def paused(self) -> bool:
-        return is_paused(self.annotations)
+        return names.is_paused(self.annotations)
 
 
 def pair_of(secret: Manifest | None) -> KeyPair | None:

@@ -22,7 +22,8 @@ from oarlock.wire.admin_models import CertificateModel, PeerModel, State, Status
 from oarlock_kubectl.create_backup import destination, wait
 from oarlock_kubectl.doctor.report import examine
 from oarlock_kubectl.kubectl import FoundObjects, KubectlResult, denials, kubectl_error, told
-from oarlock_kubectl.observe import chosen, own_url, understood
+from oarlock_kubectl.member_commands import own_url
+from oarlock_kubectl.observe import chosen, understood
 from oarlock_kubectl.observed_state import EXEC, ObservedCluster, OutsideNamespace
 from oarlock_kubectl.render import summary, tree
 from oarlock_operator import names

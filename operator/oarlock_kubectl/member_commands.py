@@ -1,0 +1,17 @@
+"""Provides the arguments that the `oarlock` command needs inside a member's Pod in order to reach that member."""
+
+from __future__ import annotations
+
+from oarlock_kubectl.kubectl import Manifest
+from oarlock_operator import names
+from oarlock_operator.state.tls_stage import of_template
+
+TOKEN_FILE = "--token-file=/etc/oarlock/token/token"
+
+
+def own_url(pod: Manifest) -> str:
+    """Returns the member's peer URL for use inside its own Pod. The member's certificate may not cover 127.0.0.1."""
+    name, meta = pod["metadata"]["name"], pod["metadata"]
+    cluster = meta["labels"][names.CLUSTER_LABEL]
+    scheme = of_template(dict(pod)).scheme
+    return names.peer_url(cluster, meta["namespace"], name, scheme) if scheme == "https" else "http://127.0.0.1:2380"
