@@ -1,11 +1,11 @@
-"""Runs a part of the long tests, and writes what came of it to docs/development/long-test-results.md (`make test-long
-PART=... [HOURS=N]`).
+"""Runs a part of the long tests (`make test-long PART=... [HOURS=N]`), and records the result in the manual.
 
-A part is a list of scenarios. When it was interrupted, the next run on the same commit goes on with the first scenario
-that has not ended. The page is written once all of them have. It names a commit, so uncommitted sources are refused.
+A part is a list of scenarios. After an interruption, the next run on the same commit resumes with the first unfinished
+scenario. The result is written when all scenarios have finished. It names a commit, so the sources must be committed.
 
-After a fix, FIXED=1 repeats only the scenarios that failed. The page then keeps the first commit, and names those
-scenarios and the commit on which they passed. A failure cannot be repeated on the same commit, which would hide it.
+With FIXED=1, a run on a later commit repeats the scenarios that failed, and runs those that have no result yet. The
+result keeps the first commit, and also names these scenarios and their commit. A failed scenario cannot be repeated on
+the same commit, because that would hide the failure.
 """
 
 from __future__ import annotations
@@ -104,8 +104,11 @@ def run(chosen: Scenarios, commit: str, progress: pathlib.Path, *, fixed: bool =
         print(f"{len(results)} scenarios have a result already; delete {progress} to run all of them", flush=True)
     for name, scenario in chosen.items():
         earlier = results.get(name)
-        if earlier is None or (not earlier["passed"] and earlier.get("repeated_on", first) != commit):
-            results[name] = {**scenario(), **({"repeated_on": commit} if earlier else {})}
+        if earlier is None or (
+            not earlier["passed"] and earlier.get("repeated_on", earlier.get("ran_on", first)) != commit
+        ):
+            later = {"repeated_on" if earlier else "ran_on": commit} if commit != first else {}
+            results[name] = {**scenario(), **later}
             evidence.refuse_changes(commit)  # The result is worthless if the sources changed during the scenario.
             progress.write_text(json.dumps({"commit": first, "results": results}))
         print(f"{name}: {'passed' if results[name]['passed'] else 'FAILED'}", flush=True)
@@ -129,6 +132,8 @@ def summed(results: Mapping[str, Result]) -> str:
             repeated.setdefault(result["repeated_on"][:12], []).extend(f'"{part}"' for part in parts)
     for commit, names in repeated.items():
         figures += f"; {', '.join(names)} failed at first, and passed on `{commit}` after a fix"
+    for commit, count in Counter(result["ran_on"][:12] for result in results.values() if "ran_on" in result).items():
+        figures += f"; {count} of the scenarios ran on `{commit}`"
     if failed := [name for name, result in results.items() if not result["passed"]]:
         figures += f"; failed: {', '.join(failed)}"
     return figures

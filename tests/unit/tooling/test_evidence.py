@@ -83,6 +83,9 @@ def test_failed_scenarios_are_repeated_only_on_a_later_commit(tmp_path: pathlib.
     assert not long.run(outcomes(a=True, b=True), "second", progress, fixed=True)["b"]["passed"]
     results = long.run(outcomes(a=False, b=True), "third", progress, fixed=True)
     assert long.summed(results) == '2 minutes; "b" failed at first, and passed on `third` after a fix'
+    assert not long.run(outcomes(a=True, c=False), "third", progress, fixed=True)["c"]["passed"]
+    results = long.run(outcomes(a=True, c=True, d=True), "third", progress, fixed=True)
+    assert long.summed(results).endswith("; 2 of the scenarios ran on `third`; failed: c")
 
 
 def test_every_alert_is_fired_by_a_fault_or_by_a_test_elsewhere() -> None:

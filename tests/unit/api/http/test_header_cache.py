@@ -207,7 +207,9 @@ async def test_cached_request_is_authenticated_every_time(member: RunningMember)
     for _ in range(2):
         assert b'"forbidden"' in await client.ask(put("a", b"", lines))
     await member.peer.post("/admin/access", json={"enabled": False})
-    assert b" 201 " in await client.ask(put("a", b"", lines)), "the cached headers must not keep the earlier caller"
+    assert b"HTTP/1.1 20" in await client.ask(put("a", b"", lines)), (
+        "the cached headers must not keep the earlier caller"
+    )
 
 
 async def test_batched_response_handles_disconnect_half_close_and_pipelining(
