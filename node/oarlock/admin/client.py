@@ -261,7 +261,7 @@ class AdminClient:
 
 @contextmanager
 def after_change(change: str) -> Iterator[None]:
-    """Wraps the steps after a successful change. If one of them fails, the error must not claim that nothing changed.
+    """Wraps the steps that follow a successful change, so that a failing step does not report that nothing changed.
 
     Any CallError in the block is raised again with the outcome "unknown", which determines the command's exit code.
     `change` describes the successful change, and is added to the error message.

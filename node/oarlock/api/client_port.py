@@ -76,8 +76,8 @@ class ClientApp:
 
     def knows_caller(self, scope: Scope) -> bool:
         """Returns False if the request's credentials are missing, unknown or unusable. Such a request takes the ASGI
-        path instead of the fast path. The token may be new, and only the ASGI path can wait until this member has
-        applied the log entry that creates the token."""
+        path instead of the fast path. An unknown token may have just been issued, and only the ASGI path can wait until
+        this member has applied the log entry that creates the token."""
         auth = self._node.auth
         if not auth.state.on and not auth.has_client_ca:
             return True

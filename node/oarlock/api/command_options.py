@@ -1,4 +1,4 @@
-"""Parses the query parameters of `POST /v1/commands/NAME`, which control how the command waits."""
+"""Parses the query parameters of `POST /v1/commands/NAME`, which control waiting after a command raises `NotYet`."""
 
 from __future__ import annotations
 

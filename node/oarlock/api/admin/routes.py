@@ -72,7 +72,7 @@ def admin_app(node: Node, limits: Limits) -> FastAPI:
     add_token_routes(app, tokens, "/admin", cluster_caller)
 
     def noted(action: str) -> Callable[[Request], Awaitable[None]]:
-        """Returns a FastAPI dependency that records each request in the audit log, even if it is later rejected."""
+        """Returns a FastAPI dependency that records each request in the audit log, even one that is later rejected."""
 
         async def write(request: Request) -> None:
             shown = names_of(request.scope.get(CERTIFICATE) or {})
@@ -180,8 +180,9 @@ def admin_app(node: Node, limits: Limits) -> FastAPI:
     async def reset(request: ResetRequest) -> Response:
         """Quarantines the member's data, and makes the member Idle with a new node ID.
 
-        Remove the member from its cluster first. Otherwise the reset is rejected. This step is not needed if
-        the member's state is Corrupt, Stale or Removed.
+        Remove the member from its cluster first. Otherwise the reset is rejected. The removal is not needed if
+        the member's state is Corrupt, Stale or Removed. A frozen member needs no removal either, but can be reset only
+        if `recovered_as` is set to the ID of the new cluster that the quorum recovery created.
         """
         node_id, quarantine = await node.reset(request.request_id, request.node_id, request.recovered_as)
         return json_response(ResetResponse(node_id=node_id, quarantine=str(quarantine)))

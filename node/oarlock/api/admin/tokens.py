@@ -1,7 +1,7 @@
 """Manages client tokens on the client port and the peer port, and enables or disables authentication.
 
-The secret of a token is generated either here or by the caller. It is returned only once and is never stored. The
-member logs every change together with the caller that requested it.
+The secret of a token is generated either here or by the caller, and is never stored. A secret that is generated here is
+returned only once. The member logs every change together with the caller that requested it.
 """
 
 from __future__ import annotations

@@ -43,7 +43,8 @@ class PageSettings(msgspec.Struct, frozen=True):
 class ConsoleApp:
     """Serves `/`, `/console` and the paths below it. Raises ApiError for an unknown path or method.
 
-    The constructor reads the files, so call it in a thread. `settings` returns the page's settings for a request.
+    The constructor blocks while it reads the console's static files, so call it in a thread. `settings` returns the
+    page's settings for a request.
     """
 
     def __init__(self, settings: Callable[[Scope], PageSettings]) -> None:

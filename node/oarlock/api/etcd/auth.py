@@ -1,8 +1,8 @@
 """Serves the two supported methods of etcd's Auth service. Oarlock has tokens instead of users and roles.
 
-etcd's Go client calls `Authenticate` again for each stream, so the method must be cheap, and does not write to the Raft
-log. Instead of issuing a new token, it returns the token that the client supplied as its password. The result is
-therefore valid on every member until that token expires or is revoked.
+etcd's Go client calls `Authenticate` again for each stream, so the method must be cheap. It does not write to the Raft
+log. Instead of issuing a new token, it returns the token that the client supplied as its password. The returned token
+is therefore valid on every member until it expires or is revoked.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """Converts errors to the statuses that etcd's clients expect. The clients recognize an error by its exact text.
 
 * etcd's Go client repeats any call, including a write, after `DeadlineExceeded`, `Canceled` or an authentication error.
-  A write could then be applied twice. To prevent this, a failed request always gets the code `Unavailable` if it may
-  have taken effect (safety rule 8, write outcomes).
+  A write could then be applied twice. To prevent this, a failed request that may have taken effect gets the code
+  `Unavailable`, or `Internal` after an unexpected exception (safety rule 8, write outcomes).
 * The Go client resumes a stream only after `Unavailable`, so every temporary failure of a stream has that code.
 """
 

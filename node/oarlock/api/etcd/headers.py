@@ -20,9 +20,9 @@ _ID_DIGITS: Final = 16
 class Headers:
     """Builds etcd's response headers, and remembers the highest revision that any of them has contained.
 
-    A follower responds to a forwarded write before it has applied the write, so it can report a revision that it has
-    not reached yet. Serializable reads and new watches therefore wait until the member has applied `highest_revision`.
-    Otherwise, a client could see this member go back to an earlier revision.
+    A follower responds to a forwarded write before it has applied the write, so the response can contain a revision
+    that the follower has not reached yet. Serializable reads and new watches therefore wait until the member has
+    applied `highest_revision`. Otherwise, a client could see this member go back to an earlier revision.
     """
 
     def __init__(self, node: Node) -> None:
@@ -47,7 +47,7 @@ class Headers:
     def current(self) -> pb.ResponseHeader:
         """Returns a header with the highest revision that this member has applied or reported.
 
-        Use it only for a response that contains no keys.
+        Use this header only for a response that contains no keys.
         """
         return self.of(max(self._node.revision, self.highest_revision))
 

@@ -1,8 +1,8 @@
 """Implements etcd's KV service: Range, Put, DeleteRange, Txn and Compact.
 
 Single-key reads, simple puts and conditional puts are normally served without an asyncio task. A conditional put is a
-transaction with only puts without `prev_kv` in its success branch, and only reads in its failure branch. It needs a
-task only if its condition fails and it has reads to run.
+transaction that has only puts in its success branch and only reads in its failure branch. None of the puts may set
+`prev_kv`. A conditional put needs a task only if its condition fails and its failure branch has reads to run.
 
 All other writes run as transactions. If the client asks for the previous versions of the keys (`prev_kv`), the member
 reads them from the history after the write.

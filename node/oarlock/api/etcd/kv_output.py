@@ -1,9 +1,9 @@
 """Measures a response of etcd's KV service, and sends it at the pace of the client.
 
-gRPC announces the size of a response before its content, so every read is encoded once in order to measure it. For a
-small response, the encoded bytes are kept and sent. For a large response, they are discarded, and the keys are read
-again from the same revision while the response is sent. Memory use therefore does not depend on the size of a response
-(safety rule 33, bounded resources).
+gRPC announces the size of a response before its content, so the result of every read is first encoded to find its size.
+For a small response, the encoded bytes are kept and sent. For a large response, they are discarded, and the keys are
+read again from the same revision while the response is sent. Memory use therefore does not depend on the size of a
+response (safety rule 33, bounded resources).
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Converts etcd's KV requests to the types of Oarlock's service layer. This module performs no I/O.
 
-The checks run in the same order as in etcd, so that a request with several faults gets the same error.
+The checks run in the same order as in etcd, so that a request with several faults gets the same error as in etcd.
 """
 
 from __future__ import annotations

@@ -85,7 +85,7 @@ class LockService:
         await self._elections.observe(rpc.context, name, _Observer(self, rpc, name), rpc.disconnected)
 
     def leader_response(self, name: bytes, leader: Contender) -> bytes:
-        """Encodes an election's leader. Call this method in the event loop iteration in which `leader` was read."""
+        """Encodes an election's leader. Call this method right after reading `leader`, with no `await` in between."""
         item = self._locks.key_of(name, leader)
         found = mvccpb.KeyValue(
             key=item.key,
@@ -146,7 +146,7 @@ def _checked(name: bytes) -> bytes:
 def _leadership(request: v3electionpb.ProclaimRequest | v3electionpb.ResignRequest) -> tuple[bytes, int]:
     """Extracts the election's name and the fencing token from the request's `leader` field.
 
-    A negative token is replaced by 0. No candidate has the token 0.
+    A negative token is replaced by 0, which matches no candidate.
     """
     if not request.HasField("leader"):
         raise own_error(Code.UNKNOWN, '"leader" field must be provided')

@@ -52,14 +52,14 @@ class WatchOutput:
         """Waits until the client has read enough of the queued control responses, such as `created` responses.
 
         This wait keeps the stream from processing requests faster than the client reads the responses. The method does
-        not wait for `has_room`, because a steady flow of events can keep the output buffer full. The requests would
-        then wait forever.
+        not wait for `has_room`, because a steady flow of events can keep the output buffer full. The stream would
+        then never process the client's next request.
         """
         while self._backlog >= MAX_CONTROL_BACKLOG:
             await self.next_change()
 
     async def next_change(self) -> None:
-        """Waits until the client reads again, or until a watcher gives up its exclusive use of the stream."""
+        """Waits until the call can accept output again, or until a watcher gives up its exclusive use of the stream."""
         self._changed.clear()
         await self._changed.wait()
 
@@ -132,7 +132,7 @@ class WatchOutput:
             self._loop.call_soon(self._resume)
 
     def _resume(self) -> None:
-        """Resumes a limited number of paused watchers.
+        """Resumes at most RESUMED_PER_ITERATION paused watchers.
 
         Resuming all of them would be wasteful if the client is slow, because most of them would have to pause again.
         """

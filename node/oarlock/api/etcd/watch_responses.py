@@ -1,8 +1,8 @@
 """Encodes the events of etcd's Watch service, and sends the responses for revisions that contain a lot of event data.
 
-A protobuf parser treats concatenated messages as one merged message. Each event can therefore be encoded just once, as
-a `WatchResponse` that contains only that event. A complete response is built by concatenating the header, the watch ID
-and the encoded events.
+A protobuf parser treats concatenated messages as one merged message. Each event is therefore encoded as a
+`WatchResponse` that contains only that event, and a complete response is built by concatenating the header, the watch
+ID and the encoded events. This lets the responses of different watchers reuse the same encoded event.
 """
 
 from __future__ import annotations
@@ -100,8 +100,8 @@ class FragmentedResponse:
 class SingleResponse:
     """Sends a revision as one response of any size. `begun` is True once the client has received a part of it.
 
-    gRPC sends the size of a response before its content. If the events are too large to keep in memory, they are
-    therefore read twice. The first pass only measures them, and the second pass sends them.
+    gRPC sends the size of a response before its content, so events that are too large to keep in memory are read twice.
+    The first pass only measures them, and the second pass sends them.
     """
 
     def __init__(self, call: Call, opening: bytes) -> None:

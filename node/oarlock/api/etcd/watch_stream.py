@@ -180,7 +180,10 @@ class WatchStream:
             self._progress_timer = self.node.loop.call_later(seconds, self._notify_progress)
 
     def _notify_progress(self) -> None:
-        """Sends the periodic progress notifications. As in etcd, it skips watchers that had events in the interval."""
+        """Sends the periodic progress notifications.
+
+        As in etcd, a watcher gets no notification if it received events during the last progress interval.
+        """
         self._progress_timer = None
         self._schedule_progress()
         for watcher, subscriber in self._notified.values():

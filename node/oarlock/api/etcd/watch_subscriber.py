@@ -2,7 +2,8 @@
 
 * A watcher that is up to date gets one response for each revision, with that revision in the header. If many watchers
   receive the same events, one response can combine several revisions. The header then has the last included revision.
-* While the watcher catches up, a response has many complete revisions, and its header has the current revision.
+* While the watcher catches up, one response can contain the events of many complete revisions. Its header then has the
+  member's current revision.
 * If a revision contains a lot of event data, the hub delivers its events in several pieces. The watcher sends them as
   one response or in fragments (see `watch_responses.py`).
 """

@@ -22,7 +22,7 @@ UNAUTHORIZED = ApiError(
 
 
 class RouteName(NamedTuple):
-    """A raw ASGI application stores this object in `scope["route"]`.
+    """The name of a route, which a raw ASGI application stores in `scope["route"]`.
 
     The request metrics use `path` as the route label.
     """

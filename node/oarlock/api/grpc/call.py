@@ -53,7 +53,7 @@ class GrpcCall:
     """One gRPC call.
 
     The class has two interfaces. The remote procedure uses the methods that `Call` defines. The HTTP/2 connection uses
-    `receive`, and the methods that follow `receive` in this file.
+    the `receive` method and the methods below it in this file.
     """
 
     __slots__ = (
@@ -303,8 +303,8 @@ class GrpcCall:
     def _fail(self, code: Code, message: str) -> None:
         """Ends the call with an error that the gRPC layer detected, such as an exceeded time limit.
 
-        The procedure itself may have called this method indirectly. To avoid reentering the procedure, its `on_cancel`
-        runs in the next event loop iteration.
+        The procedure itself may have called this method indirectly. To avoid reentering the procedure, the listener's
+        `on_cancel` runs in the next event loop iteration.
         """
         listener = self.listener
         self.finish(RpcError(code, message, OUTCOME_UNKNOWN if self._started else NOT_APPLIED))
@@ -340,8 +340,8 @@ class GrpcCall:
     def sweep(self, now: float, *, check_output: bool) -> None:
         """Enforces the call's time limits. This method is called once per second while the call has pending work.
 
-        Each waiting time is measured from the first sweep that finds the call waiting. A timeout can therefore expire
-        late, but never early.
+        Each timeout starts at the first sweep that sees the call's deadline, incomplete request or unsent output. A
+        timeout can therefore expire late, but never early.
         """
         self.needs_sweep = False
         if not self.ended:

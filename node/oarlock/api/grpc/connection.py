@@ -1,8 +1,8 @@
 """Serves one HTTP/2 connection: it opens a call for each stream, writes the output, and enforces the time limits.
 
 * Output is written once per event loop iteration, and not at all while the socket's buffer is full.
-* A connection is idle only while it has no stream, so an open watch keeps it alive. Pings are always answered, however
-  often the client sends them.
+* A connection is idle only while it has no stream, so the idle timeout never closes a connection with an open watch.
+  Pings are always answered, however often the client sends them.
 * A graceful shutdown sends two GOAWAY frames. The client can finish its current calls, and sends new calls to another
   member.
 """
@@ -154,8 +154,9 @@ class GrpcConnection(asyncio.Protocol):
     def on_session_closed(self, reason: str | None) -> None:
         """Closes the sending side of the socket when the HTTP/2 session ends.
 
-        If the transport supports a half-close, the receiving side stays open for now. Closing a socket with unread
-        input causes a TCP reset, which could make the client lose the last responses.
+        If the transport supports a half-close, the receiving side stays open until the client or `sweep` closes the
+        connection. Closing a socket with unread input causes a TCP reset, which could make the client lose the last
+        responses.
         """
         if reason is not None:
             self.port.rejected[reason] += 1

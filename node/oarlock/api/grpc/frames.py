@@ -1,7 +1,7 @@
 """Finds the frame boundaries in a client's HTTP/2 input.
 
-The HTTP/2 library (ngh2) does not report an incomplete header block, so it cannot show that a client has stalled in the
-middle of one.
+The HTTP/2 library (ngh2) does not report an incomplete header block. Without this module, the member could not detect
+a client that stalls in the middle of a header block.
 """
 
 from __future__ import annotations

@@ -40,8 +40,8 @@ class RequestBuffer:
         return PREFIX_BYTES + size if len(self._data) >= PREFIX_BYTES + size else None
 
     def must_wait(self) -> bool:
-        """Returns True if the first message is compressed and must wait, because the port has already decompressed
-        MAX_DECOMPRESSED_BYTES in this event loop iteration."""
+        """Returns True if the first message is compressed and must wait for a later event loop iteration, because the
+        port has already decompressed MAX_DECOMPRESSED_BYTES in this iteration."""
         return bool(self._data[0]) and self._port.decompressed_bytes >= MAX_DECOMPRESSED_BYTES
 
     def pop(self, size: int) -> bytes:

@@ -50,8 +50,8 @@ class Acceptor:
     """Replaces asyncio's server for one listening socket.
 
     `door` is the TLS policy, or None for plaintext HTTP. `make` creates the protocol of a connection. `refused` is
-    called for each connection that fails the TLS check. `room` returns the number of connections that the port can
-    still accept before it reaches its limit.
+    called for each connection to a TLS port that neither completes the handshake nor is accepted as plaintext. `room`
+    returns the number of connections that the port can still accept before it reaches its limit.
     """
 
     def __init__(

@@ -1,7 +1,7 @@
 """Provides the base class of the raw ASGI applications, with authentication, common headers and error handling.
 
-These applications use no framework, because a FastAPI route takes three times as much CPU time as a complete raw ASGI
-request.
+These applications use no framework, because serving the same request through FastAPI would take three times as much CPU
+time.
 """
 
 from __future__ import annotations
@@ -261,8 +261,8 @@ class RawApp:
     def common_lines(self, request_headers: RequestHeaders, revision: int) -> HeaderBytes:
         """Returns the headers for the revision, term, leader, member and request ID.
 
-        The revision header has the higher of `revision` and this member's own revision. `revision` can be higher after
-        a write that this member forwarded to the leader but has not applied yet.
+        The revision header has the higher of `revision` and this member's own revision. The `revision` argument can be
+        higher after a write that this member forwarded to the leader but has not applied yet.
         """
         position = self.node.position
         if revision > position[0]:

@@ -100,7 +100,7 @@ class Evictable(Protocol):
 
 
 class BoundedProtocol(HttpToolsProtocol):
-    """One HTTP connection. `protocol_for` creates a subclass for each port, with its limits and counters."""
+    """One HTTP connection. `protocol_for` creates a subclass for each port, with that port's limits and counters."""
 
     # Attribute access is slower in objects with more than 30 attributes. Slots do not count towards that limit.
     __slots__ = (
@@ -178,8 +178,7 @@ class BoundedProtocol(HttpToolsProtocol):
     def _repeat(self, answering: ResponseWriter, scope: Scope, body: bytes) -> None:
         """Serves a request whose headers were found in the header cache.
 
-        The method reuses the response writer of the previous fast-path request, so that request's response must be
-        complete.
+        The response to the previous fast-path request must be complete, because this method reuses its response writer.
         """
         self.idle_since = None
         self.resting.pop(self, None)

@@ -75,7 +75,7 @@ class GatewayCall:
     def cancel(self, error: RpcError | None = None) -> None:
         """Ends the call without waiting for its procedure to finish.
 
-        If the procedure is still running, calls its `on_cancel`.
+        If the procedure is still running, this method calls the listener's `on_cancel`.
         """
         if not self.ended:
             self.finish(error)

@@ -93,8 +93,8 @@ class Transcoder:
     at a time.
 
     A message can have one large field, such as `kvs`, which is converted piece by piece and comes first in the JSON
-    object. The other fields are written at the end. Their values are not final before then, because protobuf allows a
-    later occurrence of a field to override an earlier one.
+    object. The other fields are written once the whole message has arrived. Their values are not final before then,
+    because protobuf allows a later occurrence of a field to override an earlier one.
     """
 
     def __init__(self, response_type: type[Message], size: int) -> None:
@@ -104,7 +104,7 @@ class Transcoder:
         self._offset = 0  # The offset in the response at which `_input` starts.
 
     def feed(self, piece: bytes) -> bytes:
-        """Takes the next piece of the protobuf message, and returns the JSON that it produces, which may be empty."""
+        """Takes the next piece of the protobuf message, and returns the resulting JSON, which may be empty."""
         self._input += piece
         position = 0
         while (after := self._convert_field(position)) is not None:

@@ -40,7 +40,7 @@ def definitions(file_name: str) -> dict[str, object]:
 
 
 def is_repeated(field: FieldDescriptor) -> bool:
-    """Returns True for a repeated field, with every supported version of protobuf.
+    """Returns True for a repeated field. This function works with every supported version of protobuf.
 
     Version 6 added the attribute `is_repeated`, and version 7 removed the older attribute `label`.
     """
