@@ -58,8 +58,9 @@ class Handshake(Struct, frozen=True):
     * `ip` is the sender's IP address, or "" if unknown. Peers try this address before the host name in `peer_url`.
     * `version` is the highest cluster version that the sender supports. See safety rule 34 (mixed versions).
     * `known` has the IP addresses of the peers that are connected to the sender. If one of these peers advertises a URL
-      that differs from its configured URL, `moved` has the advertised URL. Two members can thus find each other through
-      a third member, even if both have moved.
+      that differs from its configured URL, `moved` has the advertised URL. The receiver tries the listed addresses of
+      the peers that it is not connected to. Two members can thus find each other through a third member, even if both
+      have moved.
     * `machine` is the name of the state machine. `class_version` is the version of a custom state machine, or else 0.
     * `access_at` is the index of the latest entry that enabled or disabled authentication, or 0 if the sender knows of
       no such entry.
@@ -264,8 +265,8 @@ def check_identity(local: LocalIdentity, handshake: Handshake) -> HandshakeResul
     before the check for removal, and is never told that it was removed.
 
     The target node ID is compared next. An Idle member has no cluster ID, so it accepts a sender from any cluster. The
-    request must still be addressed to that member's node ID (safety rule 16, cluster ID binding). A sender without a
-    cluster is always rejected.
+    request must still be addressed to the Idle member's node ID (safety rule 16, cluster ID binding). A sender without
+    a cluster is always rejected.
     """
     if in_other_scope(local, handshake):
         return HandshakeResult.WRONG_SCOPE

@@ -89,9 +89,10 @@ class Link:
         return self._task
 
     def nudge(self, moved: bool) -> None:
-        """Skips the rest of the backoff and reconnects immediately. Call it when the peer is known to be alive.
+        """Shortens the backoff before the next connection attempt. Call it when the peer is known to be alive.
 
-        If the peer has `moved`, this also aborts the connection attempt to its old address.
+        A short minimum delay still applies. If `moved` is True, the peer's address has changed, and this method also
+        aborts the connection attempt to the old address.
         """
         self._nudged.set()
         if moved and self._opening is not None:

@@ -85,7 +85,7 @@ class Outbox:
 
         Returns False, and drops the message, if the queue is full, the message is too long, or the stream is closed.
         The queue holds up to `window_bytes`, but an empty queue also accepts a single larger message. The Raft core
-        later notices a dropped message through its exchange of heartbeats.
+        notices a dropped message later, when it exchanges heartbeats with the peer.
         """
         length = len(payload)
         size = HEADER_BYTES + length

@@ -64,9 +64,9 @@ async def send_file(
 ) -> int:
     """Responds to one request for a file, and returns the HTTP status.
 
-    `on_chunk` receives the size of each chunk that was sent. `gone` completes when the peer disconnects. If the file
-    does not exist, raises FileNotFoundError before anything is sent. If the file ends early, raises OSError, which
-    breaks the connection.
+    `on_chunk` receives the size of each chunk that was sent. The future `gone` completes when the peer disconnects. If
+    the file does not exist, raises FileNotFoundError before anything is sent. If the file ends early, raises OSError,
+    which breaks the connection.
     """
     loop = asyncio.get_running_loop()
     descriptor = await loop.run_in_executor(None, os.open, path, os.O_RDONLY | os.O_CLOEXEC)

@@ -17,7 +17,7 @@ class ClusterTokens:
         self.change(sent, *others)
 
     def change(self, sent: str, *others: str) -> None:
-        """Replaces the tokens. The member now presents the token `sent`, and accepts it as well as the tokens `others`.
+        """Replaces the tokens. `sent` is the token to send. The member accepts `sent` and every token in `others`.
 
         If a token is empty, raises ValueError and changes nothing.
         """

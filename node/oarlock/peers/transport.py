@@ -83,8 +83,8 @@ def _nothing(*_: object) -> None:
 class Transport:
     """The peer transport of one member. It can be created before the event loop runs, and runs from `start` to `close`.
 
-    `asgi` is the application for /raft/*. `further` lists additional URLs, which are tried if a configured member does
-    not respond at its other addresses.
+    `asgi` is the application for /raft/*. The argument `further` lists additional URLs, which are tried if a configured
+    member does not respond at its other addresses.
 
     Callbacks:
     * `local()` returns this member's current identity. `local_id()` returns only the node ID, and is called for every
@@ -93,12 +93,12 @@ class Transport:
       REMOVED for a tombstoned sender. An Idle member must persist `handshake.cluster_id` before it accepts a stream
       (safety rule 16, cluster ID binding).
     * `is_removed(id)` returns whether the ID is tombstoned. If a request is addressed to a different member, the
-      transport uses this callback to check the sender's ID.
+      transport checks the sender's ID with this callback, so that a removed sender still learns of its removal.
     * `on_message(message)` receives a message that is addressed to this member and comes from the stream's peer.
     * `on_connected(id)`: both streams to the peer are open. `on_disconnected(id)`: one of them has closed.
     * `on_unheard(id)`: the data stream from the peer has closed. That stream carries the replies to forwarded commands.
-    * `on_gone(id)`: all of the peer's addresses refuse connections, and no stream from the peer is open. While this
-      lasts, `on_gone` is called again after each attempt to connect.
+    * `on_gone(id)`: all of the peer's addresses refuse connections, and no stream from the peer is open. As long as
+      both conditions hold, `on_gone` is called again after each attempt to connect.
     * `on_handshake(handshake)` receives every accepted handshake, from requests and from responses. The runtime needs
       the cluster version in the handshake for safety rule 34 (mixed versions).
     * `on_removed(by)`: a member of the same cluster reports that this member's ID is tombstoned. See safety rule 10
@@ -300,9 +300,10 @@ class Transport:
     async def runs_at(self, url: str) -> bool:
         """Returns True if a different process with this member's node ID and scope responds at `url`.
 
-        This check is part of safety rule 39 (duplicate processes). This member sends a handshake request with its own
-        node ID. In every Oarlock release, a process with the same node ID rejects that request. The rejection has no
-        side effects, and includes the handshake that identifies the responding process.
+        This check is part of safety rule 39 (duplicate processes). This member sends `url` a handshake request that
+        names its own node ID as both the sender and the target. In every Oarlock release, a process with the same node
+        ID rejects that request. The rejection has no side effects, and includes the handshake that identifies the
+        responding process.
         """
         own = self.local_identity()
         try:

@@ -2,8 +2,8 @@
 
 Invariants:
 * The latest *appended* configuration is active, whether or not it is committed (safety rule 14, joint consensus).
-* The oldest tracked configuration is at or before the start of the log, and may come from a snapshot. A truncation
-  therefore always has a configuration to fall back to.
+* The oldest tracked configuration has an index at or before the start of the log, and may come from a snapshot. A
+  truncation therefore always has a configuration to fall back to.
 """
 
 from __future__ import annotations

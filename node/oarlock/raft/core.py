@@ -177,8 +177,8 @@ class Core(Views):
         Raises NotLeader if this member is not the leader, and Busy during a leadership transfer. Also raises Busy if
         the new entry would exceed a size limit. One limit covers the uncommitted entries, and the other covers the
         entries that are not yet on this member's disk (safety rule 6, segment deletion). The limits apply only to
-        client commands. A single entry may be larger than a limit if no other entry is waiting. Raises LocalError for a
-        CONFIGURATION entry, which only `change_configuration` may append.
+        client commands. A single entry may be larger than a limit if no other entry counts toward that limit. Raises
+        LocalError for a CONFIGURATION entry, which only `change_configuration` may append.
         """
         state = self._state
         state.now = now
@@ -221,8 +221,8 @@ class Core(Views):
     ) -> tuple[int, int]:
         """Starts a change from the configuration with ID `if_config`. Returns the (index, term) of the first new entry.
 
-        The change is complete when a final (non-joint) configuration is committed, either in that entry or a later one.
-        Raises NotLeader, Busy or ConfigurationRefused without appending anything.
+        The change is complete when a final (non-joint) configuration is committed. That configuration is either in the
+        first new entry or in a later entry. Raises NotLeader, Busy or ConfigurationRefused without appending anything.
         """
         state = self._state
         state.now = now
@@ -279,7 +279,7 @@ class Core(Views):
             state.snapshot = meta
 
     def compact(self, index: int) -> None:
-        """Drops the in-memory log up to `index`. Raises LocalError if `index` is not applied or not in a snapshot.
+        """Drops the in-memory log up to `index`. Raises LocalError unless that entry is applied and in a snapshot.
 
         While a peer is fetching a snapshot (`peers[id].snapshot`), the caller should keep the log after that snapshot,
         up to a size limit. Otherwise the peer cannot continue from the log once it has installed the snapshot, and must

@@ -58,7 +58,7 @@ class Durability:
         """The time at which this member started to wait for the disk, or None if no write is outstanding.
 
         This time is reset whenever the disk completes a write, so waiting in the queue behind earlier writes does not
-        count. As long as the disk keeps completing writes, it is considered slow rather than hung.
+        count. A disk that keeps completing writes is considered slow rather than hung.
         """
         if not self._outstanding:
             return None

@@ -1,8 +1,8 @@
 """Implements the follower's side of log replication (paper, figure 2, AppendEntries).
 
 Invariants:
-* The log is truncated only where an entry conflicts, because a delayed or duplicated append must not remove entries
-  that were acknowledged.
+* The log is truncated only at an entry that conflicts with the leader's entry, because a delayed or duplicated append
+  must not remove entries that were acknowledged.
 * An entry at or below the commit index is never replaced. If a leader sends a conflicting entry for such an index, the
   member becomes `Corrupt`.
 * A message from the leader advances the commit index only as far as the two logs are known to match.

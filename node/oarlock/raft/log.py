@@ -67,8 +67,8 @@ class Log:
 
         If that entry has been compacted, its term is unknown and is returned as 0.
 
-        This lets a leader repair a follower's log with one probe per term instead of one per entry, like etcd's
-        findConflictByTerm. For example, if the log has the terms 1 1 2 2 2, then the result for (5, 1) is (2, 1).
+        Like etcd's findConflictByTerm, this method lets a leader repair a follower's log with one probe per term
+        instead of one per entry. For example, if the log has the terms 1 1 2 2 2, then the result for (5, 1) is (2, 1).
         """
         place = min(index, self.last_index)
         while place > self.start_index and self._entries[place - self.start_index - 1].term > term:

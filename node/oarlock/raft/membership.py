@@ -234,8 +234,8 @@ def advance(state: RaftState) -> bool:
 def _promote(state: RaftState, old: Configuration) -> bool:
     """Promotes all learners that have `promote` set.
 
-    They are promoted in one change, so that the cluster does not pass through an even number of voters. See safety
-    rule 13 (unique peer URLs and promotion).
+    Nothing happens until all of these learners have caught up. They are promoted in one change, so that the cluster
+    does not pass through an even number of voters. See safety rule 13 (unique peer URLs and promotion).
     """
     ready = tuple(learner for learner in old.learners if learner.promote)
     if not ready or not all(is_caught_up(state, learner.id) for learner in ready):

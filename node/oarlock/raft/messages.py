@@ -117,7 +117,10 @@ class ReadIndex(Message, frozen=True, tag=12):
 
 
 class ReadIndexReply(Message, frozen=True, tag=13):
-    """The reply to a ReadIndex. The follower must apply `index` before it reads, or retry if `index` is -1."""
+    """The reply to a ReadIndex.
+
+    The follower must apply the log up to `index` before it reads. If `index` is -1, the follower must retry.
+    """
 
     context: int
     index: int

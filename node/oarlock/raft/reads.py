@@ -10,7 +10,7 @@ from the leader.
     sent after A arrived                   sent after B and C arrived
 
 Invariants:
-* A read joins the *next* round, because only heartbeats that are sent after its arrival may confirm the read.
+* A read joins the *next* round, because only heartbeats that are sent after the read arrives may confirm it.
 * No read is confirmed until the leader has committed an entry in its own term, even if it is the only voter.
 """
 

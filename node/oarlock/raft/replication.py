@@ -36,7 +36,7 @@ def append_entry(state: RaftState, kind: int, data: bytes) -> Entry:
 def send_appends(state: RaftState) -> None:
     """Sends each peer as many entries as flow control allows.
 
-    The idle case must be fast, because this function runs after every input.
+    This function runs after every input, so it must be fast when there is nothing to send.
     """
     for peer in state.peers.values():
         if peer.state is ProgressState.REPLICATE:
@@ -107,7 +107,7 @@ def regular_heartbeat(state: RaftState) -> None:
 
 
 def notice_commit(state: RaftState) -> None:
-    """Sends extra heartbeats to announce the commit index, if a follower has not received it yet."""
+    """Sends extra heartbeats to announce the commit index, if a follower has not received that index yet."""
     state.notice_at = None
     if state.owes_notice():
         send_heartbeats(state)

@@ -1,7 +1,8 @@
 """Implements the offer and the installation of snapshots (paper 7; safety rule 19, snapshot retention).
 
-The snapshot file is transferred outside the core, and an offer only identifies the file. The follower replies with a
-successful AppendReply for the snapshot index. It sends the same reply if it did not need to install the snapshot.
+The snapshot file is transferred outside the core, and an offer only identifies the file. After installing the snapshot,
+the follower replies with a successful AppendReply for the snapshot index. It sends the same reply if it does not need
+the snapshot.
 
     leader                              follower
       | -- SnapshotOffer(meta) ---------> |  Ready.fetch; the driver downloads and verifies

@@ -146,7 +146,8 @@ class RaftState:
         """Shortens the wait for the next election, because there is probably no leader.
 
         The member still waits for one heartbeat interval, in case a leader does exist. It adds a random delay to make a
-        split vote unlikely. A member that has voted keeps its deadline, to give its chosen candidate time to win.
+        split vote unlikely. A member that has voted keeps its election deadline, to give its chosen candidate time to
+        win.
         """
         if self.has_voted:
             return
@@ -180,7 +181,7 @@ class RaftState:
         """Returns the cluster time for an entry that is appended now (safety rule 28, cluster time).
 
         When a leader is elected, it starts from the cluster time of its last log entry. The result is that time plus
-        the time that has elapsed since the election.
+        the time that has elapsed since the election, plus any amount that `Core.advance_time` has added.
         """
         elapsed_ms = int((self.now - self.elected_at) * 1000)
         return max(self.log.last_time_ms, self.time_base_ms + elapsed_ms)
@@ -202,9 +203,9 @@ class RaftState:
     def participants(self) -> dict[NodeId, Member]:
         """Returns the members that this member may still need to contact.
 
-        These are the members of the committed configuration and of every later configuration, because the later
-        configurations may be rolled back. On a leader, the result also includes removed members that have not yet been
-        notified of their removal.
+        These are the members of the committed configuration and of every later configuration. The latest configuration
+        alone is not enough, because an uncommitted configuration may be rolled back. On a leader, the result also
+        includes removed members that have not yet been notified of their removal.
         """
         found = self.members()
         committed = self.configurations.at(self.commit).index

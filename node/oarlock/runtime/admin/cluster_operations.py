@@ -1,7 +1,7 @@
 """Implements the admin operations for bootstrap, membership changes, leadership transfer and read barriers.
 
 If an operation changes something, it returns only when the change is committed, or reports that the outcome is unknown.
-This module does not decide whether an operation is safe. The Raft core and the data directory do that.
+The Raft core and the data directory, not this module, decide whether an operation is safe.
 """
 
 from __future__ import annotations
@@ -231,7 +231,7 @@ def _certificate_hint(node: NodeState, newcomer: Member, error: PeerUnreachable)
 
 
 async def _until(node: NodeState, true: Callable[[], bool], timeout_seconds: float, poll_seconds: float = 0.25) -> bool:
-    """Waits until `true()` holds, checking whenever `node.changed` is set and every `poll_seconds`."""
+    """Waits for the predicate `true` to hold, checking whenever `node.changed` is set and every `poll_seconds`."""
     end = node.host.monotonic() + timeout_seconds
     while not true():
         left = end - node.host.monotonic()
