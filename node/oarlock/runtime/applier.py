@@ -94,8 +94,8 @@ class Applier:
     def add_swap(self, meta: SnapshotMeta, *, has_marker: bool = True) -> None:
         """Queues a swap, which replaces the state with the snapshot `meta`.
 
-        `has_marker` is true if the log also restarts at this snapshot. The swap then waits until the log record of that
-        restart (the marker) is durable.
+        `has_marker` is true if the member also discards its log and starts a new log at this snapshot. The swap then
+        waits until the log record that marks the new start (the marker) is durable.
 
         If `has_marker` is false, the member keeps its log, and may already have applied entries beyond the snapshot.
         The `swap` callback must then apply those entries to the new state too.
@@ -105,7 +105,7 @@ class Applier:
     def marker_durable(self) -> None:
         """Allows the next queued snapshot to replace the state.
 
-        Call this method once the log has durably recorded that it restarts at that snapshot. See safety rule 18
+        Call this method once the log has durably recorded its new start at that snapshot. See safety rule 18
         (snapshot installation).
         """
         self._durable_markers += 1
@@ -171,7 +171,8 @@ class Applier:
         """Runs one short maintenance step if nothing must be applied now. Returns True if more maintenance remains.
 
         Entries that `run_later` has delayed do not block maintenance. Under a steady load, a follower almost always has
-        such entries, and would never delete its compacted history if it waited for them.
+        such entries. If maintenance waited until they were applied, the follower would never delete its compacted
+        history.
         """
         only_delayed = self._patient and self._job is None and self._swapping is None
         if not (self.idle or only_delayed) or self._closed:

@@ -24,8 +24,8 @@ class AuthGate:
     """Holds the authentication state that requests are checked against.
 
     Every change replaces `state` with a new object. `switched_at` is the index of the latest known entry that enabled
-    or disabled authentication. `has_client_ca` is True if this member verifies client certificates. If it is True and
-    authentication is disabled, every client must present a certificate.
+    or disabled authentication. `has_client_ca` is True if this member verifies client certificates. On such a member,
+    every client must present a certificate while authentication is disabled.
     """
 
     def __init__(self, switched_at: int, current_driver: Callable[[], Driver | None]) -> None:

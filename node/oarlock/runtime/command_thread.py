@@ -89,7 +89,7 @@ class CommandThread:
     def exit_unless_called_within(self, seconds: float | None) -> None:
         """Does nothing in this class. `ExitingCommandThread` overrides it with a watchdog that exits the process.
 
-        This class is for a member that is embedded in another program, and must not terminate that program.
+        This class is for a member that is embedded in another program. Such a member must not terminate that program.
         """
 
     def stack(self) -> str:

@@ -37,7 +37,7 @@ def is_low(free_bytes: int, spare_bytes: int, needed_bytes: int, bound_bytes: in
 
 
 def state_budget(free_bytes: int, own_bytes: int, bound_bytes: int) -> int:
-    """Returns this member's state budget, the largest state size at which its disk can also hold a long history.
+    """Returns this member's state budget: the largest state size that still leaves disk space for a long history.
 
     If the state grows beyond this budget, the leader compacts all history older than five minutes. Without that
     compaction, the history could make the state file (which never shrinks) or the snapshots outgrow the volume.
@@ -46,8 +46,8 @@ def state_budget(free_bytes: int, own_bytes: int, bound_bytes: int) -> int:
     function solves that formula for the state size, but with the larger factor STATE_SHARE instead of five. The larger
     factor leaves space for the writes that arrive before the history has been deleted.
 
-    As the size of the volume, the function uses `free_bytes` plus `own_bytes`. `own_bytes` is the size of the state
-    file and the log, and does not include the existing snapshots.
+    The function treats `free_bytes + own_bytes` as the size of the volume. `own_bytes` is the size of the state file
+    and the log, and does not include the existing snapshots.
     """
     return max(0, free_bytes + own_bytes - 3 * bound_bytes) // STATE_SHARE
 

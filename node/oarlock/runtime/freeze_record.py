@@ -1,8 +1,8 @@
 """Saves the stack traces to a file when a command holds the GIL for so long that the process must exit.
 
-No Python code runs in such a process, so the signal handler of `faulthandler` writes the file. After the restart, the
-member reads the file to identify the command. Without this record, a client's retry or a timer would run the same
-command again, and it would freeze each new process.
+No other Python code can run while the command holds the GIL, so the signal handler of `faulthandler` writes the file.
+After the restart, the member reads the file to identify the command. Without this record, a client's retry or a timer
+would run the same command again, and the command would freeze each new process.
 """
 
 from __future__ import annotations

@@ -63,7 +63,7 @@ async def housekeep(node: NodeState) -> None:
 async def _save_auth_switch(node: NodeState) -> None:
     """Saves, in the identity file, the index of the last log entry that enabled or disabled authentication.
 
-    After a restart, the member must reject clients until it has applied that entry. This includes the time before it
+    After a restart, the member must reject clients until it has applied that entry. It must do so even before it
     has read its log, so the index must be stored outside the log.
     """
     if node.auth.switched_at > node.directory.identity.access_at:
@@ -76,10 +76,10 @@ async def _look_at_disk(node: NodeState) -> None:
 
 
 async def _free_bytes(node: NodeState) -> int:
-    """Returns the free disk space, not counting the space that compressing a snapshot has freed.
+    """Returns the free disk space, minus the space saved by snapshot compression.
 
-    That space is reserved for the next snapshot, under safety rule 19 (snapshot retention). The result is negative if
-    other files have used part of the reserved space.
+    The saved space is reserved for the next snapshot, under safety rule 19 (snapshot retention). The result is negative
+    if other files have used part of the reserved space.
     """
     free = await asyncio.to_thread(node.directory.free_bytes)
     return free if node.driver is None else free - node.driver.snapshots.compressor.saved_bytes
@@ -251,8 +251,8 @@ def _report_upgrade(reported: ReportedProblems, driver: Driver) -> None:
     """Logs the progress of the upgrade to cluster version 3. In that version, only the leader executes commands.
 
     If the activation of that version is delayed, the leader logs the reason. Each member logs `old_calls_retired` once
-    all its snapshots are newer than the activation. From then on, a restart never makes the member execute an old
-    command again.
+    all its snapshots are newer than the activation. From then on, a restart never makes the member re-execute a command
+    that was logged before the activation.
     """
     why = why_version_waits(driver)
     reported.delayed_rounds = reported.delayed_rounds + 1 if why else 0

@@ -46,7 +46,7 @@ class IdentityWriter:
             return True
 
     def save_divergence(self, disabled: Disabled | None) -> None:
-        """Records in the background that the state has diverged, because a restart would otherwise forget that.
+        """Records in the background that the state has diverged, so that the member still knows this after a restart.
 
         Housekeeping calls this again until the write has succeeded. See safety rule 26 (state hash comparison).
         """

@@ -2,8 +2,8 @@
 
 An Idle member joins the first cluster that contacts it, and stores the cluster ID durably before it responds. Before it
 stores the ID, it writes a first record (a frame) to its log. A member with a cluster ID therefore always has at least
-one record. If it finds an empty log, it knows that the log was lost. See safety rules 10 (membership never blocks
-votes) and 16 (cluster ID binding).
+one record. If such a member finds its log empty, the log must have been lost. See safety rules 10 (membership never
+blocks votes) and 16 (cluster ID binding).
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ def is_removed(driver: Driver | None, node_id: NodeId) -> bool:
 
 
 async def _join(node: NodeState, handshake: Handshake) -> None:
-    """Joins the peer's cluster by storing its ID on disk. Does nothing if this member is already in a cluster.
+    """Joins the peer's cluster by storing the cluster ID on disk. Does nothing if this member is already in a cluster.
 
     Raises RequestError or OutOfSpace, in which case the member has not joined.
     """

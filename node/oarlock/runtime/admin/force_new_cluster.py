@@ -111,7 +111,7 @@ async def _succeed(
 ) -> None:
     """Switches the data directory to the new cluster. Raises RequestError.
 
-    If the disk fails partway through, the process exits. On restart, the member determines how far the switch got.
+    If the disk fails partway through, the process exits. On restart, the member finishes or discards the switch.
     """
     before = node.directory.identity
     async with node.identity_writer.lock:  # A concurrent identity update would otherwise restore the old node ID.

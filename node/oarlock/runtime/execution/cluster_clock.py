@@ -7,8 +7,8 @@ estimate from each peer that it connects to.
 
 A leader that has no estimate continues from the time of its last entry, so its time can be far behind the time of the
 previous leader. Times from different terms are therefore not comparable. Each estimate belongs to one term, and a new
-leader uses only the estimate for the term of its last entry. An estimate from a different term could be too far ahead,
-so that timers would fire and idempotency records would expire too early.
+leader uses only the estimate for the term of its last entry. An estimate from a different term could be too far ahead.
+Timers would then fire too early, and idempotency records would expire too early.
 """
 
 from __future__ import annotations

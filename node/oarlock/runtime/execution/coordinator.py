@@ -204,7 +204,7 @@ class ExecutionCoordinator:
     def connected(self, peer: NodeId) -> None:
         """Called when the streams to and from `peer` are open again, or open for the first time.
 
-        While the streams were closed, messages may have been lost that wake waiting commands or carry the cluster time.
+        Cluster time updates and wake-ups for waiting commands may have been lost while the streams were closed.
         If `peer` is the leader, this member therefore retries all its waiting commands. If this member is the leader,
         it tells `peer` to retry them. This member also sends its cluster time again.
         """

@@ -10,7 +10,8 @@ Invariants (safety rule 40, execution on the leader):
 * Only one round runs at a time, and the next round starts when all entries of the previous round are in the log.
 * A command goes back to the queue only if it is not in the log.
 * Some results are not written to the log. Such a result is returned only after a quorum has confirmed the leadership (a
-  read barrier). The earlier commands must also have taken effect, because the result may depend on their changes.
+  read barrier). The commands that ran earlier must also have taken effect, because the result may depend on their
+  changes.
 """
 
 from __future__ import annotations

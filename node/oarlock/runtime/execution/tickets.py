@@ -2,8 +2,8 @@
 
 A waiting command stays on the member that received it, and is not in the log. The member identifies the command by a
 number, called a ticket. The leader does not keep the command, but records the ticket and the rows that the command
-read. The command therefore runs again only when the member resubmits it. So the member knows that a waiting command has
-not taken effect, even after a leader change or a broken connection. After either event, the member submits all its
+read. The command therefore runs again only when the member resubmits it. Until then, the member knows that the command
+has not taken effect, even after a leader change or a broken connection. After either event, the member submits all its
 waiting commands again.
 """
 

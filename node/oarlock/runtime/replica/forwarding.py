@@ -163,7 +163,7 @@ def leader_requests_of(message: Forward) -> list[PendingWrite]:
 
 
 def to_wire(error: RequestError) -> ForwardResult:
-    """Encodes an error for a reply. It includes the HTTP status, because members of earlier releases rely on that."""
+    """Encodes an error for a reply, including the HTTP status, which members of earlier releases rely on."""
     status = http_status(error.code, error.variant)
     return ForwardResult(ERROR, status, 0, b"", error.code, error.outcome, error.message, error.retryable)
 

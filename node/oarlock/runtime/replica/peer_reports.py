@@ -97,10 +97,10 @@ class PeerReports:
     def first_over_budget(self, state_bytes: int) -> NodeId:
         """Returns a member whose size budget is smaller than `state_bytes`, or NOBODY.
 
-        A member's budget is the largest state size at which its disk can also hold a long history. Each member reports
-        its own budget. If the state exceeds a budget, the leader compacts all history older than five minutes. That
-        cannot be undone, so a missing or outdated report must not trigger it. Only budgets that were reported in the
-        current term count.
+        A member's budget is the largest state size that still leaves disk space for a long history. Each member reports
+        its own budget. If the state exceeds a budget, the leader compacts all history older than five minutes. A
+        compaction cannot be undone, so a missing or outdated report must not trigger one. This method considers only
+        the budgets that were reported in the current term.
         """
         core = self._core
         budgets = {peer: budget for peer, (term, budget) in self._budgets.items() if term == core.term}
@@ -190,9 +190,9 @@ class PeerReports:
     def _tell_compared(self, report: Report, now: float) -> None:
         """Tells the sender of `report` whether the state hashes of all members match.
 
-        The leader replies only if `report.asks` is set. If it has found no mismatch between any two members, it must
-        also have been able to check the sender's state. For that check, the leader needs its own hash for at least one
-        log index in the report.
+        The leader replies only if `report.asks` is set. If the leader has found no mismatch between any two members, it
+        replies only if it can also check the sender's state. For that check, the leader needs its own hash for at least
+        one log index in the report.
         """
         core = self._core
         if core.role is not Role.LEADER:

@@ -100,7 +100,8 @@ class Reads:
     def confirmed(self, context: int, index: int, applied_index: int) -> list[Any]:
         """Handles a read index from the Raft core, and returns the waiters that may read now.
 
-        The other reads wait until `index` is applied. An `index` of -1 is a rejection, so all the reads are requeued.
+        If `index` is not applied yet, the reads wait until it is, and only the leader-only requests are returned. An
+        `index` of -1 means that the read index request was rejected, so all of its waiters are requeued.
         """
         asked, _, leader = self._asked.pop(context, ([], 0.0, NO_ONE_YET))
         if index < 0:
