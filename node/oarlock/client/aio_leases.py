@@ -1,7 +1,7 @@
 """Implements the leases, locks and elections of `AsyncClient`.
 
 The release of a lease or a lock runs in its own task. If the caller's task is canceled inside an `async with` block,
-that task waits up to INTERRUPTED_SECONDS for the release before it leaves the block.
+the caller waits up to INTERRUPTED_SECONDS for the release before it leaves the block.
 """
 
 from __future__ import annotations

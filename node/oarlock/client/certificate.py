@@ -2,7 +2,8 @@
 
 * Only connections to a client port use this context. A peer port would reject the client's certificate, because it
   accepts only certificates from the members' CA.
-* A renewed key is loaded into a new context, because other threads may be using the existing context.
+* When the certificate or key file changes, both files are loaded into a new context, because other threads may be using
+  the existing context.
 """
 
 from __future__ import annotations

@@ -1,14 +1,14 @@
 """Defines the client that the `oarlock` CLI commands use. It is not part of the public API.
 
 `CommandClient` is a `Client`, and its inherited methods retry until their timeout. Its own methods `read` and `write`
-retry as described below. The commands `get`, `put`, `delete`, `list` and `token` follow these rules (see
+retry as described below. The commands `get`, `put`, `delete`, `list` and `token` follow the rules below (see
 docs/guides/command-line.md):
 
-* A failed write is retried on the next member in only three cases: it was never sent, it has an idempotency key, or it
-  was certainly not applied. See safety rule 8 (write outcomes).
+* A failed write is retried on the next member in only three cases: it was never sent, it is safe to repeat (it is
+  idempotent or has an idempotency key), or it was certainly not applied. See safety rule 8 (write outcomes).
 * If a request is safe to repeat, the client goes through the list of endpoints a fixed number of times.
-* If there are several endpoints, the client first checks which members respond, so an unresponsive member delays the
-  request by only a second.
+* If there are several endpoints, the client first probes them with a one-second timeout until one responds. An
+  unresponsive member therefore normally delays the request by only a second.
 * A wrong URL is reported immediately, because waiting or trying another member would not correct it.
 """
 

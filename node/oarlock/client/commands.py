@@ -1,4 +1,6 @@
-"""Runs a command of a custom state machine, and waits for it to succeed if it raises `NotYet`. This module does no I/O.
+"""Runs a command of a custom state machine. This module does no I/O.
+
+If the command raises `NotYet`, the client can wait for the command to succeed.
 
 * The client waits with a series of short requests. With one long request, a proxy might close the connection, and the
   client would not notice an unresponsive member. Each response has a `wait_order`, which is the call's position among

@@ -1,7 +1,7 @@
 """Explains a failed request to the user: a wrong port, scheme or certificate, a proxy, or a member's own error.
 
-The CLI commands and the admin client use these errors. Unlike `responses.py`, this module may open another connection
-to find the cause. The error for a write always states whether the write may have been applied.
+The CLI commands and the admin client use the errors that this module builds. Unlike `responses.py`, this module may
+open another connection to find the cause. The error for a write always states whether the write may have been applied.
 """
 
 from __future__ import annotations
@@ -52,8 +52,8 @@ def check_port(url: str, response: httpx.Response, *, admin: bool = False, write
     """Raises WrongEndpoint if the response shows that `url` is the wrong port of a member, or not a member at all.
 
     Raises CallError if a proxy reports that it cannot reach the member. Pass `admin=True` if the caller expects a peer
-    port instead of a client port. A peer port does not send the Oarlock-Member header, so that header is then not
-    required.
+    port instead of a client port. A peer port does not send the Oarlock-Member header, so with `admin=True`, a
+    successful response does not need that header.
     """
     problem = _problem(response) if response.status_code >= 400 else None
     code = problem["code"] if problem is not None else ""

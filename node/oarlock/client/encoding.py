@@ -1,7 +1,7 @@
 """Encodes the user's keys, names and values for URLs, headers and JSON so that they arrive unchanged.
 
-Proxies decode and normalize paths, and httpx removes dot segments. Both can alter a key or a name in the path. If a key
-or name is at risk, it is sent as base64 in the query string instead.
+Proxies decode and normalize paths, and httpx removes dot segments. Both can alter a key or a name in the path. A key or
+name that could be altered in this way is sent as base64 in the query string instead.
 """
 
 from __future__ import annotations

@@ -58,7 +58,10 @@ def top(
 
 
 def _follow(source: OverviewSource, overview: OverviewResponse) -> None:
-    """Redraws the screen until the user quits. While no member responds, shows the last overview as outdated."""
+    """Redraws the screen until the user quits.
+
+    While no member responds, the last overview stays on the screen below a notice that it is outdated.
+    """
     received_at, failure = time.monotonic(), ""
     while True:
         lines = overview_lines(overview, charts=True, width=screen.width())

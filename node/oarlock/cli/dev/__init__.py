@@ -1,7 +1,7 @@
 """Runs the local cluster of `oarlock dev`.
 
 * `members` starts and stops the member processes, and `formation` turns them into a cluster.
-* `playground` serves the web console, with controls that kill, pause and restart the members, and `pausing` pauses a
+* `playground` serves the web console, with controls that kill, pause and restart the members. `pausing` pauses a
   member safely.
 * `monitor` shows elections and state changes, and `log_reports` shows the failures that the members log.
 * `inspection` loads the user's state machine class in a separate process, which runs the module `probe`.

@@ -1,7 +1,8 @@
 """Builds the example commands that `oarlock dev` prints.
 
 The examples for a user's state machine are derived from its OpenAPI document. This module cannot always construct valid
-arguments, for instance if a string must match a pattern. The command or query then gets no example.
+arguments, for instance if a string must match a pattern. In that case, it builds no example for the affected state
+machine command or query.
 """
 
 from __future__ import annotations

@@ -3,8 +3,9 @@
 * A file is reported before Python reads it. `oarlock dev --reload` therefore watches the file even if its import fails,
   or if it changes during the import.
 * If a module is not found, the paths at which the user could create it are reported.
-* The cached bytecode of each reported file is deleted. Python compares only the source file's size and its modification
-  time in whole seconds, so it can miss a quick edit. A member would then run the previous code.
+* The cached bytecode of each reported file is deleted. To decide whether cached bytecode is current, Python checks only
+  the source file's size and its modification time in whole seconds, so it can miss a quick edit. A member would then
+  run the previous code.
 """
 
 from __future__ import annotations

@@ -47,7 +47,7 @@ class Inspector:
     def inspect(self, while_waiting: Callable[[], None] = lambda: None, *, until_changed: bool = False) -> Inspection:
         """Loads the user's class in a separate process, and returns the result.
 
-        If `until_changed` is True, the process is killed as soon as the user edits any source file that it has
+        If `until_changed` is True, the process is killed as soon as the user edits any source file that the process has
         imported.
         """
         with tempfile.TemporaryDirectory(prefix="oarlock-dev-") as directory:

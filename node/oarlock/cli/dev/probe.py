@@ -1,7 +1,8 @@
 """A program that loads the user's class as a member would, and describes the class in a file.
 
-Its arguments are the value of `--machine` and the path of the output file. Each line is written to that file
-immediately, so `oarlock dev` learns which source files to watch even if the import hangs or crashes.
+Its arguments are the value of `--machine` and the path of the output file. The program writes each source file's path
+to the output file as soon as it finds the source file, so `oarlock dev` learns which files to watch even if the import
+hangs or crashes.
 """
 
 from __future__ import annotations

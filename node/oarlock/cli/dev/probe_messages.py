@@ -27,7 +27,7 @@ class LoadedClass(msgspec.Struct, frozen=True, tag=True):
 
 
 class LoadError(msgspec.Struct, frozen=True, tag=True):
-    """Describes an error in the user's code: in loading the class, or in a module that one of its functions imports."""
+    """Describes a failure to load the user's class, or an error in a module that is imported inside a function."""
 
     message: str
 

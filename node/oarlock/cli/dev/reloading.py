@@ -46,8 +46,8 @@ class Reloader:
     def look(self) -> None:
         """Reloads the class if a source file has changed.
 
-        An editor may save a file in several steps, so the class is reloaded only if the files have not changed again
-        since the previous call.
+        An editor may save a file in several steps, so the class is reloaded only after two consecutive calls have found
+        the files in the same state.
         """
         now = fingerprints(self._files)
         previous, self._previous_look = self._previous_look, now

@@ -4,7 +4,7 @@ Invariants:
 
 * Each reload reads the files only once, so the member uses exactly the bytes that it checked.
 * New files are rejected if they have a problem that the current files do not have. If the current certificate has
-  expired, however, such files are accepted.
+  expired, however, the new files are accepted despite that problem.
 * Rejected files are checked again at every interval, because a certificate that is not valid yet may become valid.
 """
 

@@ -41,7 +41,7 @@ def watch_commands(machine: StateMachine, data_dir: Path) -> None:
 
 
 def suspend_frozen(machine: StateMachine, stacks: str) -> None:
-    """Temporarily disables a state machine command if that command made the member exit before this restart.
+    """Temporarily disables a state machine command if that command caused the member's previous process to exit.
 
     A member exits if a command holds the GIL for too long. `stacks` contains the stack traces that the previous process
     saved when it exited. If no command appears in those traces, this function does nothing.

@@ -22,7 +22,7 @@ WORKERS = min(32, (os.cpu_count() or 1) + 4)  # This is the size of asyncio's de
 def share_files(wanted: int) -> ConnectionLimits:
     """Divides the process's file descriptors among the ports, and returns each port's maximum number of connections.
 
-    `wanted` is the requested maximum for each port. The result is lower if the open file limit is too low.
+    `wanted` is the requested maximum for each port. A port gets fewer connections if the open file limit is too low.
     """
     from oarlock.event_logging import log
 

@@ -57,7 +57,7 @@ def _is_absent(path: Path) -> bool:
 def read_tokens(sent: Path, accepted: Sequence[Path]) -> tuple[str, ...]:
     """Returns the distinct cluster tokens that the member accepts. Raises CommandError.
 
-    The first token comes from the file `sent`. The member also uses it for its own requests.
+    The first token comes from the file `sent`. The member also sends that token with its own requests.
     """
     return tuple(dict.fromkeys((read_token(sent), *(read_token(file) for file in accepted if not _is_absent(file)))))
 

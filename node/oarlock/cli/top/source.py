@@ -19,7 +19,7 @@ TIMEOUT_SECONDS: Final = 5.0  # A member responds within three seconds, even if 
 class OverviewSource:
     """Fetches the cluster overview from one member, and switches to another member only after a failure.
 
-    Each member records its own data for the charts, so switching would change the charts.
+    Each member records its own data for the charts, so the charts would show a different history after each switch.
     """
 
     def __init__(self, client: CommandClient, urls: list[str]) -> None:

@@ -72,8 +72,8 @@ def listen(wrapper_group: int) -> None:
     """Reports the signals that the command's process group has received. This process is a member of that group.
 
     The wrapper sends QUERY to get the pending signals. Signals that the wrapper itself sends to the group must not be
-    reported. The wrapper therefore also sends each such signal's number as a request, and this process discards the
-    pending signal.
+    reported. Whenever the wrapper signals the group, it therefore also sends the signal's number to this process, which
+    then discards that pending signal.
     """
     with contextlib.suppress(ConnectionError):
         while request := os.read(0, 1):

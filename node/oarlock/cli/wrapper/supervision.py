@@ -224,7 +224,7 @@ class Supervisor:
         # would not receive that SIGCONT, so it keeps running and renewing the lock.
 
     def _suspend(self, number: int) -> None:
-        """Stops the wrapper, and resumes the command when the wrapper is resumed."""
+        """Suspends the wrapper, and resumes the command when the wrapper is resumed."""
         if self._terminal.foreground in self._groups:
             self._foreground_group = self._terminal.foreground  # the command may have given the terminal to a new group
         self._terminal.take_from(self._groups)
@@ -244,8 +244,8 @@ class Supervisor:
     def _orphan_command(self) -> None:
         """Prevents the command from waiting forever for a terminal that it can never get.
 
-        That happens if the wrapper's process group is orphaned. No shell controls such a group anymore, so nothing can
-        move it to the foreground.
+        The command cannot get the terminal if the wrapper's process group is orphaned. No shell controls an orphaned
+        group, so nothing can move the group to the foreground.
         """
         try:
             # This also orphans the command's group, so terminal access fails with EIO instead of stopping the command.

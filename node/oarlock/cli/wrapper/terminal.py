@@ -48,9 +48,10 @@ class Terminal:
 def command_starts_in_foreground(signals: Signals) -> bool:
     """Decides whether the command gets the terminal from the start, or only when it first tries to use it.
 
-    The calling shell or script keeps the terminal if it is likely to need it while the command runs. That is the case
-    if the wrapper is part of a pipeline, as in `oarlock lock x -- make | less`. It is also the case if a script has
-    started the wrapper in the background with stdin redirected.
+    The process group of the calling shell or script keeps the terminal if that group is likely to need the terminal
+    while the command runs. That is the case if the wrapper is part of a pipeline, as in
+    `oarlock lock x -- make | less`. It is also the case if a script has started the wrapper in the background with
+    stdin redirected.
     """
     if {signal.SIGTTIN, signal.SIGTTOU} & {*signals.ignored, *signals.blocked}:
         # SIGTTIN or SIGTTOU may be disabled, as in bash's $(...). A read from the background would then fail without

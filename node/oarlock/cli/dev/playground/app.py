@@ -125,8 +125,8 @@ class PlaygroundApp:
     async def _check_admin(self, credentials: Headers) -> None:
         """Checks that the request has an administrator token, if the cluster requires tokens.
 
-        To test the token, this method uses it to request `GET /v1/tokens` from a member, which only an administrator
-        may do.
+        To test the token, this method sends it to a member in a `GET /v1/tokens` request. Only an administrator may
+        make that request.
         """
         if not self._members.requires_tokens:
             return

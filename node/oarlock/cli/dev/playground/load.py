@@ -1,6 +1,7 @@
 """Generates a light write load for the playground, and measures how long the cluster could not accept writes.
 
-* The load is limited to one request at a time, RATE requests per second, and SECONDS seconds.
+* The load is limited to one request at a time and `RATE` requests per second. The constant `SECONDS` limits its
+  duration.
 * The requests carry the token of the user who started the load. The token is discarded when the load ends.
 """
 
