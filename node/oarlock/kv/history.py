@@ -96,7 +96,7 @@ def item_of(trees: Trees, change: KeyChange) -> KeyValue:
 
 
 def before(trees: Trees, change: KeyChange) -> KeyValue | None:
-    """Returns the version that the change replaced, or None if there was none or it has been compacted."""
+    """Returns the version that the change replaced, or None if that version never existed or was compacted."""
     return version_from(trees, change.key, inverted(pack_revision(change.revision, change.sub)) + b"\0")
 
 

@@ -224,9 +224,10 @@ class LeaseTable:
         self._left.add(lease)
 
     def settle(self, most: int = MAX_LEASES) -> bool:
-        """Deletes the leases that were created for a single key, such as a lock's key, and that have no key left.
+        """Deletes each single-key lease that has no key left.
 
-        Checks at most `most` leases, and returns True if others remain to be checked.
+        A single-key lease is one that was created for just one key, such as a lock's key. This method checks at most
+        `most` leases, and returns True if others remain to be checked.
         """
         for _ in range(min(most, len(self._left))):
             lease = self._left.pop()

@@ -9,11 +9,12 @@ Invariants (safety rule 29, lease timing):
 * While the leader has a command in flight for a lease, it delays any request about that lease. If the leader responded
   earlier, the command might change the lease and make the response wrong.
 * A keepalive does not wait for unrelated commands to be applied (see pending_lease_changes.py). A lease does not expire
-  while its keepalive is waiting.
+  while a keepalive for it is waiting for the leader's response.
 
 For leases longer than a minute, the remaining TTL is checkpointed in the log every minute, and a new leader resumes
-from the checkpoint. Otherwise each new leader would restart the full TTL, and daily restarts could keep a key alive
-forever. The leader clears a lease's checkpoint before it acknowledges a keepalive for that lease.
+from the checkpoint. Otherwise each new leader would restart the full TTL, and a lease could live forever if its TTL is
+longer than the time between leader changes. The leader clears a lease's checkpoint before it acknowledges a keepalive
+for that lease.
 """
 
 from __future__ import annotations

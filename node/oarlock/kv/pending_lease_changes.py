@@ -1,7 +1,7 @@
 """Tracks how committed but unapplied commands may affect leases (safety rule 29, lease timing).
 
 Applying these pending commands (the backlog) can take many seconds, and keepalives cannot wait that long. The leader
-therefore responds to a keepalive from its applied state, unless a pending command may end or shorten the lease.
+therefore uses its applied state to respond to a keepalive, unless a pending command may end or shorten the lease.
 
 * This module does not evaluate a command's conditions. It assumes that a command affects every key that it names.
 * As an exception, a conditional write is ignored if it was logged in the leader's own term. Only this leader can

@@ -134,7 +134,7 @@ def range_page(
     revision: int | None = None,
     changes: int | None = None,
 ) -> Page:
-    """Returns a page of the keys in a range (see key_ranges.py) that sort after `after`.
+    """Returns a page of the keys that are in a range (see key_ranges.py) and sort after `after`.
 
     The keys are in byte order. With `keys_only`, the items have all their metadata, but no value is read. With
     `count_only`, the page has only a count. `revision` and `changes` have the same meaning as in `get`.

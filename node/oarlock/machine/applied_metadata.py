@@ -60,8 +60,8 @@ class StatePosition(Struct, frozen=True, array_like=True, gc=False):
 class ClassOrigin(NamedTuple):
     """The hash of the state at the moment when the current version of a custom state machine was activated.
 
-    If two members have different hashes here, their states diverged while an earlier version of the class was active.
-    This record is not itself part of the state hash.
+    If two members have different hashes here, their states diverged while an earlier version of that state machine was
+    active. This record is not itself part of the state hash.
     """
 
     class_version: int = 0
@@ -150,7 +150,8 @@ def read_old_calls_end(txn: lmdb.Transaction[bytes], tree: Tree) -> int:
     """Returns the log index at which the cluster switched to executing commands only on the leader.
 
     Before that index, every member executed each command itself. Returns 0 if the cluster has never made this switch,
-    or if no class version was active before the switch. In the second case, the log has no earlier calls to execute.
+    or if no class version was active before the switch. In the second case, the log has no commands from before the
+    switch that a member would have to execute.
 
     The index is not part of the state hash.
     """
@@ -195,10 +196,10 @@ def state_hash(position: StatePosition, placed_digest: bytes, head: StateSummary
 
     The digest is equal on all members at the same applied index (safety rule 26, state hash comparison). The digests of
     the state machine and of the idempotency records are maintained incrementally, so only a short summary is hashed.
-    `access` is `AuthState.hashed`.
+    `access` is the authentication state's contribution to the hash (see `AuthState.hashed`).
 
-    Members of different versions compare this hash. Adding a field to one of the hashed structs changes the hash, even
-    if the field has its default value.
+    Members that run different versions of Oarlock compare this hash, so all versions must compute it in the same way.
+    Adding a field to one of the hashed structs changes the hash, even if the field has its default value.
     """
     summary = _encoder.encode((position, placed_digest, head.revision, head.digest)) + access
     return blake2b(summary, digest_size=16).hexdigest()

@@ -125,7 +125,7 @@ class AuthState:
         return token if token is not None and token.digest == NO_SECRET and not _is_over(token, wall_ms) else None
 
     def rejects(self, by: int, wall_ms: int) -> bool:
-        """Returns True if authentication is enabled and the sender `by` is neither a member nor a valid token."""
+        """Returns True if authentication is enabled and `by` is neither MEMBER nor the number of a valid token."""
         if not self.on or by == MEMBER:
             return False
         token = self.numbers.get(by)
@@ -134,7 +134,7 @@ class AuthState:
     def rejection(self, by: int) -> Status:
         """Returns the status for a command whose sender `by` is not authorized. Call it only if `rejects` is True.
 
-        The status is normally UNAUTHORIZED. In two cases, a retry may succeed, so the status is REPLACED instead:
+        The status is normally UNAUTHORIZED. It is REPLACED in the two cases in which a retry may succeed:
         * The token was reissued with the same secret and a new number.
         * The command has no token, because it was proposed before authentication was enabled.
         """

@@ -123,8 +123,8 @@ def changes_access(entries: Sequence[Entry]) -> bool:
     """Returns True if these entries issue or revoke a token, or turn authentication on or off.
 
     Followers call this function for every commit, so it must be fast. It avoids a function call per command. It also
-    searches the raw bytes of a batch for the MessagePack encoding of `true`. If that byte is absent, no command has
-    `of_access` set, so the batch is not decoded.
+    searches the raw bytes of a batch for the byte that encodes `true` in MessagePack. If that byte is absent, no
+    command has `of_access` set, so the batch is not decoded.
     """
     for entry in entries:
         if entry.kind != EntryKind.COMMANDS or _MSGPACK_TRUE not in entry.data:

@@ -22,7 +22,7 @@ class UnknownEntry(Exception):
 
 
 class WrongState(Exception):
-    """This program cannot open the state file. For example, it is damaged or belongs to a different state machine."""
+    """This program cannot open the state file. For example, the file is damaged or is for a different state machine."""
 
 
 class NewerState(WrongState):

@@ -2,9 +2,9 @@
 
 The runtime passes a batch of queued commands to the state machine's `Executor`, and appends the entries that the
 executor returns. The execution of one batch is called a round. The executor does not wait until its earlier entries are
-applied. It reads the applied state, plus the changes in those entries. Those entries may never take effect, for example
-after a leader change. Each member therefore checks, when it applies an entry, that the execution was based on the
-current state. See safety rule 40 (execution on the leader).
+applied. It reads the applied state, plus the changes in those entries. However, an earlier entry might not take effect,
+for example after a leader change. Each member therefore checks, when it applies an entry, that the entry's execution
+was based on the current state. See safety rule 40 (execution on the leader).
 """
 
 from __future__ import annotations
@@ -63,7 +63,7 @@ class Round:
 
     * `entries` must be appended in order. If `activation` is set, it must be appended next, as an entry of the kind
       MACHINE.
-    * `bodies` has the results that are too large for the log, by the command's position in `Assignment.commands`.
+    * `bodies` has the results that are too large for the log, keyed by the command's position in `Assignment.commands`.
     * `unconfirmed` has results that are not logged. Before the leader returns them to clients, it must confirm its
       leadership and wait until the preceding executions have taken effect.
     * `immediate` has results that are not logged and can be returned without that confirmation.
@@ -96,7 +96,10 @@ class Round:
 
 
 class Ticket(NamedTuple):
-    """Identifies a command that waits after raising `NotYet`. `member` is the node ID of the caller's member."""
+    """Identifies a command that raised `NotYet` and is waiting to be retried.
+
+    `member` is the node ID of the member that received the call from the client.
+    """
 
     member: str
     number: int
@@ -177,5 +180,5 @@ class ExecutingMachine(Protocol):
     def executor(self, term: int) -> Executor:
         """Returns a new Executor for the leader of `term`.
 
-        This method is called only once the cluster version `executes_since` is active.
+        This method is not called until the cluster version `executes_since` is active.
         """

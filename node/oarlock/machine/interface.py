@@ -149,7 +149,7 @@ class LeaderState(Protocol):
     def answer(
         self, payload: bytes, trees: Trees, now: float, rights: Permissions | None = None, *, behind: bool = False
     ) -> Result | None:
-        """Handles a leader-only request, such as a keepalive. This member was the leader when the request arrived.
+        """Handles a leader-only request, such as a keepalive, that arrived while this member was the leader.
 
         Returns None if the caller should retry shortly. `rights` holds the client's permissions, or None if the client
         is unrestricted. `behind` is True if some commands were committed before the request arrived, but are not yet
@@ -193,8 +193,8 @@ class Inspector(Protocol):
 
         A file from an earlier version may lack some trees. Only keys that start with `prefix` are counted.
 
-        Raises WrongState if the state is damaged. Raises CannotRestore if `prefix` is set but the state machine has no
-        keys.
+        Raises WrongState if the state is damaged. Raises CannotRestore if `prefix` is set but the state machine does
+        not support key prefixes.
         """
 
 
@@ -259,8 +259,8 @@ class StateMachine(Inspector, Protocol):
         counter can have reached in the lost cluster. Older history becomes unreadable (safety rule 35, revision jump).
         Only keys that start with `prefix` are kept.
 
-        A planned move is an exception, because the old cluster was stopped deliberately. In that case, `later` returns
-        each counter unchanged, and the history is kept.
+        The exception is a planned move (`--keep-revision`), in which all writers were stopped before this state was
+        saved. In that case, `later` returns each counter unchanged, and the history is kept.
         """
 
     def keeper(self) -> LeaderState | None:
@@ -270,7 +270,7 @@ class StateMachine(Inspector, Protocol):
 class WithoutVersions:
     """Provides the defaults for a state machine that has no class version, such as the key-value store.
 
-    Only the cluster version decides when its new features become active (rule 34, mixed versions).
+    The cluster version alone decides when such a state machine's new features become active (rule 34, mixed versions).
     """
 
     class_version = 0

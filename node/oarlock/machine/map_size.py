@@ -46,7 +46,7 @@ def _fits(size: int) -> bool:
 
     There must be space for AT_ONCE such maps, and for OTHER_BYTES of heap and threads.
 
-    The test never touches the reserved pages, so it uses no memory.
+    This function creates the maps temporarily but never touches their pages, so it uses no memory.
     """
     with ExitStack() as held:
         try:

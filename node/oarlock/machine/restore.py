@@ -62,8 +62,8 @@ def restore(
     set. Normally the revision jumps far ahead of the backup's revision. With `keep_revision`, the revision stays the
     same, and the history stays readable.
 
-    Idempotency records are normally kept, because the state includes their writes. Without the records, a retry would
-    apply a write twice. The records are dropped in two cases:
+    Idempotency records are normally kept, because the restored state includes the writes that they record. Without the
+    records, a retry would apply a write twice. The records are dropped in two cases:
     * The restore is limited to a key prefix, so the restored data may lack some of the recorded writes.
     * The backup's last write is older than a record's lifetime. If such old records were kept, a new request that
       reuses an idempotency key would be mistaken for a retry.

@@ -1,8 +1,8 @@
 """Serves streams, handshakes and snapshot files at /raft/*, as a raw ASGI application on the peer port.
 
 Invariants:
-* The token is checked first, in constant time. Without a valid token, nothing is parsed, changed or reported to the
-  runtime.
+* The cluster's bearer token is checked first, in constant time. Without a valid token, nothing is parsed, changed or
+  reported to the runtime.
 * The handshake is checked next, as safety rule 31 (peer handshake) requires: first its format, and then the identities
   of both members. Only then is the runtime asked whether to accept the sender.
 * A valid request has no body. If a body is sent, it is ignored.

@@ -102,7 +102,7 @@ class _Problem(msgspec.Struct):
 
 
 class PeerClient:
-    """The tokens, the TLS context and the connection pool that all requests to peers share."""
+    """The cluster's bearer tokens, the TLS context and the connection pool that all requests to peers share."""
 
     def __init__(self, tokens: ClusterTokens, tls: ssl.SSLContext | None = None) -> None:
         self._tokens = tokens
@@ -246,7 +246,7 @@ def _http(tls: ssl.SSLContext) -> httpx.AsyncClient:
 def check_response(asked: Handshake, answer: Handshake) -> None:
     """Checks that a successful response comes from the intended member.
 
-    If it does not, raises HandshakeRejected (wrong_scope or wrong_target). The scope has to be checked on this side
+    If it does not, raises HandshakeRejected (wrong_scope or wrong_target). The requesting member has to check the scope
     too, because a peer that runs an older release accepts requests from any scope.
     """
     if in_other_scope(asked, answer):
@@ -273,7 +273,7 @@ def removed_by(asked: Handshake, rejection: HandshakeRejected) -> NodeId | None:
 
 
 def stale_by(asked: Handshake, rejection: HandshakeRejected) -> bool:
-    """Returns True if the member that the request was addressed to rejected it for having a different cluster ID."""
+    """Returns True if the request's target member rejected the request because the two cluster IDs differ."""
     handshake = rejection.handshake
     return (
         rejection.code == HandshakeResult.WRONG_CLUSTER

@@ -4,8 +4,10 @@ A process is rejected if another process with the same node ID is connected. One
 processes are alive. The peer may have restarted after a power failure, while its old stream still appears to be open.
 Such a stream carries no data, so it is closed within one election timeout. This module therefore checks again two
 election timeouts after the rejection. If the old stream is still open then, both processes must have been alive at the
-same time. This module also records members that were rejected because their scope (installation name) differs from this
-member's.
+same time.
+
+This module also records a rejected sender as a duplicate if the sender has this member's cluster ID but a different
+scope (installation name). Such a sender runs on a copy of a member's data.
 
 Time is counted in the transport's ticks, which occur once per heartbeat interval.
 """
