@@ -62,7 +62,7 @@ def summary(catches: list[tuple[Bug, Catch]]) -> int:
     survived = sum(not catch.by for _, catch in catches)
     print(f"{rooms}; stopped by the product's own assertions alone: {own}")
     print(f"hunted: {', '.join(f'{counts[name]} by {name}' for name in HUNTERS)}")
-    print(f"planted {len(chosen)}, caught {len(chosen) - survived}, survived {survived}")
+    print(f"mutants {len(chosen)}, caught {len(chosen) - survived}, survived {survived}")
     return 1 if survived else 0
 
 

@@ -287,8 +287,8 @@ def mutants(earlier: Result) -> Result:
     passed = process.wait() == 0 and counts.get("survived") == 0
     result = {"passed": passed, "seconds": time.monotonic() - began, "counts": counts, "survivors": survivors}
     if names and "survived" in counts:
-        planted = earlier["counts"]["planted"]
-        counts.update(planted=planted, caught=planted - counts["survived"])
+        total = earlier["counts"]["mutants"]
+        counts.update(mutants=total, caught=total - counts["survived"])
         result.update(
             seconds=result["seconds"] + earlier["seconds"], repeated_parts=earlier.get("repeated_parts", names)
         )
