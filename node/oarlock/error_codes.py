@@ -207,7 +207,7 @@ def http_status(code: str, variant: Variant = "") -> int:
     """Returns the HTTP status of an error code.
 
     If the leader runs a newer version, it may send a code that is not in the table. Such a code gets the status 503, or
-    504 for the variant `interrupted`.
+    504 if `variant` is `interrupted`, which means that a write was proposed and its outcome is unknown.
     """
     unknown = 504 if variant == "interrupted" else 503
     return _STATUSES.get((code, variant)) or _STATUSES.get((code, ""), unknown)

@@ -96,7 +96,7 @@ class Held(Error):
 class Lost(Error):
     """The client has lost a lock, a lease or its leadership of an election, or could not renew it in time.
 
-    Stop the work that depends on it.
+    Stop the work that depends on the lock, lease or leadership.
     """
 
     code = "stale_fence"

@@ -3,8 +3,8 @@
 A member with an empty data directory joins any cluster that it finds at the URLs in its `join` list. Two members must
 not each bootstrap a cluster, so a member bootstraps in only two cases:
 
-* Its list is empty.
-* It is first in the list, and every other member has reported that it does not belong to a cluster.
+* The `join` list is empty.
+* The member is first in the list, and every other member has reported that it does not belong to a cluster.
 
 A member with `bootstrap=False` never bootstraps. It stays Idle until an administrator bootstraps a cluster, either on
 this member or on another one.

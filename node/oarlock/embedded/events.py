@@ -81,7 +81,7 @@ Event: TypeAlias = StateChanged | RoleChanged | LeaderChanged | Committed | Memb
 def changes(before: NodeStatus | None, now: NodeStatus) -> Iterator[Event]:
     """Yields an event for each difference between two statuses.
 
-    If `before` is None, the events describe the complete status `now`.
+    If `before` is None, the events describe the whole current status, which is passed as `now`.
     """
     if before is None or (before.state, before.reason) != (now.state, now.reason):
         yield StateChanged(now.state, now.reason)

@@ -6,8 +6,8 @@ therefore stop before the lifespan ends, or the shutdown would hang. ASGI has no
 so this module detects it in one of two ways:
 
 * If the server is uvicorn and runs in the main thread, the module checks whether uvicorn has closed its listening
-  sockets. A test connection would be unreliable, because the parent process keeps the port open during the shutdown if
-  `--reload`, `--workers` or gunicorn is used.
+  sockets. Testing the port by connecting to it would be unreliable. With `--reload`, `--workers` or gunicorn, the
+  server has a parent process that keeps the port open during the shutdown.
 * For any other server, the module checks whether connections to the member's URL are now refused.
 """
 

@@ -22,7 +22,7 @@ class PortBusy(Error):
 
 
 def listen_address(listen: str | None, url: str) -> tuple[str, int]:
-    """Returns the host and the port in `listen`, or else those in `url`. Raises ValueError."""
+    """Returns the host and the port from `listen`, or from `url` if `listen` is None. Raises ValueError."""
     try:
         scheme, host, port, _ = split_url(url)
     except BadHandshake as error:

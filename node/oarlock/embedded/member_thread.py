@@ -7,8 +7,8 @@ Invariants:
 * The member stops cleanly when the interpreter exits.
 * Ctrl-C can interrupt a call at any point. The caller therefore waits for its result on a `SimpleQueue`, whose
   operations cannot be left half done. `run_coroutine_threadsafe` is not used, because an interruption could leave the
-  future's lock held or a coroutine unawaited. With that function, the task's `__del__` method could also run in the
-  caller's thread, and Python discards a KeyboardInterrupt that is raised in `__del__`.
+  future's lock held or a coroutine unawaited. That function could also cause the `__del__` method of the call's asyncio
+  task to run in the caller's thread. Python discards a KeyboardInterrupt that is raised in `__del__`.
 """
 
 from __future__ import annotations
@@ -222,7 +222,7 @@ class MemberThread:
             task.cancel()
 
     async def _asgi(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Serves the peer port under the path of the member's URL."""
+        """Serves a request on the peer port. Responds with 404 unless the request's path is under the member's URL."""
         if not scope["path"].startswith(f"{self._path}/"):
             why = f"this member serves requests only under {self._path}; use the URL {self._life.settings.peer_url}"
             await respond_problem(send, ApiError("wrong_path", why, status=404), [(b"connection", b"close")])

@@ -78,7 +78,9 @@ class _Transaction:
         self.trees = Trees(cast("lmdb.Transaction[bytes]", _Locked(txn, self)), named)
 
     def call(self, function: Any, /, *arguments: Any, **named: Any) -> Any:
-        """Calls `function`, which is a method of the LMDB transaction or of a cursor, while holding the reader's lock.
+        """Calls `function` while holding the lock that protects the read transaction.
+
+        `function` is a method of the LMDB transaction or of a cursor.
 
         Raises an exception if the view of the state has been closed.
         """

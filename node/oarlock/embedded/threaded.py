@@ -60,8 +60,10 @@ class ThreadedMember(Generic[M]):
         return self
 
     def stop(self) -> None:
-        """Stops the member like `Member.stop`, and waits up to 25 seconds for its thread. It may be called
-        repeatedly."""
+        """Stops the member like `Member.stop`, and waits up to 25 seconds for its thread.
+
+        This method may be called repeatedly.
+        """
         self._thread.stop()
 
     def ready(self, timeout: float | None = None) -> None:

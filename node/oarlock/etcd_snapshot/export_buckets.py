@@ -2,8 +2,8 @@
 
 Invariants:
 * The result depends only on the history that has not been compacted. A member deletes compacted versions in the
-  background, and the progress of that work does not affect the result.
-* After etcd restores the export, its revision is at least as high as the store's. etcd therefore never reuses a
+  background, and the progress of that work does not affect the result, except as described in `revisions_of`.
+* After etcd restores the export, etcd's revision is at least as high as the store's. etcd therefore never reuses a
   revision or a fencing token.
 * A lease has at least as much time left in etcd as it had in the store.
 """
@@ -46,9 +46,9 @@ class Revisions(NamedTuple):
 def revisions_of(trees: Trees) -> Revisions:
     """Returns the current revision and the compaction revision that etcd will report after it restores the export.
 
-    etcd lets a watch start at the compaction revision. The store may already have discarded the delete events of that
-    revision, and such a watch would silently miss them. In that case, the exported compaction revision is one higher
-    than the store's. It can then even exceed the store's current revision.
+    etcd lets a watch start at the compaction revision. If the store has already discarded the delete events of that
+    revision, such a watch would silently miss them. In that case, the exported compaction revision is one higher than
+    the store's. If that exceeds the store's current revision, the exported current revision is raised to match.
     """
     head = read_metadata(trees)
     compacted = compact_revision(trees) if head.floor else 0

@@ -93,7 +93,7 @@ def _lines_for(name: bytes, user: Message, roles: Mapping[bytes, bytes]) -> Iter
 
 
 def _prefix(key: bytes, end: bytes) -> str | None:
-    """Returns the prefix that covers exactly this range.
+    """Returns the prefix that covers exactly the etcd key range from `key` to `end`.
 
     Returns None if no such prefix exists, or if the prefix cannot be typed in a shell.
     """

@@ -158,7 +158,7 @@ class KvSession(BaseSession):
         return self._says(Status.OK, pack_numbers(numbers))
 
     def _choose(self, txn: Txn, steps: list[TxnWrite]) -> Generator[None, None, None]:
-        """Evaluates the comparisons, and appends their result and the operations of `then` or `otherwise` to `steps`.
+        """Evaluates the comparisons, and appends their result to `steps`, followed by the chosen branch's operations.
 
         This method runs no operation, so all comparisons see the store as it was before the transaction.
         """

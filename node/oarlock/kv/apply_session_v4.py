@@ -173,8 +173,8 @@ def _is_too_deep(txn: RangeTxn) -> bool:
     """Returns True if any branch has more than MAX_TXN_DEPTH levels.
 
     The nesting depth at which the decoder fails depends on the Python interpreter, so it can differ between members.
-    MAX_TXN_DEPTH is lower than that depth, and exceeding it gives the same result as a decoding error. Every member
-    therefore returns the same result, whether its decoder fails or this check rejects the transaction.
+    MAX_TXN_DEPTH is lower than that depth. Exceeding MAX_TXN_DEPTH gives the result INVALID, as a decoding error does.
+    Every member therefore returns the same result, whether its decoder fails or this check rejects the transaction.
     """
     level = [txn]
     for _ in range(MAX_TXN_DEPTH):

@@ -69,7 +69,7 @@ class Group(NamedTuple):
 
 
 class LockSummary(NamedTuple):
-    """A held lock. `waiting` is `MAX_COUNTED_WAITERS + 1` if more than `MAX_COUNTED_WAITERS` clients wait."""
+    """A held lock. `waiting` is the number of clients that wait for the lock, capped at `MAX_COUNTED_WAITERS + 1`."""
 
     name: bytes
     holder: QueueEntry
@@ -92,8 +92,10 @@ class PreviewReader:
         self._left = READ_BYTES
 
     def summary(self, trees: Trees, key: bytes, found: bytes, meta: bytes) -> KeySummary:
-        """Returns the summary of one version of `key`. `found` and `meta` are its LMDB key and value in the `keys`
-        tree."""
+        """Returns the summary of one version of `key`.
+
+        `found` is that version's LMDB key in the `keys` tree, and `meta` is its LMDB value.
+        """
         flags, create_revision, version, _ = META.unpack_from(meta)
         preview = None
         if not flags & TOMBSTONE and self._left > 0:

@@ -6,8 +6,8 @@ Invariants:
 * The encodings of Put, Delete and Compact must stay identical, byte for byte, because members on cluster version 1
   apply these commands. In addition, a retry with an Idempotency-Key is recognized only if its command has the same
   bytes.
-* RangeTxn and Begin require cluster version 4, and all other commands require version 2. A command returns INVALID on
-  every member until the cluster version that it requires is active.
+* Put, Delete and Compact work on every cluster version. RangeTxn and Begin require version 4, and all other commands
+  require version 2. A command returns INVALID on every member until the cluster version that it requires is active.
 * Random values, such as lease IDs, are generated before a command is proposed.
 
 This module does not validate commands.
@@ -36,8 +36,8 @@ class Put(Struct, frozen=True, array_like=True, tag=1, gc=False):
 
     With `if_match`, the key must exist and have that mod_revision. With `if_none_match`, the key must not exist.
 
-    Returns CREATED or OK with the new revision, and the key's version as the body. If a condition is not met, the
-    command returns PRECONDITION. The body is then the key's current mod_revision, or 0 if the key does not exist.
+    Returns CREATED or OK with the new revision. The body is the key's version. If a condition is not met, the command
+    returns PRECONDITION. The body is then the key's current mod_revision, or 0 if the key does not exist.
     """
 
     key: bytes
@@ -184,7 +184,7 @@ class CheckpointLeases(Struct, frozen=True, array_like=True, tag=7, gc=False):
 
 
 class Enter(Struct, frozen=True, array_like=True, tag=8, gc=False):
-    """Adds the key `name`/`lease` to the queue of a lock.
+    """Adds an entry to the queue of the lock `name`. The entry's key is `queue_key(name, lease)`.
 
     Returns CREATED if the caller holds the lock, or OK if the caller is waiting. In both cases the body contains the
     caller's fencing token and lease ID. If the lock is taken and `waits` is False, the command returns HELD with the
@@ -242,7 +242,7 @@ class Leave(Struct, frozen=True, array_like=True, tag=11, gc=False):
 
 
 class RangeCompare(Struct, frozen=True, array_like=True, gc=False):
-    """A comparison that must hold for every key in the range `key`, `end` (see key_ranges.py).
+    """A comparison that must hold for every key in the range defined by `key` and `end` (see key_ranges.py).
 
     A range without keys is compared like a missing key: its numeric fields are 0, and every comparison of its value is
     false. Lease IDs are compared as signed 64-bit numbers, as in etcd, so the operand for a lease is signed too. A
@@ -271,7 +271,7 @@ class RangePut(Struct, frozen=True, array_like=True, tag=1, gc=False):
 
 
 class DeleteRange(Struct, frozen=True, array_like=True, tag=2, gc=False):
-    """Deletes the keys in the range `key`, `end` (see key_ranges.py) within a RangeTxn, in key order."""
+    """Deletes a range of keys within a RangeTxn, in key order. `key` and `end` define the range (see key_ranges.py)."""
 
     key: bytes
     end: bytes = ONE_KEY
@@ -297,10 +297,11 @@ class RangeTxn(Struct, frozen=True, array_like=True, tag=12):
     * LEASE_NOT_FOUND or FORBIDDEN: the lease of a put does not exist, or the caller may not use it;
     * FUTURE or COMPACTED: the revision of a Readable step cannot be read.
 
-    A transaction with more than MAX_TXN_DEPTH levels in any branch is INVALID. Duplicate keys are not rejected here.
+    A transaction with more than MAX_TXN_DEPTH levels in any branch is INVALID. Writing a key twice is not rejected
+    when the command is applied. `service/duplicate_writes.py` checks for that before the command is proposed.
 
-    Otherwise the result is OK. Its revision is new only if at least one key changed. Its body is a list of numbers (see
-    `numbers_of`). The list has these items, in the order in which the steps ran:
+    If all checks pass, the result is OK. Its revision is new only if at least one key changed. Its body is a list of
+    numbers (see `numbers_of`). The list has these items, in the order in which the steps ran:
     * for the transaction and for each nested transaction, 1 if its comparisons succeeded and otherwise 0, followed by
       the numbers of its chosen steps;
     * for a put, the key's new version;

@@ -164,7 +164,7 @@ def _delete_versions(trees: Trees, escaped: bytes, newest: bytes) -> None:
     """Deletes one version of a key and all older versions.
 
     `newest` is the newest revision to delete, in the bit-inverted form that the `keys` tree uses. In practice at most
-    one version is deleted, because the background compaction has already deleted the older versions.
+    one version is deleted, because the sweep has already deleted the older versions.
     """
     txn = trees.txn
     with txn.cursor(trees.named[KEYS]) as cursor:
