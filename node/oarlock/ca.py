@@ -1,4 +1,4 @@
-"""Creates CAs and issues certificates for the operator, for `oarlock dev --tls` and for tests.
+"""Creates CAs and issues certificates for the Kubernetes operator, for `oarlock dev --tls` and for tests.
 
 The functions take and return PEM. They receive the current time as an argument and do not access any file.
 """

@@ -2,7 +2,7 @@
 
 * A body is parsed as JSON regardless of its Content-Type, and an empty body means `{}`. An HTML form on another site
   could therefore produce a valid request. To prevent such cross-site requests, the member rejects every POST request
-  from a different origin.
+  from a different origin, unless authentication is enabled and the request has an Authorization header.
 * Arguments are validated before a command is proposed.
 * A query runs within one event loop iteration, as safety rule 25 (short read transactions) requires.
 """

@@ -2,7 +2,7 @@
 
 * Label values are names from the state machine's class, so clients cannot create new time series.
 * The thread that executes commands may be running during a scrape. This module therefore reads only counters and the
-  applied state, and never accesses the object that executes commands.
+  applied state, and never accesses that thread's `TypedExecutor`.
 """
 
 from __future__ import annotations

@@ -196,8 +196,8 @@ def _quorum(node: Node, status: NodeStatus) -> Iterator[Metric]:
 def _leader_contact_age(node: Node, status: NodeStatus) -> float:
     """Returns the time since the last contact with a leader, or NaN before Raft has started.
 
-    If the member has had no contact with a leader yet, the time is measured from when Raft started. An alert therefore
-    also fires for a member that has never found a leader.
+    If the member has had no contact with a leader yet, the time is measured from when Raft started. An alert on this
+    metric therefore also fires for a member that has never found a leader.
     """
     if status.leader_contact_age_seconds is not None:
         return status.leader_contact_age_seconds

@@ -87,7 +87,7 @@ class Call(Protocol):
         """Sends one response."""
 
     def begin_response(self, size: int) -> None:
-        """Starts a response of `size` bytes. Send all of them with `send_part` before starting another response."""
+        """Starts a response of `size` bytes. Send all its bytes with `send_part` before starting the next one."""
 
     def send_part(self, part: bytes) -> None:
         """Sends part of a response. A part can end anywhere within the serialized message."""

@@ -130,7 +130,8 @@ class _Server(uvicorn.Server):
     async def shutdown(self, sockets: list[socket.socket] | None = None) -> None:
         """Shuts the server down.
 
-        Newly accepted connections are first handed to uvicorn, because uvicorn closes only connections that it tracks.
+        uvicorn closes only the connections that it tracks. This method therefore first waits until each newly accepted
+        connection has been either handed to uvicorn or dropped.
         """
         for acceptor in self.servers:
             acceptor.close()

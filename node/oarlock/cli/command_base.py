@@ -1,8 +1,8 @@
 """Provides the base classes of the commands, which parse arguments and report errors as text or JSON.
 
 If a word starts with a dash but cannot be an option, it is treated as an argument, as in `put KEY -1`. A word that
-looks like an option is accepted as an argument only after `--`. Otherwise, the typo in `put KEY --crate` would write
-the value "--crate".
+looks like an option is accepted as an argument only after `--`. Without this restriction, the typo in `put KEY --crate`
+would write the value "--crate".
 """
 
 from __future__ import annotations
@@ -99,7 +99,10 @@ class OutputCommand(TyperCommand):
 
 
 def _check_numbers(parameters: dict[str, Any]) -> None:
-    """Raises CommandError for `nan` and `inf`. Python accepts them as numbers, but JSON cannot represent them."""
+    """Raises CommandError for `nan` and `inf`. Python accepts them as numbers, but JSON cannot represent them.
+
+    The parameters in `_MAY_BE_INFINITE` accept `inf`.
+    """
     for name, value in parameters.items():
         if isinstance(value, float) and (math.isnan(value) or (math.isinf(value) and name not in _MAY_BE_INFINITE)):
             raise CommandError(f"the {name} must be a finite number of seconds, not {value}", USAGE)

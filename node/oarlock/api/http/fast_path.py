@@ -1,6 +1,7 @@
 """Implements the fast path, which serves small writes, keepalives and single-key reads without an asyncio task.
 
-This halves the overhead of a request. All other requests take the ASGI path, which creates a task for each request.
+The fast path halves the overhead of a request. All other requests take the ASGI path, which creates a task for each
+request.
 
     request parsed --> operation started --> [disks, quorum, state machine] --> callback writes the response
 
@@ -63,7 +64,7 @@ def has_no_body(scope: Scope) -> bool:
 
 
 class FastRequest:
-    """A request that waits for its result. It implements `service.consensus.Callback`."""
+    """A fast-path request whose result is pending. It implements `service.consensus.Callback`."""
 
     __slots__ = ("_app", "_done", "_since", "_write_response", "encode", "finish", "headers", "route", "writes")
 

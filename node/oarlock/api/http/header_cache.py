@@ -1,7 +1,8 @@
 """Caches parsed request headers, so that a request with previously seen headers can skip the HTTP parser.
 
 The small requests of a client differ in path and body, but rarely in their headers. The parser makes one callback per
-header, so parsing the headers again would take a third of the time of a write. Each port therefore caches the result.
+header, and parsing the headers again would account for a third of the time spent on a write. Each port therefore caches
+the parsed headers.
 
 Invariants:
 * The cache serves only a request that arrives complete, in one read, on an idle connection. All other data goes to the
@@ -94,7 +95,7 @@ def _is_plain(shape: RequestShape, names: list[bytes]) -> bool:
     """Returns True if requests with this method and these headers can be cached.
 
     The headers must be small, and must not include one that changes with every request. The function `cut` locates the
-    Content-Length header with a simple text search, which could match other text. This function therefore also checks
+    Content-Length header with a simple text search, which could match other text. `_is_plain` therefore also checks
     that the search found that header and its complete value.
     """
     method, _, before, after = shape

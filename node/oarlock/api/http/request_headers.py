@@ -29,8 +29,9 @@ _KNOWN: Final = _SINGLE | {
 class RequestHeaders(dict[bytes, bytes]):
     """The parsed headers of a request.
 
-    On the fast path, requests with identical headers may share one instance. Each of those requests stores its
-    authenticated caller in the same `context` object, so do not keep a reference to `context`.
+    On the fast path, requests with identical headers may share one instance. They then also share the `context` object,
+    in which each request overwrites the previous request's authenticated caller. For that reason, do not keep a
+    reference to `context`.
     """
 
     __slots__ = ("accepts_json", "context", "id_line", "unconditional")

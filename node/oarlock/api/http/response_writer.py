@@ -61,7 +61,7 @@ class ResponseStream(Protocol):
 
 
 class ResponseWriter:
-    """Writes the response to one request."""
+    """Writes the response for a single request."""
 
     __slots__ = ("_cycle", "_date", "_repeated")
 

@@ -182,7 +182,8 @@ class KeyRoutes:
 def _until_closed(scope: Scope, receive: Receive) -> Coroutine[Any, Any, None]:
     """Waits until the client of a long poll disconnects, or closes its sending side of the connection.
 
-    A half-close counts as a disconnect only after this function has been called, which is when the long poll waits.
+    A half-close counts as a disconnect only after this function has been called. The long poll calls it when it starts
+    to wait for the key to change.
     """
     scope[UNTIL_CLOSED] = True
     return until_disconnected(receive)

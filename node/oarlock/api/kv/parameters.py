@@ -96,8 +96,8 @@ def checked_prefix(prefix: bytes, limits: Limits) -> bytes:
 def heartbeat_of(headers: Mapping[bytes, bytes]) -> int | None:
     """Returns the heartbeat interval in seconds from the Oarlock-Heartbeat header, or None if the header is absent.
 
-    While the request waits, the member sends a progress message or a 202 response if it has had nothing else to send
-    for one interval.
+    If the member has had nothing to send for one interval, it sends a progress message on a stream, or a 202 response
+    to a request that is waiting for a lock or an election.
 
     Without heartbeats, a client cannot distinguish a member that has nothing to send from an unresponsive member.
     Proxies also close silent connections. The interval is sent in a header because older members reject unknown query

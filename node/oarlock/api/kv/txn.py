@@ -66,8 +66,8 @@ class TxnRoutes:
 class _ItemEncoder:
     """Encodes the key-value pairs that a transaction has read.
 
-    Once the response reaches its size limit, omits the values. An oversized response must not cause an error, because
-    the transaction has already taken effect.
+    Once the response reaches its size limit, the encoder omits the values. An oversized response must not cause an
+    error, because the transaction has already taken effect.
     """
 
     def __init__(self, max_bytes: int) -> None:

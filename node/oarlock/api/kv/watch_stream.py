@@ -26,7 +26,7 @@ PIECE_BYTES: Final = 32 << 10
 
 
 class EventStream:
-    """A streaming response that consists of messages. At its start, it calls `on_start` to get the headers."""
+    """A streaming response that consists of messages. `start` calls `on_start` to get the headers."""
 
     def __init__(self, stream: ResponseStream, on_start: Callable[[], Headers], *, ndjson: bool) -> None:
         self._stream, self._on_start, self.ndjson = stream, on_start, ndjson

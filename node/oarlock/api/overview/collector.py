@@ -51,8 +51,8 @@ class OverviewCollector:
         If the cached overview has expired, or is not newer than the time `after`, waits for the next overview.
 
         The cached overview must be newer than `after`, and not merely have a different time. Behind a load balancer,
-        `after` can come from another member's overview, so the two times would always differ. A polling client would
-        then never wait.
+        `after` can come from another member's overview, in which case the two times always differ. If a different time
+        were enough, a polling client would never wait.
         """
         latest = self._latest
         if latest is not None and (after is None or latest.time_ms > after) and self._seconds_until_due(latest) > 0:

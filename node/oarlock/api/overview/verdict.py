@@ -16,7 +16,8 @@ ELECTION_SECONDS: Final = 10.0  # An election that takes longer than this is rep
 def verdict_of(seen: Observation, problems: Sequence[OverviewProblem]) -> Verdict:
     """Returns a one-sentence summary of the cluster's health. `problems` must be sorted by severity.
 
-    The level is `critical` only if the cluster cannot accept writes, or if its members may return different data.
+    The verdict's `level` is `critical` only if the cluster cannot accept writes, if its members may return different
+    data, or if the cluster's status is unknown.
     """
     level, text = _assess(seen, [one for one in problems if one.severity != "notice" and one.member is not None])
     return Verdict(level=level, text=text, tolerated_failures=max(0, seen.spare_voters) if seen.leader else 0)

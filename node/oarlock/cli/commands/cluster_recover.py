@@ -217,8 +217,8 @@ def _copy_and_original(statuses: Mapping[str, StatusResponse]) -> tuple[str, str
 
     The first member runs on copied data. The second belongs to the original cluster, or to a different copy.
 
-    A member without a Raft configuration never reports that it is a copy, because it cannot tell. Only a different
-    scope shows that such a member does not belong with the first member.
+    A member without a Raft configuration cannot always tell that it is a copy. Such a member is therefore returned as
+    the second member only if its scope (the name of its installation) differs from the first member's scope.
     """
     for url, copy in statuses.items():
         for other_url, other in statuses.items():

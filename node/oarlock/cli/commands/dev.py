@@ -143,7 +143,7 @@ def _certificates(home: Path) -> TlsFiles:
 
 
 def _first_inspection(inspector: Inspector) -> Inspection:
-    """Loads the class before any member starts. Raises CommandError if the class is invalid."""
+    """Loads the state machine class before any member starts. Raises CommandError if the class is invalid."""
     found = inspector.inspect()
     for line in found.output:
         print_note(line)

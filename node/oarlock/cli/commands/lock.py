@@ -129,7 +129,10 @@ def _run(
     wait: float | None,
     command: list[str],
 ) -> NoReturn:
-    """Acquires the lock, runs the command, and exits with its status. Prints a message if it has to wait."""
+    """Acquires the lock, runs the command, and exits with the command's status.
+
+    If another client holds the lock, prints a message before waiting for it.
+    """
     reserve_standard_descriptors()
     signals = Signals()
     try:

@@ -373,9 +373,9 @@ def reset(
     different cluster (state Stale).
 
     The old data is moved to a `quarantine-N` directory inside the data directory. In general, you must delete the
-    quarantined data yourself. There is one exception: before the reset, the member was removed from its cluster, and
-    the leader reported that all members had the same state. In that case, the member may delete the quarantined data
-    automatically when disk space runs low.
+    quarantined data yourself. The member may delete that data automatically when disk space runs low, but only if two
+    conditions were met before the reset: the member was removed from its cluster, and the leader reported that all
+    members had the same state.
 
     Example:
 

@@ -180,8 +180,8 @@ def _fetch(
 ) -> tuple[int, str]:
     """Downloads a snapshot to `out` from the first member that serves it. Returns the size and the log index.
 
-    Raises CallError. The callback `check` is called with the response, and must raise an error if the URL is the wrong
-    port.
+    Raises CallError. The callback `check` is called with the response, and must raise an error if the URL points to the
+    wrong port.
     """
     for number, url in enumerate(urls):
         another = number + 1 < len(urls)
