@@ -35,9 +35,9 @@ def scopes_differ(scope: str, url: str, other_scope: str, other_url: str) -> boo
     A member may report no scope, because it runs an older release or has not been restarted with a scope yet. For such
     a member, this function uses the default scope, which `scope_of` derives from the member's URL.
 
-    An administrator adds `--scope` to one member at a time, so for a while only some members of a cluster have it. If
-    only one of the two members has an explicit scope, they therefore count as the same installation as long as their
-    default scopes are equal.
+    An administrator adds `--scope` to one member at a time, so for a while only some members of a cluster have it. A
+    member with an explicit scope and a member without one therefore count as the same installation if their default
+    scopes are equal.
     """
     default, other_default = scope_of(url), scope_of(other_url)
     ours, theirs = scope or default, other_scope or other_default
@@ -54,7 +54,7 @@ def address_of(url: str) -> str:
 def sibling_url(own_url: str, name: str) -> str:
     """Derives the URL of the member `name` from `own_url`, the URL of another member of the same installation.
 
-    If that URL cannot be derived from `own_url`, returns a placeholder URL whose host name never resolves.
+    If the URL of `name` cannot be derived, returns a placeholder URL whose host name never resolves.
     """
     host = _host(own_url)
     pod, _, domain = host.partition(".")

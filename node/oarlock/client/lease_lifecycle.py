@@ -75,7 +75,7 @@ class LeaseLifecycle:
 
     @property
     def lost(self) -> bool:
-        """True if the lease has been lost, or may have been. It then stays True, even if a late keepalive succeeds."""
+        """True if the lease has been lost, or may have been. A late successful keepalive does not reset it to False."""
         expired = time.monotonic() > self._valid_until
         if expired and not self.ending:
             self._lost = True
@@ -277,7 +277,7 @@ class LockLifecycle(LeaseLifecycle):
         self.token, self.lease = entry["token"], entry["lease"]
 
     def _wait_out(self, error: Error) -> Steps[None]:
-        """Handles an error during the wait for the lock. Returns if the caller should repeat the lock request.
+        """Handles an error during the wait for the lock. Returns normally if the caller should repeat the lock request.
 
         Raises `error` if it is permanent, if the wait has timed out, or if no member has ever responded.
         """

@@ -80,7 +80,7 @@ def checked(answer: httpx.Response) -> httpx.Response:
 def found(answer: httpx.Response, absent: str) -> bool:
     """Returns True for a successful response, and False for an error whose code equals `absent`.
 
-    Any other error is raised. That includes a 404 without this code, which comes from a proxy or a wrong URL.
+    Any other error is raised. That includes a 404 whose code is not `absent`, as from a proxy or a wrong URL.
     """
     if answer.is_success:
         return True

@@ -142,8 +142,8 @@ class Retrier:
         `path` and `content` may be functions, which are called for each attempt. `wait` is how long a healthy member
         may delay its response on purpose, as it does for a lock request. After that delay, the client waits at most
         `longest` more seconds before it starts the next attempt. `timeout` replaces the client's timeout. Pass
-        `parks=True` for a waiting command, which the member keeps pending after it has raised `NotYet`. Such a command
-        can take effect at any time until its connection is closed.
+        `parks=True` for a waiting command, which the member keeps pending after the command has raised `NotYet`. Such
+        a command can take effect at any time until its connection is closed.
         """
         timeout = self.timeout if timeout is None else timeout
         deadline = time.monotonic() + timeout + wait

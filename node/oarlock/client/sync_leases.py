@@ -48,7 +48,10 @@ class RenewalThread:
         self._wake.put(None)
 
     def end(self) -> None:
-        """Tells the thread to stop renewing the lease or lock and to release it, without waiting. It is idempotent."""
+        """Tells the thread to stop renewing the lease or lock and to release it.
+
+        This method is idempotent, and does not wait for the release.
+        """
         self.claim.end()
         self.wake()
 
@@ -85,7 +88,7 @@ _keepers: dict[LeaseLifecycle, RenewalThread] = {}
 
 
 def finish_releases(ends: Callable[[RenewalThread], bool]) -> None:
-    """Releases the leases and locks of this process that the predicate `ends` selects.
+    """Releases each lease or lock of this process for whose renewal thread the function `ends` returns True.
 
     Waits up to INTERRUPTED_SECONDS in total for the releases.
     """

@@ -83,8 +83,8 @@ def signature_of(method: Callable[..., Any]) -> Signature:
 def _declared(method: Callable[..., Any]) -> Signature | None:
     """Looks up the signature of `method` in its `Machine` class. Returns None if the class has not recorded it.
 
-    The class is found through the method's qualified name. The method alone is not always enough: if it overrides
-    another method and has no annotations, it inherits that method's signature.
+    The class is found through the method's qualified name. Inspecting only the method is not always enough, because an
+    overriding method without annotations inherits the signature of the method that it overrides.
     """
     first, *rest = getattr(method, "__qualname__", "").split(".")
     owner = getattr(inspect.unwrap(method), "__globals__", {}).get(first)

@@ -237,8 +237,8 @@ class WatchState(StreamState[Change]):
     def _verify(self, now: KeyListing) -> None:
         """Finds out why a member has reported an old revision: either that member lags, or the cluster was replaced.
 
-        `now` is the result of a linearizable read, so it has the cluster's current revision. If the watch has already
-        seen a higher revision, the cluster was replaced, and this method raises Compacted.
+        The argument `now` comes from a linearizable read, so it has the cluster's current revision. If the watch has
+        already seen a higher revision, the cluster was replaced, and this method raises Compacted.
         """
         self._must_verify = False
         if now.revision < self._seen:

@@ -49,8 +49,8 @@ class LeaseBlock:
         """Returns the claim (the acquired lease or lock) of the `with` block that encloses the calling code.
 
         Some code, such as a worker thread, has no enclosing block. Such code gets the claim of the oldest open block,
-        because it may be working for that block. If that block has lost the lock, the code's fenced writes must be
-        rejected. The fencing token of a newer block could let them succeed.
+        because the code may be working on behalf of that block. If that block has lost the lock, the code's fenced
+        writes must be rejected. With the fencing token of a newer block, those writes could succeed.
         """
         own = [claim for block, claim in _entered.get() if block is self and (claim in self._open or not open_only)]
         return own[-1] if own else next(iter(self._open.copy()), self._latest)

@@ -1,8 +1,9 @@
 """Encodes values deterministically for comparisons and fingerprints. Fields that have their default are omitted.
 
 The encoding gives the same bytes as `legacy.pack` for every value that `legacy.pack` accepts, and also supports the
-other types. If a class gains a field with a default, the bytes of existing values stay the same, even if `legacy.pack`
-does not support the new field's type.
+storable types that `legacy.pack` rejects. If a class gains a field with a default, the bytes of existing values stay
+the same, even if `legacy.pack` does not support the new field's type. An attrs class is an exception, because its
+encoding includes the fields that have their default.
 """
 
 from __future__ import annotations
@@ -116,7 +117,7 @@ def _record(value: Any, options: Options, depth: int) -> bytes:
 
 @functools.cache
 def _fields(cls: type) -> tuple[tuple[str, str, Any], ...]:
-    """Returns the name, the key and the default of each field that the constructor takes."""
+    """Returns the attribute name, the name in the encoding and the default of each field that the constructor takes."""
     return tuple((one.name, one.key, _default(cls, one)) for one in _declarations(cls) if one.init)
 
 

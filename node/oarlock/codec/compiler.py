@@ -54,7 +54,7 @@ def _explained(path: str) -> Iterator[None]:
 class Compiler:
     """Builds the `Node` objects for the types of one table, `Value` or method signature.
 
-    Call the function `finish` on the resulting node before you use it.
+    Pass the resulting node to the module-level function `finish` before you use the node.
     """
 
     def __init__(self) -> None:

@@ -81,8 +81,8 @@ def _is_plain_string(schema: Schema) -> bool:
 def can_read(old: str, new: str) -> bool:
     """Returns True if a class with the schema `new` reads everything that a class with the schema `old` has stored.
 
-    The arguments are the schemas of a table, of a `Value`, or of a bare type. A `Value` must keep its initial value. A
-    schema that cannot be parsed counts as incompatible.
+    The arguments are the schemas of a table, of a `Value`, or of a bare type. Two schemas of a `Value` are
+    incompatible if their initial values differ. A schema that cannot be parsed also counts as incompatible.
     """
     try:
         return old == new or all(one.reads(before, after) for one, before, after in _comparisons(old, new))
@@ -224,8 +224,9 @@ class _Comparison:
 def _has_moved(old: Alternative, new: Alternative, names: list[str]) -> bool:
     """Returns True if a union's alternatives seem to have been reordered.
 
-    `old` and `new` are the alternatives at the same position in the old and the new union. `names` lists all
-    alternatives of the new union. A class that was only renamed does not count as reordered.
+    `old` and `new` are the alternatives at the same position in the old and the new union. Positions are counted among
+    the alternatives of one JSON type, and `names` lists the names of those alternatives in the new union. A class that
+    was only renamed does not count as reordered.
     """
     if not old.name or old.name == new.name:
         return False

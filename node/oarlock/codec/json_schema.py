@@ -6,15 +6,14 @@ document uses a schema that also has documentation, aliases and pydantic's const
 
 The canonical schema has these additional keywords:
 
-* `x-alternatives` names the alternatives of a union, if its stored values identify their alternative by position.
+* `x-alternatives` names the alternatives of a union. It is present only if stored values refer to them by position.
 * `x-python` names the Python class if the stored form does not identify it. For example, a deque is stored like a list,
   but a deque never compares equal to a list.
 * `x-keys` describes the key type of a dict. It is present only for key types that release 0.2.0 did not support.
 * `x-extra` marks a pydantic model that keeps unknown fields.
 
-An exact schema is a canonical schema that also has the details that the schemas of release 0.2.0 omit. It has `x-keys`
-for every dict. It also has `x-class`, which names the Python class, for a datetime, a time and a variable-length
-tuple.
+An exact schema extends a canonical schema with the details that the schemas of release 0.2.0 omit. It has `x-keys` for
+every dict. It also has `x-class`, which names the Python class, for a datetime, a time and a variable-length tuple.
 """
 
 from __future__ import annotations

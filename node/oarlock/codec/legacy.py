@@ -1,12 +1,14 @@
 """Encodes values, arguments and results exactly as release 0.2.0 did.
 
-This code applies until cluster version 3 is active, and whenever older log entries are replayed. Every member must then
-compute the same bytes, so the encoding must not change. The text of any error that a command can cause must not change
-either.
+This code applies until cluster version 3 is active, and whenever older log entries are replayed. In both cases, every
+member must compute the same bytes, so the encoding must not change. The text of any error that a command can cause must
+not change either.
 
 * Sets and dicts are sorted by the encoding of their elements or keys, because Python's order can differ by process.
-* A field is omitted if it has its default value. Adding a field to a class therefore does not change the bytes.
-* A value is rejected if it is nested too deeply, because the encoder's own limit depends on the Python version.
+* A field of a Struct or a dataclass is omitted if it has its default value. Adding a field with a default to such a
+  class therefore does not change the bytes.
+* A value is rejected if it is nested more than `DEEPEST` levels deep. This fixed limit is needed because the encoder's
+  own limit depends on the Python version.
 """
 
 from __future__ import annotations

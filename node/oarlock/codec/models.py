@@ -2,8 +2,8 @@
 
 This module is imported only if a declared type involves pydantic.
 
-A model is stored by field name and restored without its validators. pydantic validates it only when it arrives as an
-argument. JSON uses the model's aliases.
+A model is stored by field name and restored without its validators. pydantic validates a model only when it arrives as
+an argument. JSON uses the model's aliases.
 """
 
 from __future__ import annotations

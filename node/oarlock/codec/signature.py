@@ -239,9 +239,9 @@ class Signature:
     def canonical(self, arguments: Arguments) -> bytes:
         """Encodes the arguments deterministically.
 
-        If release 0.2.0 supported the parameter types, the bytes are the same as in that release. Before cluster
-        version 3, these bytes can be written to the log. For those types, they therefore include the values that
-        default factories generated. A factory can generate a different value when the call is retried, so use
+        If release 0.2.0 supported the parameter types, the bytes are the same as in that release. In that case, the
+        bytes include the values that default factories generated, because the bytes can be written to the log before
+        cluster version 3 is active. A factory can generate a different value when the call is retried, so use
         `fingerprint` instead of this method to recognize a retry.
         """
         if self.legacy is None:
@@ -320,7 +320,7 @@ class Signature:
         """Returns the JSON for an encoded result.
 
         A newer version of the class may have produced the result, so its type may differ from the type that this
-        version declares. The result is then converted without using the declared type.
+        version declares. A result that does not match the declared type is converted without using that type.
         """
         return self._results.body_json(body)
 

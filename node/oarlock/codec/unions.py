@@ -1,10 +1,11 @@
 """Defines the `Node` class that converts values of union types.
 
 Alternatives are grouped by the kind of their data, such as string or object. A value of the first alternative in a
-group is stored as if there were no union. If a new version of a class changes the type `A` to `A | B`, it can therefore
-still read the old rows. A value of a later alternative is stored with the position of that alternative in the group.
-The classes in a union can therefore be renamed, but not reordered. The position is omitted for Literals and for tagged
-Structs, because their data already identifies the alternative.
+group is stored as if there were no union. Old rows therefore stay readable if a new version of a class changes the type
+`A` to `A | B`. A value of a later alternative is stored with the position of that alternative in the group, and not
+with its name. The classes in a union can therefore be renamed, but not reordered. The position can be omitted for
+Literals and for tagged Structs, because their data already identifies the alternative. See `_count_unranked` for the
+exact conditions.
 
 In JSON, a value is read as the first alternative that accepts it. If that would be the wrong alternative, the writer
 adds the key `$type`, which names the correct one.

@@ -2,8 +2,8 @@
 
 A value of a built-in class keeps its class when it is stored, because a MessagePack extension type records the class.
 An instance of a user's class cannot be stored as `Any`. Reading it back would require importing a class that the row
-names, which Oarlock never does. The result of a command or query is different: it may contain dataclasses, pydantic
-models and similar objects, because it is converted to lists, dicts and scalars.
+names, which Oarlock never does. This restriction does not apply to the result of a command or query. A result may
+contain dataclasses, pydantic models and similar objects, because it is converted to lists, dicts and scalars.
 """
 
 from __future__ import annotations

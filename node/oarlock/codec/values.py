@@ -1,7 +1,7 @@
 """Defines `Codec`, which encodes the values of a table or of a `Value`.
 
-* A decoded value is always equal to the value that was encoded. If it would not be, `encode` raises an error that names
-  the field or element at fault.
+* A decoded value is always equal to the value that was encoded. If a value would not survive this round trip, `encode`
+  raises an error that names the field or element at fault.
 * Encoding a decoded value gives the same bytes again. Comparing the bytes therefore shows whether a command has
   modified the value in place.
 """
@@ -111,7 +111,10 @@ class Codec(Generic[T]):
     """The codec that release 0.2.0 used for this type. It is `self` if that release did not support the type."""
 
     def __init__(self, declared: Any, name: str) -> None:
-        """Raises TypeError for a type that cannot be stored. `name` is the table or value, for error messages."""
+        """Raises TypeError for a type that cannot be stored.
+
+        `name` is the name of the table or `Value`, for use in error messages.
+        """
         self._name = name
         root, self.legacy = compiled(declared, name), self
         if not crashes_msgspec(walk(root)):
