@@ -259,7 +259,7 @@ def is_ready(node: NodeState) -> bool:
 
     A voter is ready if it is Participating or Isolated. An isolated voter still serves stale reads, and rejects other
     requests with a 503 response that gives the reason. No member is ready until a new cluster has at least `min_voters`
-    voters. A member is also not ready while a committed entry waits for disk space.
+    voters. A member is also not ready while it lacks the disk space to apply a committed entry.
     """
     driver = node.driver
     if driver is None or driver.applying_blocked or driver.core.committed_placed.configuration.min_voters:

@@ -37,8 +37,8 @@ class Timer:
     def arm(self, deadline: float) -> None:
         """Sets the timer to fire at `deadline`.
 
-        A timer that is already set to an earlier time is left unchanged. When it fires and the deadline has not been
-        reached, it sets itself again.
+        A timer that is already set to an earlier time is left unchanged. If the timer then fires before the deadline,
+        it rearms itself.
         """
         if self._handle is not None:
             if self._at <= deadline:

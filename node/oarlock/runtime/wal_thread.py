@@ -219,8 +219,8 @@ class WalThread:
         Returns True if there is more to do.
 
         This method also detects that a full disk has space again. Client writes cannot detect that, because they are
-        rejected while the disk is full. For that reason, `look` wakes the thread once a second, so that this method
-        runs even without writes.
+        rejected while the disk is full. This method must therefore run even without writes. Housekeeping calls `look`
+        once a second, and that call wakes the thread.
         """
         try:
             self._wal.settle()

@@ -4,8 +4,8 @@ When a request arrives, its token is looked up and its permissions are checked. 
 the request is in progress. The token is therefore checked again when a command is applied, and before a read returns
 data.
 
-A member that has a client CA also accepts a verified certificate instead of a secret. The member looks up a certificate
-token, which is a token without a secret, by the certificate's common name. The client gets the permissions of that
+A member that has a client CA also accepts a verified certificate instead of a secret. The member uses the certificate's
+common name to look up a certificate token, which is a token without a secret. The client gets the permissions of that
 token. While token authentication is disabled, a member with a client CA requires a certificate from every client.
 
 An error message names the missing permission, but never reveals whether the token's name or its secret was wrong.
@@ -222,7 +222,7 @@ def invalidation_error(node: Node, caller: Caller) -> ServiceError:
 
 
 def audit(node: Node, caller: Caller, action: str, **what: object) -> None:
-    """Writes an audit event for an administrative action to the log of the member that received the request."""
+    """Logs an administrative action as an audit event. Only the member that received the request logs it."""
     token = node.auth.state.numbers.get(caller.number)
     by = token.name if token is not None else "the cluster's token" if caller is CLUSTER else "anybody"
     log.info("administrative_action", action=action, by=by, **what)

@@ -22,7 +22,7 @@ async def opened_backup(
 ) -> AsyncIterator[tuple[SnapshotMeta, BinaryIO]]:
     """Opens the latest snapshot like `Node.newest_snapshot`, and writes an audit log event for the download.
 
-    The caller must be an administrator.
+    This function checks no permissions. The calling code must check that `caller` is an administrator.
     """
     if fresh and node.leader:
         # A follower may not have applied the latest acknowledged writes. A backup must also work without a quorum.

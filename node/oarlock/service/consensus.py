@@ -39,7 +39,7 @@ class Callback(Protocol):
 
 
 class Consensus:
-    """The service's interface to the cluster. Waiting for the cluster times out after `timeout_seconds`."""
+    """The service's interface to the cluster. A request to the cluster times out after `timeout_seconds`."""
 
     def __init__(self, node: Node, timeout_seconds: float) -> None:
         self.node = node

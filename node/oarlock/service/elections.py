@@ -23,7 +23,7 @@ PROGRESS_SECONDS: Final = 8.0
 
 
 class Observer(Protocol):
-    """Receives each new leader of an election on behalf of a protocol handler. Its methods must not block."""
+    """A protocol handler's listener for changes of an election's leader. Its methods must not block."""
 
     @property
     def paused(self) -> bool:
@@ -60,7 +60,7 @@ class Elections:
         disconnect: WaitForDisconnect,
         heartbeat_seconds: float | None = None,
     ) -> None:
-        """Sends the election's current leader to `observer`, and then each new leader.
+        """Notifies `observer` of the election's current leader, and then of each change of leader.
 
         A slow client may miss some changes of leader, but always learns of the latest leader.
 

@@ -70,7 +70,7 @@ class FirstRevision:
         """Waits until this member has read its log after a start, or until the request timeout has passed.
 
         An etcd server does not serve connections until it has read its log, so etcd's clients expect to wait. This
-        member must not reject a write during that time, because those clients would not retry the write.
+        member must not reject a write while it is reading its own log, because those clients would not retry the write.
         """
         node = self._node
         deadline = node.loop.time() + self._consensus.deadlines.seconds

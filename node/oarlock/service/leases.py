@@ -50,8 +50,8 @@ class Leases:
     async def describe(self, context: RequestContext, lease: int, *, with_keys: bool = True) -> LeaseDetails:
         """Returns the lease's TTL, its remaining time, and the first page of its keys.
 
-        If `with_keys` is True, the client must have permission to use the lease. Otherwise no keys are returned, and no
-        permission is needed.
+        If `with_keys` is True, the client must have permission to use the lease. If `with_keys` is False, no keys are
+        returned, and no permission is needed.
         """
         check_version(self._node)
         ttl_ms, remaining_ms = numbers_of(check_ok(await self._consensus.ask_leader(TimeLeft(lease))).body)

@@ -242,7 +242,7 @@ class Locks:
         return check_ok(await self._consensus.propose(context, command, grows=False)).revision
 
     async def leave(self, context: RequestContext, name: bytes, token: int) -> int:
-        """Removes a queue entry if it exists, whether or not it holds the lock. Returns the store's revision."""
+        """Removes a holder's or waiter's queue entry, if the entry exists. Returns the store's revision."""
         context.caller.check_lock(name)
         result = await self._consensus.propose(context, encode(Leave(name, token)), grows=False)
         return result.revision if result.status == Status.STALE_FENCE else check_ok(result).revision

@@ -1,9 +1,9 @@
 """Runs the commands and queries of a custom state machine, for the HTTP API and for embedded members.
 
 Running a command produces a `Result`, which `typed.call_encoding` converts to a value or an error. If a command raises
-NotYet, its caller may wait. When the state changes so that the command might now succeed, the leader notifies this
-member. The member then submits the command again. Each attempt is a separate write, and the caller's token is checked
-for each attempt.
+NotYet, its caller may wait until the command can succeed. When the state changes so that the command might now succeed,
+the leader notifies this member. The member then submits the command again. Each attempt is a separate write, and the
+caller's token is checked for each attempt.
 """
 
 from __future__ import annotations
@@ -105,9 +105,9 @@ class MachineCalls:
         Returns the result, and the command's position among the waiting commands. To keep that position in a later
         call, pass it as `order`. Raises RequestError, and any exception of `attempt` or `sleep`.
 
-        When the time is up, the method makes one final attempt that does not wait. If that attempt also ends with
-        NOT_YET, the leader first confirms with a read barrier that its state is not stale. The earlier attempts need no
-        read barrier.
+        When the time is up, the method makes one final attempt that does not wait for the state to change. Before the
+        leader returns NOT_YET for that attempt, it confirms with a read barrier that its state is not stale. The
+        earlier attempts need no read barrier.
         """
         node = self.node
         deadline, tickets = node.loop.time() + seconds, self._execution().tickets

@@ -54,8 +54,9 @@ async def _from_earlier_start(view: View, key: bytes, starts: dict[bytes, int]) 
     """Computes the number of keys from `key` to the end of the range without counting all of them.
 
     `starts` maps the start key of each earlier read to the cached number of keys from there to the end of the range.
-    The function picks the nearest start key at or before `key`. From its count, it subtracts the number of keys between
-    that start key and `key`. It returns None if there is no such start key, or if too many keys lie in between.
+    The function picks the nearest start key at or before `key`. It subtracts the number of keys between that start key
+    and `key` from the start key's cached count. It returns None if there is no such start key, or if too many keys lie
+    in between.
     """
     if key in starts:
         return starts[key]

@@ -1,4 +1,4 @@
-"""Selects the keys of a range: it filters, sorts and limits them, and counts the whole range.
+"""Filters and sorts the keys of a range, applies the query's limit, and counts all keys in the range.
 
 The result is called a selection. A selection in key order keeps no items in memory, so its memory use does not depend
 on the size of the range. A selection in any other order keeps the keys and their metadata in memory. It loads the

@@ -128,9 +128,10 @@ def compare(
     A voter's hash counts as evidence against another member only if that voter is in `present`, which means that it
     reported recently. No member is declared wrong during a joint configuration, which is short-lived.
 
-    `before` holds the mismatches from the previous comparison (its field `differing`). To compare a member with the
-    leader, both must have a hash for the same log index. If there is no such index, the member's mismatch from `before`
-    is reported again. That old mismatch is dropped once the member or the leader restarts or installs a snapshot.
+    `before` holds the mismatches that the previous comparison returned in `DivergenceFinding.differing`. To compare a
+    member with the leader, both must have a hash for the same log index. If there is no such index, the member's
+    mismatch from `before` is reported again. That old mismatch is dropped once the member or the leader restarts or
+    installs a snapshot.
     """
     mine = own.known
     members = (m.id for m in (*configuration.voters, *configuration.learners) if m.id in reports and m.id != leader)

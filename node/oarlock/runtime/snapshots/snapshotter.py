@@ -204,8 +204,8 @@ class Snapshotter:
         """Deletes the snapshots from before cluster version 3. That version became active at the log index `end`.
 
         Before that version, every member executed the commands of a custom state machine itself. A member that started
-        from an older snapshot would have to execute those commands again. A peer that is downloading one of the deleted
-        snapshots must download the newest snapshot instead. See safety rule 40 (execution on the leader).
+        from one of these snapshots would have to execute those commands again. A peer that is downloading one of the
+        deleted snapshots must download the newest snapshot instead. See safety rule 40 (execution on the leader).
         """
         newest = self.newest
         try:
@@ -360,8 +360,9 @@ class Snapshotter:
     def doubt(self, meta: SnapshotMeta) -> None:
         """Verifies, in the background, a snapshot that appears to be damaged.
 
-        If the file was corrupted after it was published, it is useless to peers. It is then marked as damaged, and a
-        new snapshot is taken. Verification reads the whole file, so it is rate-limited.
+        If the file was corrupted after it was published, it is useless to peers. The snapshot is then marked as
+        damaged, and a new snapshot is taken unless a later snapshot exists. Verification reads the whole file, so it is
+        rate-limited.
         """
         if self._checking is None and self._owner.host.monotonic() >= self._check_not_before:
             self._checking = asyncio.get_running_loop().create_task(self._check(meta))
@@ -445,7 +446,7 @@ class Snapshotter:
     # -- serving and releasing --------------------------------------------------------------------------------------
 
     def file_for(self, digest: str) -> Path | None:
-        """Returns the uncompressed snapshot file with this digest for a peer to download, or None."""
+        """Returns the path of the snapshot that a peer requests by `digest`, or None if it is missing or compressed."""
         for meta in self._metas:
             if meta.digest == digest and not self.compressor.has(meta):
                 return self._store.path(meta)
@@ -484,9 +485,9 @@ class Snapshotter:
     ) -> AsyncIterator[tuple[SnapshotMeta, BinaryIO]]:
         """Opens the newest complete snapshot for an `async with` block. If `fresh` is set, takes a snapshot first.
 
-        The snapshot may be deleted during the block. That is harmless, because an open file stays readable. The log may
-        be deleted too, because the reader does not need it. Before the file is opened, `inspect` is called in a thread
-        with its path, and the file cannot be deleted during that call.
+        The snapshot may be deleted during the block. That is harmless, because an open file stays readable. The log
+        after the snapshot may be deleted too, because the reader does not need it. Before the file is opened, `inspect`
+        is called in a thread with its path, and the file cannot be deleted during that call.
 
         Raises RequestError if no snapshot is available (see `finished`), or if there are already MAX_READERS readers.
         See safety rule 33 (bounded resources).
@@ -529,7 +530,7 @@ class Snapshotter:
                 self._unpin(key)
 
     def oldest_pin(self, otherwise: int) -> int:
-        """Returns the log index of the oldest snapshot that a peer is fetching, but at most `otherwise`."""
+        """Returns the minimum of `otherwise` and the log indices of the snapshots that peers are fetching."""
         return min([otherwise, *(pin.meta.index for pin in self._pins.values())])
 
     def keep_from(self) -> int:

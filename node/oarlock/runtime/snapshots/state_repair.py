@@ -75,8 +75,8 @@ class StateRepair:
     def offered(self, message: TakeState) -> None:
         """Handles the leader's offer of a snapshot.
 
-        The snapshot is accepted only if it is newer than all local snapshots. Otherwise a restart would bring back the
-        wrong state, because a member starts from its newest snapshot.
+        The snapshot is accepted only if it is newer than all local snapshots. A member starts from its newest snapshot,
+        so if one of the local snapshots remained the newest, a restart would bring back the wrong state.
         """
         owner, snapshots, core = self._owner, self._owner.snapshots, self._owner.replica.core
         newest, meta = snapshots.newest, message.meta

@@ -111,8 +111,8 @@ def recover(
     or OSError for failures that do not indicate damaged data.
 
     Before cluster version 3, the log of a custom state machine stored command calls, which every member executed.
-    To rebuild the state, this function may have to execute such calls again. It raises CannotApply if the result
-    differs from the member's previous state.
+    To rebuild the state, this function may have to execute such calls again. It raises CannotApply if the rebuilt state
+    differs from the state that the member had before it stopped.
     """
     opened = open_log(directory, segment_bytes, new_nonce)
     wal, log, store, snapshot, entries, _ = opened
@@ -312,7 +312,7 @@ def next_state(directory: DataDirectory) -> Path:
 
 
 def drop_states(directory: DataDirectory, but: Path | None = None) -> None:
-    """Deletes all state files except `but`, and any leftovers of interrupted copies."""
+    """Deletes the state files and any leftovers of interrupted copies. If `but` is given, that file is kept."""
     if not directory.state.is_dir():
         return
     for path in directory.state.iterdir():

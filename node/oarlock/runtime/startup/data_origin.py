@@ -1,4 +1,4 @@
-"""Determines which scope (installation) a data directory belongs to, and which URLs to report if it is a copy.
+"""Determines which scope (installation) a data directory belongs to, and which URLs a copied member reports.
 
 The functions are pure. See safety rule 38 (copy isolation).
 """
@@ -25,7 +25,8 @@ def foreign_origin(
 
     `configurations` are the configurations that may be active, oldest first. They only matter for a directory without a
     stored scope. The scope is missing if the cluster had no scope, or if an earlier release wrote the directory. It is
-    also missing if the member was downgraded to such a release, which then rewrote the identity file.
+    also missing if the member was downgraded to a release that does not store the scope, and that release rewrote the
+    identity file.
     """
     if identity.cluster_id is None:
         return None

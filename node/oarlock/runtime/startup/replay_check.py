@@ -2,7 +2,8 @@
 
 Until the cluster version `StateMachine.executes_since` is active, the log of a custom state machine holds command
 calls, which every member executes. The code refers to them as old calls. Rebuilding the state runs these calls again
-with the class that the member has now, so a changed command would silently change acknowledged results.
+with the member's current state machine class. If the code of a command has changed, the replay could silently change
+acknowledged results.
 
 Invariants (safety rule 40, execution on the leader):
 * The previous state file is used only for the comparison. It is never modified, and never becomes the member's state.

@@ -1,4 +1,4 @@
-"""Stages a backup in the data directory while it is being restored into a new cluster.
+"""Stages a backup in the data directory while the backup is being restored into a new cluster.
 
     restore/partial/state.mdb     the backup while it is being uploaded
     restore/received/state.mdb    the complete backup, with a verified digest
@@ -6,9 +6,9 @@
     restore/meta                  the snapshot metadata of that state
 
 The restore takes effect when the new cluster ID is stored in the identity file. If the member starts without a cluster
-ID, it deletes all of these files and stays Idle. `ready` is made durable before the cluster ID is stored. At the next
-startup, the member publishes `ready` as its first snapshot. A normal restore also finishes by running that startup
-code, so recovery from a crash needs no separate code path.
+ID, it deletes all of these files and stays Idle. The state in `restore/ready` is made durable before the cluster ID is
+stored. At the next startup, the member publishes that state as its first snapshot. A normal restore also finishes by
+running that startup code, so recovery from a crash needs no separate code path.
 """
 
 from __future__ import annotations

@@ -11,7 +11,8 @@ Invariants:
   short read transactions).
 
 If a query raises an exception, all subscriptions to that query end. Like a key-value watch, a subscription receives
-heartbeats. It ends if its client token expires, its client stops reading, or the member has no leader for too long.
+heartbeats. A subscription also ends if its client's token expires, its client stops reading, or the member has no
+leader for too long.
 """
 
 from __future__ import annotations
