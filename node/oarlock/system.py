@@ -241,7 +241,7 @@ def try_socket_option(connection: socket.socket, level: int, option: int, value:
 
 
 def raise_open_file_limit(goal: int) -> int:
-    """Raises the open file limit toward `goal`, and returns how many files the process may then open."""
+    """Increases the open file limit toward `goal`, and returns how many files the process may then open."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     if hard != resource.RLIM_INFINITY:
         goal = min(goal, hard)

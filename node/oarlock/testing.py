@@ -115,7 +115,7 @@ class LocalMember(Generic[M]):
         return result
 
     def waiting(self, seconds: float) -> LocalWaiting[M]:
-        """Returns an object whose `do` method runs a command, and waits for up to `seconds` if it raises `NotYet`.
+        """Returns an object whose `do` method waits for up to `seconds` if the command that it runs raises `NotYet`.
 
         The wait advances the member's simulated time. Timers fire in the meantime, and the command is tried again after
         each timer. If `seconds` is `math.inf`, the wait is limited to one hour. If a timer fails, `do` raises
@@ -170,7 +170,7 @@ class LocalMember(Generic[M]):
             raise MachineError(f"the timer for {failure[0]} raised {type(failure[1]).__name__}") from failure[1]
 
     def upgrade(self, machine: type[M]) -> None:
-        """Switches to a different version of the class, and runs its `migrate` if that version is newer.
+        """Switches to a different version of the state machine class, and runs its `migrate` if that version is newer.
 
         Raises an exception if the class is incompatible with the state. If the version cannot be activated, raises a
         `MachineError` whose cause is the original exception. In both cases, the previous class stays in use.
@@ -263,7 +263,7 @@ class LocalMember(Generic[M]):
 
 
 class LocalWaiting(Generic[M]):
-    """Runs commands on a `LocalMember`. If a command raises `NotYet`, the call waits for it, up to a time limit.
+    """Runs commands on a `LocalMember`. If a command raises `NotYet`, `do` waits and retries it, up to a time limit.
 
     `LocalMember.waiting` returns this object.
     """

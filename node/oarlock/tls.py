@@ -131,7 +131,7 @@ def read_credentials(files: TlsFiles) -> Credentials:
 def read_pem(files: TlsFiles) -> TlsPem:
     """Reads the certificate, key and CA files. Each file is read only once.
 
-    It never blocks on a pipe or prompts for a password. Raises TlsError.
+    The function never blocks on a pipe or prompts for a password. Raises TlsError.
     """
     certificate, key, authority = map(pem_files.read, files)
     if b"PRIVATE KEY-----" in certificate and b"PRIVATE KEY-----" not in key and b"CERTIFICATE-----" in key:
@@ -205,7 +205,7 @@ def client_port_context(authorities: bytes | None = None) -> ssl.SSLContext:
 
 
 def client_context(authorities: bytes) -> ssl.SSLContext:
-    """Returns a context that trusts only these CAs, given in canonical PEM. Raises OSError."""
+    """Returns a context that trusts only the CAs in `authorities`, which is canonical PEM. Raises OSError."""
     context = _configured(ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT))
     _trust(context, authorities)
     return context
@@ -244,7 +244,7 @@ class ReloadingTrust(ssl.SSLContext):
 
 
 def trusting(authority: Path | None) -> ssl.SSLContext:
-    """Returns a client context that trusts the CAs in the file. Raises TlsError.
+    """Returns a client context that trusts the CAs in the file `authority`. Raises TlsError.
 
     If `authority` is None, the context trusts the system's CAs.
     """
@@ -385,7 +385,7 @@ def _stamp(path: Path) -> object:
 
 
 def _why_not_loaded(files: TlsFiles, pem: TlsPem, error: OSError) -> str:
-    """Finds out why OpenSSL could not load the files, because its own error rarely says which file is at fault."""
+    """Finds out why OpenSSL could not load the files. OpenSSL's own error rarely says which file is at fault."""
     from cryptography.exceptions import UnsupportedAlgorithm
     from cryptography.hazmat.primitives.serialization import load_pem_private_key
 

@@ -139,7 +139,7 @@ def chain_rejection(pem: TlsPem, *, as_client: bool) -> str:
 
 
 def missing_usages(certificate: bytes) -> list[str]:
-    """Returns which of the usages serverAuth and clientAuth the first certificate in the PEM does not allow.
+    """Checks whether the first certificate in the PEM allows serverAuth and clientAuth. Returns the missing usages.
 
     If the certificate has no extendedKeyUsage extension at all, both usages are allowed.
     """

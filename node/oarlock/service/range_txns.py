@@ -97,7 +97,7 @@ class RangeTxns:
     async def resume(self, result: RangeTxnResult, pin: Pin, disconnect: WaitForDisconnect) -> FinishedTxn:
         """Waits until this member has applied the transaction's revision, so that it can serve the transaction's reads.
 
-        The transaction must have been built with `prepare`, and must not have changed any key.
+        The transaction must have been built with `prepare`, and the branch that ran must not have changed any key.
         """
         assert not result.changed
         await self._consensus.wait_for_revision(result.revision)

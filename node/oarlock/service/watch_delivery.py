@@ -268,8 +268,8 @@ class Delivery:
     ) -> Broadcast:
         """Finds the watchers that match the `changes` of `revision`.
 
-        `chunk` holds all changes that were read together. It includes the changes of `revision`. Any other revision in
-        `chunk` is complete as well.
+        `chunk` holds all changes that were read together. It contains every change of `revision`, and every change of
+        any other revision that appears in it.
         """
         wanted: dict[Watcher, list[Event]] = {}
         for change in changes:

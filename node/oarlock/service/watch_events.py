@@ -39,7 +39,7 @@ class Event:
         self.encoded: dict[Hashable, bytes] = {}
 
     def item(self) -> KeyValue:
-        """Returns the key's value and metadata as this put wrote them."""
+        """Returns the key, the value and the metadata that the change wrote. The change must be a put."""
         return history.item_of(self._reader.trees, self.change)
 
     def previous(self) -> KeyValue | None:
@@ -66,7 +66,7 @@ class Subscriber(Protocol):
 
     @property
     def paused(self) -> bool:
-        """True if the client is not reading. While this is True, the hub passes on nothing except an error."""
+        """True if the client is not reading. While this is True, the hub sends the subscriber only errors."""
 
     @property
     def repeats_revision(self) -> bool:

@@ -206,8 +206,8 @@ class WatchHub:
     def _send_progress(self, watcher: Watcher) -> None:
         """Sends a progress message.
 
-        If the watch starts at a future revision, the message is marked as not resumable. Otherwise, a client could
-        resume from the message's revision, and would then receive events that precede its start revision.
+        If the watch starts at a future revision, the message is marked as not resumable. Without that mark, a client
+        could resume from the message's revision, and would then receive events that precede the watch's start revision.
         """
         reached = self._live.position if watcher.state is WatcherState.LIVE else watcher.position
         watcher.subscriber.send_progress(reached, resumable=watcher.position <= reached)

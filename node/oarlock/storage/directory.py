@@ -146,7 +146,9 @@ class DataDirectory:
     ) -> Path:
         """Quarantines all data, generates a new node ID and clears the cluster ID. Returns the quarantine path.
 
-        The log and the LMDB environment must be closed. If `request_id` is given, the new identity records the reset.
+        The log and the LMDB environment must be closed. If `request_id` is given, the new identity records it as a
+        completed reset request.
+
         The operation is crash-safe. It durably stores the new node ID before it moves the first file, so the old ID is
         never used with incomplete data. After a crash, the next `open` moves any remaining files. Raises OSError.
         """

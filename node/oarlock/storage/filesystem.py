@@ -5,8 +5,8 @@ All storage I/O goes through this interface, so that the production code can als
 Invariants:
 * A write either completes or raises OSError.
 * File contents are durable only after `sync` returns, and file names only after `sync_directory` returns.
-* Only opening a file or a directory is ever retried. The retries continue for as long as the kernel is out of file
-  descriptors or memory. Retrying is safe because a failed open has not written anything that could be lost.
+* The only operation that is retried is opening a file or a directory. The retries continue for as long as the kernel is
+  out of file descriptors or memory. Retrying is safe because a failed open has not written anything that could be lost.
 """
 
 from __future__ import annotations
@@ -72,7 +72,7 @@ class FileSystem(Protocol):
     def write_durably(self, handle: int, buffers: Sequence[bytes], offset: int) -> None:
         """Writes the buffers and makes them durable.
 
-        The range must already be allocated, and all earlier changes to the file must already be synced.
+        The target byte range must already be allocated, and all earlier changes to the file must already be synced.
 
         After an error, it is unknown which bytes reached the disk, so a retry must write all of the data again.
         """
@@ -89,7 +89,10 @@ class FileSystem(Protocol):
         ...
 
     def write_back(self, handle: int, length: int, offset: int) -> None:
-        """Starts writing the range to disk, so that a later `sync` is faster. This does not make the data durable."""
+        """Starts writing `length` bytes at `offset` to disk, so that a later `sync` is faster.
+
+        This does not make the data durable.
+        """
         ...
 
     def size(self, handle: int) -> int: ...
@@ -219,7 +222,10 @@ class RealFiles:
             os.close(handle)
 
     def _shrink(self, handle: int) -> None:
-        """Frees a deleted file's space in steps. Each step is followed by an equally long pause for other writes."""
+        """Frees a deleted file's space in steps.
+
+        After each step, the method pauses for as long as the step took, so that other writes can proceed.
+        """
         end = time.monotonic() + FREE_SECONDS
         for size in reversed(range(0, self.size(handle), FREE_BYTES)):
             began = time.monotonic()

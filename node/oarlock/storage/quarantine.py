@@ -72,8 +72,8 @@ class Quarantine(NamedTuple):
 def names(home: Path, files: FileSystem) -> list[str]:
     """Returns the quarantine names, oldest first.
 
-    A failed reset can leave an incomplete directory behind. That directory is skipped, because the next reset reuses
-    it.
+    A failed reset can leave an incomplete directory behind. That directory is skipped, so that the next reset reuses
+    its name.
     """
     found = [n for n in files.listdir(home) if n.startswith(_PREFIX) and n.removeprefix(_PREFIX).isdigit()]
     return sorted((n for n in found if files.exists(home / n / "identity")), key=_number)

@@ -11,9 +11,9 @@ Invariants:
   find the frames after an invalid frame, recovery scans for aligned headers that carry the segment's nonce.
 * The first frame of each segment records a *link*, which is the position at which the preceding frame ends. Only the
   links determine which segments belong to the log. A link can skip data, such as the end of the previous segment. The
-  skipped data is superseded, even if it is valid. Recovery uses this to replace the unconfirmed frames at the end of
-  the log (the tail) in one step. It adds a segment that links to the last confirmed frame. A crash at any point leaves
-  either the old tail or the new tail:
+  skipped data is superseded, even if it is valid. Recovery uses such a link to replace the unconfirmed frames at the
+  end of the log (the tail) in one step. It adds a segment that links to the last confirmed frame. A crash at any point
+  leaves either the old tail or the new tail:
 
       segment 4 [ a b c | d e     ]    Before: d and e are readable but not confirmed.
       segment 5 [ f     ]
@@ -245,8 +245,9 @@ MARK_BYTES = 256 * 1024
 def add_mark(marks: list[tuple[int, int]], first: int, last: int, total: int) -> None:
     """Adds a mark, which records that the log had `total` bytes after entry `last` was written.
 
-    Marks are at least MARK_BYTES apart. The latest write began at the index `first`, and replaced any older entries
-    from that index onward. The marks of the replaced entries are removed, so that the indexes stay in ascending order.
+    Marks are at least MARK_BYTES apart. The frame that ends with entry `last` begins at the index `first`, and replaced
+    any older entries from that index onward. The marks of the replaced entries are removed, so that the indexes stay in
+    ascending order.
     """
     while marks and marks[-1][0] >= first:
         marks.pop()

@@ -1,8 +1,8 @@
 """Computes the hard state and the log that result from a sequence of frames. This module does not access any files.
 
 Invariants:
-* A frame with entries replaces the log from its first index onward, even if that index is covered by a snapshot. A
-  truncated entry therefore never reappears.
+* A frame with entries replaces the log from the frame's first index onward, even if that index is covered by a
+  snapshot. A truncated entry therefore never reappears.
 * A snapshot marker is a record that restarts the log at a snapshot. The entries after the snapshot are kept only if the
   log has an entry with the snapshot's index and term (Raft paper, figure 13). This condition is checked when the marker
   is written, because the whole log is known then. The writer stores the result with the marker. Recovery could not
@@ -118,7 +118,7 @@ class Replay:
 
     @property
     def last_index(self) -> int | None:
-        """The last log index, or None if the log is empty or its earlier frames were deleted."""
+        """The last log index, or None if the log is empty or the frames that showed that index were deleted."""
         if self.entries:
             return self.entries[-1].index
         return self.marker.index if self.marker is not None else None

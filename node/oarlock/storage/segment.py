@@ -110,7 +110,10 @@ class Preparation:
         self._written = 0
 
     def advance(self, max_bytes: int | None = None) -> Segment | None:
-        """Writes and syncs about `max_bytes` of zeros, or all that remain. Returns the segment once it is complete."""
+        """Writes and syncs about `max_bytes` of zeros, or the rest of the segment if `max_bytes` is None.
+
+        Returns the segment once it is complete.
+        """
         size = self._segment.size_bytes
         stop = size if max_bytes is None else min(size, self._written + max_bytes)
         try:

@@ -3,8 +3,8 @@
 Each frame carries a watermark, which is the position up to which the log was durable when the frame was written.
 
 Invariants:
-* Each append is one write and one sync, and is durable before the next append starts. Only the last append can
-  therefore be torn, and a frame's watermark is the end of the previous append (safety rule 1, durability watermark).
+* Each append is one write and one sync, and is durable before the next append starts. Therefore, only the last
+  append can be torn, and a frame's watermark is the end of the previous append (safety rule 1, durability watermark).
 * After a failed write or sync, nothing more is written or acknowledged (safety rule 5, disk failures and full disks).
   A full disk does not count as such a failure, because it leaves the log unchanged.
 * Recovery may find readable frames that no watermark confirms as durable. These frames are written again and synced
