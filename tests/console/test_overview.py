@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import pathlib
 import re
+import time
 
 from playwright.async_api import Browser, Locator, Page, Route, expect
 from tests.console.browser import Console, console_tab
@@ -70,6 +71,18 @@ async def test_the_overview_follows_a_failover_a_lost_quorum_and_a_restart_of_it
         other.start()
         running.members[leader].start()
         await expect(verdict(page)).to_contain_text(re.compile(f"^{HEALTHY}"))
+
+
+async def test_a_tab_that_was_hidden_does_not_show_its_old_verdict_as_current(console: Console, store: Served) -> None:
+    await console.page.route("**/v1/overview?after=*", lambda _: None)  # The next overview never arrives.
+    page = await console.open(store.url)
+    await expect(verdict(page)).to_contain_text("is the leader in term")
+    await console.set_hidden(True)
+    await page.clock.set_system_time(time.time() + 330)
+    await console.set_hidden(False)
+    await expect(verdict(page)).to_contain_text(re.compile("^Asking the members.*The last verdict, 5 min ago"))
+    await page.unroute("**/v1/overview?after=*")
+    await expect(verdict(page)).to_contain_text("is the leader in term")
 
 
 async def test_the_charts_show_writes(console: Console, store: Served) -> None:

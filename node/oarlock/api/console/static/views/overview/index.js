@@ -10,6 +10,9 @@ import { timeline } from "./timeline.js";
 import { verdictBanner } from "./verdict.js";
 
 /** @import { Overview } from "./model.js" */
+/** @import { Received } from "./verdict.js" */
+
+const OUTDATED_MS = 3000; // A visible tab receives a new overview within this time.
 
 /**
  * @param {HTMLElement} root
@@ -31,7 +34,7 @@ export function mount(root, { signal, params, onNavigate }) {
   runbook.show(params);
   onNavigate(runbook.show);
 
-  /** @type {{overview: Overview, receivedMs: number} | null} */
+  /** @type {Received | null} */
   let last = null;
 
   /** @param {Overview} overview */
@@ -46,9 +49,17 @@ export function mount(root, { signal, params, onNavigate }) {
 
   /** @param {unknown} error */
   function showFailure(error) {
-    verdict.showFailure(error, last && { overview: last.overview, ageSeconds: (Date.now() - last.receivedMs) / 1000 });
+    verdict.showFailure(error, last);
     details.classList.add("overview-stale");
   }
 
+  /** A hidden tab receives no overviews, so its verdict must not look current when the user returns to it. */
+  function markIfOutdated() {
+    if (document.hidden || !last || Date.now() - last.receivedMs < OUTDATED_MS) return;
+    verdict.showOutdated(last);
+    details.classList.add("overview-stale");
+  }
+
+  document.addEventListener("visibilitychange", markIfOutdated, { signal });
   void followOverview(signal, show, showFailure);
 }

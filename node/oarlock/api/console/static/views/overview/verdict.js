@@ -5,9 +5,12 @@ import { formatDuration, messageOf } from "../../lib/format.js";
 import { TONES } from "./model.js";
 
 /** @import { Overview } from "./model.js" */
+/** @typedef {{overview: Overview, receivedMs: number}} Received */
+
+const ASKING = "Asking the members for their status…";
 
 export function verdictBanner() {
-  const text = h("p", { class: "overview-verdict-text" }, "Asking the members for their status…");
+  const text = h("p", { class: "overview-verdict-text" }, ASKING);
   const source = h("p", { class: "overview-verdict-source" });
   // The verdict can change every second, so screen readers announce it only when the level or the leader changes.
   const announcement = h("p", { class: "visually-hidden", role: "status" });
@@ -24,21 +27,32 @@ export function verdictBanner() {
     announced = `${level} ${overview.leader}`;
   }
 
+  /** @param {Received} last */
+  function showOutdated(last) {
+    element.className = "overview-verdict neutral";
+    update(text, ASKING);
+    update(source, describeLast(last));
+  }
+
   /**
    * @param {unknown} error
-   * @param {{overview: Overview, ageSeconds: number} | null} last
+   * @param {Received | null} last
    */
   function showFailure(error, last) {
     element.className = "overview-verdict neutral";
     update(text, `Status unknown: ${messageOf(error)}`);
-    const previous =
-      last && `The last verdict, ${wholeSeconds(last.ageSeconds)} ago, was “${last.overview.verdict.text}”. `;
+    const previous = last && `${describeLast(last)} `;
     update(source, previous, "This page keeps trying. You can also open the console of another member.");
     if (announced) update(announcement, "The status is unknown.");
     announced = "";
   }
 
-  return { elements: [element, announcement], show, showFailure };
+  return { elements: [element, announcement], show, showOutdated, showFailure };
+}
+
+/** @param {Received} last */
+function describeLast({ overview, receivedMs }) {
+  return `The last verdict, ${wholeSeconds((Date.now() - receivedMs) / 1000)} ago, was “${overview.verdict.text}”.`;
 }
 
 /** @param {Overview} overview */
