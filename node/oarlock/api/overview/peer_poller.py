@@ -64,7 +64,7 @@ class PeerPoller:
             except PeerUnreachable as error:
                 failure = str(error)
             except ValidationError:
-                failure = "this version of Oarlock cannot parse its status response"
+                failure = "this version of Oarlock cannot parse the member's status response"
             else:
                 self._finished_at, self._failure = self._node.host.monotonic(), None
                 self._status = self._finished_at, status

@@ -33,8 +33,7 @@ RECENT_KEPT = 64  # hashes between checkpoints, needed because checkpoints are m
 RECENT_TOLD = 16
 STATES_TAKEN = 64  # the most hashes that are accepted from one report; see safety rule 33 (bounded resources)
 # If a member has not reported for this long, it may be down and does not count as a witness. The reason is that a
-# quorum
-# must remain after the member with the wrong state is disabled.
+# quorum must remain after the member with the wrong state is disabled.
 WITNESS_SECONDS = 10.0
 
 
