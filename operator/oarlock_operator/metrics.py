@@ -96,8 +96,8 @@ class Metrics:
     def backups(self, namespace: str, found: Mapping[tuple[str, str], tuple[float | None, float | None]]) -> None:
         """Replaces all backup series of a namespace.
 
-        `found` maps (cluster, schedule) to two times: when the last successful backup started, and when the following
-        backup is due.
+        `found` maps (cluster, schedule) to two times: when the last successful backup started, and when the first
+        backup after that one is due.
         """
         for place, gauge in enumerate((self.backup_success, self.backup_due)):
             told = {(namespace, *labels): value for labels, both in found.items() if (value := both[place]) is not None}

@@ -56,7 +56,8 @@ def expression(schedule: str, *, both_days: bool = False) -> str:
 
     If both the day of the month and the day of the week are restricted, a CronJob runs when either field matches. In
     Debian's cron, both fields must match if one of them starts with `*`. To get the CronJob's behavior, this function
-    replaces the `*` with a range, so that `*/2` becomes `1-31/2`, for example. With `both_days`, it keeps the `*`.
+    replaces the `*` with a range, so that `*/2` becomes `1-31/2`, for example. With `both_days`, the function keeps the
+    `*`, so Debian's rule applies.
     """
     text = MACROS.get(schedule.strip(), schedule).replace("?", "*")
     fields = text.split()

@@ -58,7 +58,7 @@ def schedule_crashed(schedule: Schedule, why: str, now: datetime) -> ScheduleSta
 
 
 def _with(backup: Backup, found: Mapping[str, ConditionValue | None], now: datetime) -> BackupStatus:
-    """Returns the RaftBackup's status with the conditions in `found`. A value of None removes that condition."""
+    """Returns the RaftBackup's status with the conditions in `found`. A condition that maps to None is removed."""
     conditions = {one.type: one for one in backup.status.conditions}
     for type_, judgement in found.items():
         if judgement is None:
@@ -302,7 +302,7 @@ def overdue_from(view: ObservedBackups, schedule: Schedule) -> datetime | None:
 def last_backup(view: ObservedBackups, cluster: Cluster) -> LastBackupStatus | None:
     """Returns the newest successful backup of this cluster's data, or None.
 
-    If a RaftBackup is deleted but its stored backup is kept, that backup can still be the result.
+    A stored backup that is kept after its RaftBackup is deleted can still be returned.
     """
     latch, before = cluster.status.bootstrap, cluster.status.last_backup
     ids = {latch.cluster_id, latch.recovered_from} - {""} if latch is not None else set()

@@ -5,7 +5,7 @@
 | Write `status.bootstrap` | The resourceVersion of the RaftCluster. |
 | Bootstrap | The member must be Idle. A repeated request returns the same response. |
 | Change the membership | `if_config`, a compare-and-set on the configuration. The Raft log serializes the changes. |
-| Reset a member | The member's own node ID, which is not in the configuration. |
+| Reset a member | The member must still have the node ID that was found missing from the configuration. |
 | Adopt a PVC | The UID and resourceVersion. |
 | Delete a PVC | The UID and resourceVersion. |
 | Delete a child object | The UID. |

@@ -1,7 +1,7 @@
 """Reads a cluster's tokens and RaftUsers, makes one change to its authentication, and writes the RaftUser statuses.
 
 * The operator does none of this for a cluster without `spec.auth`.
-* A RaftUser may fail to get its token, for example because of a quota or a terminating namespace. The status of that
+* Issuing a RaftUser's token may fail, for example because of a quota or a terminating namespace. The status of that
   RaftUser then reports the error. Other RaftUsers are not delayed.
 * RaftUsers fall into two groups: those that need a change, and those that appear to be up to date. Each reconcile
   checks a limited number from each group. The next reconcile continues with the remaining RaftUsers.
@@ -80,7 +80,8 @@ class AuthReconciler:
         """Performs the step and returns a description for the log.
 
         If a step for a single RaftUser fails with KubeError or MemberError, the error is reported in the status of that
-        RaftUser. For all other steps, these errors are raised.
+        RaftUser. For all other steps, these errors are raised. A conflict (409) is neither reported in the status nor
+        raised, because the Secret will be read again.
         """
         assert diagnosis.leader is not None
         whose = action.step.user if isinstance(action.step, WriteSecret | Issue) else None

@@ -2,8 +2,8 @@
 
 The operator uses dry runs, which need no permission to read LimitRanges, quotas or OpenShift's security constraints.
 
-* If a LimitRange supplies a resource request, the operator does not set that request. The operator's default could be
-  above the LimitRange's default limit or below the LimitRange's minimum.
+* If a LimitRange supplies a resource request, the operator does not set that request. The operator's own default
+  request might be above the LimitRange's default limit or below the LimitRange's minimum.
 * By default, Pods specify their user and group IDs. The IDs are omitted if the namespace rejects them, as on OpenShift.
 """
 

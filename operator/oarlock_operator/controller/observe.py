@@ -405,7 +405,7 @@ def exit_of(ended: dict[str, Any]) -> str:
 
 
 def _waiting(status: dict[str, Any]) -> str:
-    """Returns the error that keeps a container waiting, or an empty string."""
+    """Returns the error that keeps a container from starting, such as ImagePullBackOff, or an empty string."""
     for container in status.get("containerStatuses", []):
         waiting = container.get("state", {}).get("waiting")
         if waiting and waiting.get("reason") not in (None, "ContainerCreating", "PodInitializing"):

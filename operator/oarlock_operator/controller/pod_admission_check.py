@@ -3,8 +3,8 @@
 * The API server validates a StatefulSet's template, but many checks apply only to Pods: Pod Security, quotas, admission
   webhooks, and the existence of a PriorityClass or ServiceAccount. The operator therefore submits both the StatefulSet
   and a Pod as dry runs. A dry run performs every check but creates nothing.
-* If a dry run gets no response, the template counts as rejected until the next check. An admission webhook may be down,
-  and it would then block the real Pods too.
+* If a dry run gets no response, the template counts as rejected until the next check. The cause may be an admission
+  webhook that is down, which would block the real Pods too.
 * A dry run can also fail because a webhook does not support dry runs, or because the operator lacks a permission. Such
   an error says nothing about the template. The rolling update then starts, and any problem shows up in the first
   updated Pod.

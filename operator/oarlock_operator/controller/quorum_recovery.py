@@ -109,8 +109,8 @@ async def recover_cluster(action: Recover, world: ObservedState, kube: Kube, mem
 async def wake(action: Wake, world: ObservedState, members: MemberClient) -> str:
     """Cancels a quorum recovery by unfreezing the members.
 
-    Unfreezing is unsafe if an earlier recovery attempt may have created a new cluster, or may still create one. The
-    function then raises ActionDeferred.
+    Unfreezing is unsafe if an earlier recovery attempt may have created a new cluster, or may still create one. In that
+    case, the function raises ActionDeferred.
     """
     urls = [_url(world, seen.pod, seen.status) for seen in world.seen if seen.status is not None]
     known = {

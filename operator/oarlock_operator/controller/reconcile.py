@@ -1,8 +1,8 @@
 """Runs one reconcile of one cluster: observe, diagnose, ensure the children, plan, act, and write the status.
 
 The members are queried in every reconcile. The Kubernetes objects are read after a watch event, before any write, and
-at least every 30 s. In between, a reconcile uses the cached objects. If it finds work to do, it reads the objects
-again before it acts.
+at least every 30 s. Between these reads, a reconcile uses the cached objects. If such a reconcile finds work to do, it
+reads the objects again before it acts.
 """
 
 from __future__ import annotations

@@ -5,8 +5,8 @@ in this module handles all other RaftUsers. Each of its writes has the resourceV
 overwrites a newer status from a cluster's loop.
 
 This loop also gives a new endpoint and token to client Secrets that were copied from another namespace. Such a Secret
-holds the original cluster's endpoint and a valid token for that cluster. Without the change, applications in the new
-namespace would write to the original cluster until the copied cluster has a leader.
+holds the original cluster's endpoint and a valid token for that cluster. If these values were not replaced,
+applications in the new namespace would write to the original cluster until the copied cluster has a leader.
 """
 
 from __future__ import annotations

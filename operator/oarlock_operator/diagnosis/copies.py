@@ -77,7 +77,8 @@ def restored(world: ObservedState, configuration: ConfigurationModel | None, los
     """Returns the voters that run on restored volumes, but only if the cluster needs a quorum recovery as a result.
 
     The result is empty if the operator can replace these voters one at a time instead. A replacement starts by removing
-    one voter. It is therefore possible only if the voters that are not lost form a quorum of the smaller configuration.
+    one voter. A replacement is therefore possible only if the voters that are not lost form a quorum of the
+    configuration without the removed voter.
     """
     voters = voters_of(configuration) if configuration is not None else frozenset()
     if len(voters - lost) >= quorum(len(voters) - 1):
@@ -142,7 +143,7 @@ def inherits_certificate(world: ObservedState, *, is_copy: bool) -> bool:
 def _certifies_others(world: ObservedState) -> bool:
     """Returns True if the stored certificate is not valid for this cluster's members.
 
-    The operator never writes such a certificate, so the Secret must have come from another cluster.
+    The operator never writes such a certificate, so the certificate's Secret must have come from another cluster.
     """
     pair, cluster = pair_of(world.certificate), world.cluster
     host = f"{names.pod(cluster.name, 0)}.{names.peers_service(cluster.name)}.{cluster.namespace}.svc"

@@ -146,8 +146,9 @@ def transfer_target(diagnosis: Diagnosis, leaving: Set[str]) -> str:
     """Returns the node ID of the voter that should become the leader, or an empty string.
 
     The voter must be participating and must not be in `leaving`. A voter that is marked for replacement is chosen only
-    as a last resort. Next, the function prefers a voter whose state differs from the leader's, because a user may be
-    replacing the leader to get rid of its incorrect state. Ties are broken by match index, then by node ID.
+    as a last resort. As a second criterion, the function prefers a voter whose state differs from the leader's, because
+    a user may be replacing the leader to get rid of the leader's incorrect state. Ties are broken by match index, then
+    by node ID.
     """
     assert diagnosis.leader is not None
     assert diagnosis.leader.status is not None

@@ -100,8 +100,8 @@ def condemned(world: ObservedState, ordinal: int) -> str:
     """Returns a clause that explains why the PVC at this ordinal must be replaced, or an empty string.
 
     Call this only for ordinals that have no member in the confirmed configuration. If the member in this ordinal's Pod
-    responds, the operator normally keeps the PVC and resets the member, which moves the old data to quarantine. It
-    replaces such a PVC only if the PVC is terminating or needs a different storage class.
+    responds, the operator normally keeps the PVC and resets the member. The reset moves the old data to quarantine. The
+    operator replaces the PVC of a responding member only if the PVC is terminating or needs a different storage class.
     """
     volume, seen = world.volume(ordinal), world.at(ordinal)
     if volume is None:

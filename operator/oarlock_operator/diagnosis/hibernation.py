@@ -29,10 +29,10 @@ def hibernates(world: ObservedState, configuration: ConfigurationModel | None) -
 
 
 def ending(world: ObservedState, configuration: ConfigurationModel | None) -> list[str]:
-    """Returns the members' PVCs that are being deleted.
+    """Returns the members' PVCs that are being deleted and still have a Pod.
 
-    Kubernetes delays the deletion of a PVC only while a Pod uses it. Hibernation removes the Pods, so these PVCs would
-    then be deleted immediately.
+    Kubernetes delays the deletion of a PVC only while a Pod uses it. If the cluster hibernated now, its Pods would be
+    removed, and these PVCs would be deleted immediately.
 
     `configuration` is the newest configuration that any member reported. If it is None, every PVC that is annotated
     with a node ID counts as a member's PVC.

@@ -1,7 +1,7 @@
 """Determines which volumes must be replaced when the storage class of a running cluster changes. This module is pure.
 
-1. The StatefulSet is recreated with the new class. No volume is replaced before this, because the new volume would
-   still get the old class.
+1. The StatefulSet is recreated with the new class. No volume is replaced before this step, because the replacement
+   would still get the old class.
 2. An extra member joins and becomes a voter.
 3. Each member in turn is removed, gets a new volume, and rejoins as a new voter. The leader goes last.
 4. The extra member is removed.

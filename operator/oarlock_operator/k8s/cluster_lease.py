@@ -1,7 +1,7 @@
 """Manages the Lease `oarlock-<cluster>`, which lets only one operator process act on a cluster at a time.
 
 The Lease avoids duplicate work, but safety does not depend on it. A membership change is a compare-and-set in the Raft
-log, and other changes have a UID and a resourceVersion as preconditions.
+log, and other changes have preconditions such as a UID or a resourceVersion (see `controller/act.py`).
 
 Invariants:
 

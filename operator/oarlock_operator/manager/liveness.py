@@ -32,7 +32,7 @@ class _Watch:
 
 
 class WatchHealth:
-    """Tracks the watch of each resource, by its plural name. `dead` and `rejected` may be called from any thread."""
+    """Tracks each resource's watch by plural name. `dead()` and `rejected()` may be called from any thread."""
 
     def __init__(self, monotonic: Callable[[], float]):
         self._monotonic = monotonic

@@ -1,9 +1,9 @@
 """Runs one reconcile loop for each RaftCluster UID. Watch events wake the loop, which runs while its object exists.
 
 A change to the RaftCluster or to one of its Pods starts a reconcile immediately. A change to any other child object is
-handled in the next regular reconcile. The operator writes these objects itself, so reacting to every change could keep
-the loop busy forever. For the same reason, a change to the RaftCluster's status is ignored. A change to the RaftCluster
-wakes the loop only if it affects the generation, the annotations or the deletionTimestamp.
+handled in the next regular reconcile. The operator writes those other child objects itself, so reacting to every change
+could keep the loop busy forever. For the same reason, a change to the RaftCluster's status is ignored. A change to the
+RaftCluster wakes the loop only if it affects the generation, the annotations or the deletionTimestamp.
 
 Invariants:
 

@@ -153,9 +153,9 @@ async def run_watches(
 
     Call this only after the API server serves RaftClusters. If a watch is started earlier, it never receives events.
 
-    `users` enables the watch of RaftUsers. `backups` runs the backup loops, and is None if the backup resources are not
-    served. `watches` records each watch request. `waiting` runs a single loop for all RaftUsers that no cluster's loop
-    handles.
+    If `users` is True, RaftUsers are watched too. The argument `backups` holds the backup loops, and is None if the
+    backup resources are not served. Each watch request is recorded in `watches`. The argument `waiting` holds a single
+    loop for all RaftUsers that no cluster's loop handles.
     """
     logging.getLogger("kopf.objects").setLevel(logging.WARNING)  # at INFO, kopf logs every successful handler call
     where: dict[str, Any] = {"namespaces": [namespace]} if namespace else {"clusterwide": True}

@@ -5,8 +5,8 @@
 * The snapshot is written and verified before the manifest is written. If an attempt is killed, it therefore leaves no
   manifest, and its directory does not count as a backup. The next attempt deletes the leftover files if the credentials
   permit that.
-* If a manifest already exists, an earlier attempt has finished but its result was lost. If the snapshot is intact, the
-  Job reports that backup instead of taking a new one.
+* If a manifest already exists, an earlier attempt has finished but its result was lost. The Job then reports the
+  existing backup instead of taking a new one, provided that the snapshot is intact.
 """
 
 from __future__ import annotations

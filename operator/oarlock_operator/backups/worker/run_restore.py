@@ -2,8 +2,8 @@
 
 It downloads the snapshot and runs `oarlock cluster bootstrap --from`. That command validates the file, sends it to the
 seed member, and compares the restored data with the backup. The seed member is the first member of the new cluster.
-Before the Job changes that member, it checks that the file matches its manifest and that the member has the expected
-node ID. If there is no manifest, the file is verified with the checksums that it contains.
+Before it runs the command, the Job checks that the file matches the manifest and that the seed member has the expected
+node ID. If there is no manifest, the file is verified with its embedded checksums.
 """
 
 from __future__ import annotations

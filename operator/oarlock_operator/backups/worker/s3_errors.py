@@ -27,7 +27,7 @@ class S3Error:
 
     @property
     def no_such_object(self) -> bool:
-        """Whether the object is missing.
+        """True if this error means that the object is missing.
 
         The HTTP status 404 alone is not enough, because a missing bucket also causes a 404. Some servers also return
         404 for an unknown access key ID.
