@@ -130,7 +130,7 @@ class ActiveVersion:
                 raise self._not_active(f"the command writes a row of {table.name} with a kind of key that is new")
 
     def check_defaults(self, source: RowSource) -> None:
-        """Raises VersionNotActive if this class changes a default before all rows store the old default."""
+        """Raises VersionNotActive if this class changes a default before the old default is fully backfilled."""
         for field in self._new_defaults:
             if source.get(unfilled_key(field)) is not None:
                 raise VersionNotActive(

@@ -41,7 +41,7 @@ class TypedMachine(RuntimeState):
     ) -> None:
         """Wraps the class `cls`.
 
-        `skip` lists the calls to skip by their `Context.index`, like `oarlock serve --skip`. It applies only to log
+        `skip` holds the `Context.index` of each call to skip, like `oarlock serve --skip`. `skip` applies only to log
         entries from before cluster version 3. `work_clock` returns the time in seconds, and is used to time commands.
         """
         super().__init__(cls, skip, work_clock)

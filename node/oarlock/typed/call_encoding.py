@@ -31,12 +31,18 @@ def query_of(machine: type[Machine], query: Callable[..., Any]) -> Call:
 
 
 def submitted_call(call: Call, arguments: dict[str, Any], *, keyed: bool, wait: Wait | None = None) -> bytes:
-    """Encodes a call for the leader to execute, from cluster version 3 on. Raises InvalidArguments."""
+    """Encodes a call for the leader to execute, from cluster version 3 on.
+
+    Raises InvalidArguments if an argument cannot be encoded.
+    """
     return encode(SubmittedCall(call.name, call.signature.encode(arguments), keyed, wait))
 
 
 def canonical_call(call: Call, arguments: dict[str, Any], *, keyed: bool) -> bytes:
-    """Encodes a call in the log format of cluster versions 1 and 2. Raises InvalidArguments."""
+    """Encodes a call in the log format of cluster versions 1 and 2.
+
+    Raises InvalidArguments if an argument cannot be encoded.
+    """
     signature = call.signature
     if signature.legacy is not None:
         return encode(CommandEntry(call.name, signature.canonical(arguments), keyed))

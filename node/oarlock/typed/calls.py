@@ -1,4 +1,4 @@
-"""Defines the decorators `@command` and `@query`, and `Call`, which describes a method that has one of them."""
+"""Defines the decorators `@command` and `@query`, as well as the class `Call`, which describes a decorated method."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """Detects commands that change a mutable class attribute, such as `seen: dict[str, int] = {}`.
 
 Such an attribute looks like state, but it lives in one process and is not replicated. Each command gets a copy of the
-attribute, and fails if it has changed the copy. An attribute counts as a constant, and is not checked, if it has no
+attribute. A command that changes its copy fails. An attribute counts as a constant, and is not checked, if it has no
 annotation or is annotated with `ClassVar` or `Final`.
 """
 

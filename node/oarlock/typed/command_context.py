@@ -1,4 +1,4 @@
-"""Defines `Context`, which gives commands and queries the time, a unique number, random numbers and timers."""
+"""Defines `Context`, through which commands and queries access the time, a unique ID, random numbers and timers."""
 
 from __future__ import annotations
 
@@ -71,7 +71,7 @@ class Context:
     def random(self) -> random.Random:
         """A random number generator that is seeded for each command, which makes tests with `LocalMember` repeatable.
 
-        The seed is predictable, so do not use it for secrets.
+        The seed is predictable, so do not use this generator for secrets.
         """
         self._was_counted = True
         if self._random is None:
@@ -90,8 +90,8 @@ class Context:
             self.context.after(30, Seats.release, seat, key=f"hold/{seat}")
 
         The timer is created only if the current command succeeds. It takes effect exactly once, and never early. If it
-        has a `key`, it replaces any pending timer with that key, and `cancel` can remove it. If its command raises an
-        exception, the leader logs the event `timer_failed` and removes the timer.
+        has a `key`, it replaces any pending timer with that key, and `cancel` can remove it. If the timer's command
+        raises an exception, the leader logs the event `timer_failed` and removes the timer.
 
         Raises `TypeError` if the arguments do not match the command, or if this method is called in a query. Raises
         `Rejected` with the code `too_many_timers` if 1,000,000 timers are pending.

@@ -43,11 +43,11 @@ class Index(Generic[K, V]):
     of a `Table`. If it returns None, the row is not in the index. With `unique=True`, a command is rejected with the
     code `unique_violation` if two rows have the same index key when the command ends.
 
-    The methods select rows by their index key, and return the keys and values of the table. Rows with the same index
-    key are ordered by their table key. When a command assigns a row, the index reflects the new value immediately. When
-    a command modifies a value in place, the index is updated only when the command ends. A new index, or a change to
-    the function, needs a higher `Machine.version`. For type checkers, you can annotate the attribute with the table's
-    types, as `Index[int, Job]`.
+    The methods of an index select rows by their index key, and return the keys and values of the table. Rows with the
+    same index key are ordered by their table key. When a command assigns a row, the index reflects the new value
+    immediately. When a command modifies a value in place, the index is updated only when the command ends. A new index,
+    or a change to the function, needs a higher `Machine.version`. For type checkers, you can annotate the attribute
+    with the table's types, as `Index[int, Job]`.
     """
 
     def __init__(self, table: str, key: Callable[[V], object], *, unique: bool = False) -> None:
@@ -195,7 +195,7 @@ class IndexBuffer:
 
     `indexes` maps the key prefix of each table to its usable indexes. During a rolling update, some indexes must not be
     read, and some tables must not be changed. `unusable` lists those indexes by name, and those tables by prefix. Each
-    of its values is a function that creates the error to raise.
+    value in `unusable` is a function that creates the error to raise.
     """
 
     def __init__(

@@ -4,8 +4,9 @@ Each payload is a msgspec Struct that is encoded as an array. A field may theref
 be moved or removed.
 
 Before cluster version 3, the log holds calls (`CommandEntry`), which every member executes. From version 3 on, only the
-leader executes a call, and the log holds its result and its changes (`Executed` and `Part`). A `CommandEntry` then
-appears in the log only for a call that the leader did not execute, and it never changes the state.
+leader executes a call, and the log holds its result and its changes (`Executed` and `Part`). In these cluster versions,
+a `CommandEntry` appears in the log only for a call that the leader did not execute, and such an entry never changes the
+state.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ Writes: TypeAlias = list[tuple[bytes, bytes | None]]
 class CommandEntry(Struct, frozen=True, array_like=True, gc=False):
     """A call to the command `name`. `arguments` is a MessagePack map.
 
-    `keyed` is True if the caller sent an idempotency key, so the result must be stored for retries.
+    `keyed` is True if the caller sent an idempotency key, in which case the result must be stored for retries.
     """
 
     name: str
@@ -79,8 +80,8 @@ class Base(Struct, frozen=True, array_like=True, gc=False):
 class Executed(Struct, frozen=True, array_like=True, tag=1):
     """The result and the changes of one execution, which is one run of a command or of background work on the leader.
 
-    `base` identifies the state on which the execution ran. A member applies the changes only if it still has that
-    state.
+    `base` identifies the state on which the execution ran. A member applies the changes only if its current state still
+    matches `base`.
 
     `name` is the command's name. It is empty if no command ran, as in a migration or a backfill of default values.
     `commands` is the command counter after the execution. `visible` is True if users can observe the change. Only a

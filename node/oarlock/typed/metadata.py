@@ -28,9 +28,9 @@ class TypedMetadata(Struct, frozen=True, array_like=True, gc=False):
     """The counters and the digest of the state.
 
     `revision` increases with each command that changes something, and `commands` increases with every command.
-    `version` is the active version of the class, or 0 before the first version. `failed` is the latest class version
-    whose migration failed. Only log entries from before cluster version 3 set this field. `digest` is the sum of the
-    digests of all rows.
+    `version` is the active version of the class, or 0 if no version has been activated yet. `failed` is the latest
+    class version whose migration failed. Only log entries from before cluster version 3 set `failed`. `digest` is the
+    sum of the digests of all rows.
     """
 
     revision: int = 0

@@ -1,8 +1,8 @@
 """Encodes values of the types that release 0.2.0 does not support. This module applies only before cluster version 3.
 
 A new version of a class can add a field of such a type while some members still run the old class on release 0.2.0. All
-members apply the same commands and compare their state hashes. A new member must therefore encode a value exactly as an
-old member would, whenever the old format can represent that value.
+members apply the same commands and compare their state hashes. A member with the new class must therefore encode a
+value exactly as a member on release 0.2.0 would, whenever the old format can represent that value.
 """
 
 from __future__ import annotations

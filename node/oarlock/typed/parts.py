@@ -1,9 +1,9 @@
 """Splits a command's large writes over several log entries, and reassembles them when the entries are applied.
 
-Each piece is called a part. A member keeps the parts in the state file, separately from the rows, so a snapshot that is
-taken between two parts includes the earlier parts. Readers see none of the writes until the member applies the
-command's `Executed` record, which follows the parts. If a leader change leaves an incomplete set of parts, the next
-`Executed` record discards them.
+Each piece is called a part. A member keeps the parts separately from the rows. The parts are stored in the state file,
+so a snapshot that is taken between two parts includes the earlier parts. Readers see none of the writes until the
+member applies the command's `Executed` record, which follows the parts. If a leader change leaves an incomplete set of
+parts, the next `Executed` record discards them.
 """
 
 from __future__ import annotations

@@ -2,9 +2,9 @@
 
 A row lacks an attribute if it was stored before the attribute was added. It can also lack one if it was stored before
 cluster version 3, because the older encoding omitted default values. When a version is activated, the leader marks each
-table and value that may have such rows. The leader then rewrites their rows in small steps between commands. Each mark
-is a row in the internal table UNFILLED, and holds the key at which the backfill continues. Users cannot observe these
-changes.
+table and value that may have such rows. The leader then rewrites the rows of the marked tables and values in small
+steps between commands. Users cannot observe these rewrites. Each mark is a row in the internal table UNFILLED, and
+holds the key at which the backfill continues.
 
 Generated defaults, such as `default_factory=uuid4`, are an exception. If a row lacked such an attribute, each read of
 the row would generate a different value. Generated defaults are therefore written to all rows during the activation

@@ -1,7 +1,8 @@
 """Encodes the results and changes of one round (one batch of commands) for the Raft log.
 
 The record of one command's result and changes is called an execution. Each command sees the changes of the preceding
-command, so each execution stores the ID of the preceding execution.
+command, so its own changes are valid only if that command takes effect. Each execution therefore stores the ID of the
+preceding execution, which members check before they apply the changes.
 """
 
 from __future__ import annotations

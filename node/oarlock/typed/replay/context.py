@@ -11,7 +11,8 @@ class OldContext(Context):
     def _timers(self) -> Scheduler:
         """Rejects the use of timers with AttributeError.
 
-        Release 0.2.0 raised that exception too. Its type is stored in the command's result, so it must not change.
+        Release 0.2.0 also raised AttributeError. The exception type must not change, because it is stored in the
+        command's result.
         """
         raise AttributeError(
             "timers need cluster version 3, which becomes active when every member runs a version of Oarlock that"

@@ -13,8 +13,8 @@ MAX_KEYS: Final = 1024
 class ChangedKeys:
     """The keys that one transaction has changed.
 
-    `keys` lists up to MAX_KEYS changed keys. For further changes, only the table is recorded in `tables`, so any row of
-    those tables may have changed. If `everything` is True, the result of any query may have changed.
+    `keys` lists up to MAX_KEYS changed keys. For each further key, only its table is recorded, in `tables`. Any row of
+    a table in `tables` may therefore have changed. If `everything` is True, the result of any query may have changed.
     """
 
     __slots__ = ("everything", "keys", "tables")

@@ -65,7 +65,7 @@ class RoundRows(StoredRows):
 
 
 class RowWriter(StoredRows):
-    """The rows of a write transaction. `changed` collects the keys of all written rows, unless it is None."""
+    """The rows of a write transaction. If `changed` is not None, it collects the keys of all written rows."""
 
     def __init__(self, trees: Trees, digest: bytes, changed: ChangedKeys | None) -> None:
         super().__init__(trees)
