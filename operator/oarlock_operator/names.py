@@ -188,7 +188,8 @@ def backup_job(backup: str, action: str) -> str:
 def final_backup(cluster: str, part: str) -> str:
     """Returns the name of a final backup.
 
-    `part` is the suffix of the name. It must have six characters, so that the name has at most 52 characters.
+    `part` is the suffix of the name. It must have six characters, because a cluster name has up to 40 characters and a
+    RaftBackup name is limited to 52.
     """
     return f"{cluster}-last-{part}"
 

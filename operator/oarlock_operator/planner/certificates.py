@@ -330,7 +330,7 @@ def _given_authorities(world: ObservedState) -> bytes:
 def _urgent(shown: KeyPair, authorities: bytes, now: datetime) -> bool:
     """Returns True if the current certificate or its CA is about to expire.
 
-    The operator must then switch to a new CA without waiting until everyone trusts that CA.
+    The operator must then switch to a new CA without waiting until the members and applications trust that CA.
     """
     until = _expiry(shown, authorities)
     if until is None:

@@ -9,7 +9,8 @@ the hash is needed to detect the removal.
 
 An object that does not belong to this RaftCluster may already have the name that a child needs. The operator does not
 change such an object, unless the object was left behind when a RaftCluster of the same name was deleted with
-`--cascade=orphan`. The operator adopts that object if it has no owner and was created by an operator.
+`--cascade=orphan`. An object counts as left behind if it has no owner and carries the hash annotation that the
+operator writes. The operator adopts such an object.
 """
 
 from __future__ import annotations
@@ -215,7 +216,7 @@ def _needed(world: ObservedState, diagnosis: Diagnosis, volume: Volume) -> bool:
 
 
 def _untouched(world: ObservedState, volume: Volume) -> bool:
-    """Returns True if this volume has never held data. The volume's member must be in the state Idle."""
+    """Returns True if this volume has never held data. The caller has checked that the volume's member is Idle."""
     seen = world.at(volume.ordinal)
     storage = seen.status.storage if seen is not None and seen.status is not None else None
     return storage is not None and storage.quarantines_known and not (storage.quarantines or volume.member)
@@ -346,7 +347,7 @@ def _applied(manifest: Manifest, live: Manifest | None) -> Iterator[ChildStep]:
 def _member_on(world: ObservedState, diagnosis: Diagnosis, volume: Volume) -> str:
     """Returns the node ID of the member that runs on this exact PVC, or an empty string.
 
-    The member must be in the confirmed configuration (see `diagnosis/diagnose.py`).
+    The result is also empty if that member is not in the confirmed configuration (see `diagnosis/diagnose.py`).
     """
     seen = world.at(volume.ordinal)
     if not diagnosis.confirmed or diagnosis.configuration is None or seen is None or seen.status is None:

@@ -12,12 +12,12 @@ The rules run in this order:
    cluster does not exist yet, the operator bootstraps it or adopts the cluster on the volumes.
 4. The remaining rules require a leader that has proven its quorum by completing a barrier (a linearizable read).
 5. The remaining rules also wait while a membership change is uncommitted. The Raft log allows only one change at a
-   time, so a second change would fail its precondition `if_config` anyway.
+   time, so the leader would reject a second change anyway.
 6. The operator removes lost members and resets members with leftover data. These repairs come before any member is
    added, because the quorum may depend on them.
 7. While members have diverged and the correct state is unknown, no action may copy or remove a member's state.
-8. Members are added before others are removed. When several members are replaced, each replacement therefore joins
-   before the next member leaves.
+8. Missing members are added before surplus members are removed. When several participating members are replaced, each
+   replacement joins before the next member leaves.
 9. The volumes of removed members are deleted.
 10. During a storage class change, the next member gets a new volume.
 11. During a migration to or from TLS, the members' URLs are changed.

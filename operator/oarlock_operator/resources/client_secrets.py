@@ -1,6 +1,6 @@
 """Builds the Secrets with client credentials: `<name>-client-admin`, and one Secret named after each RaftUser.
 
-In this module, a `user` of None stands for the administrator.
+In this module, a `user` of None stands for the administrator. A token's name is the part before its last dot.
 
 * Only the function `login` determines the content of these Secrets.
 * The operator generates a token only once. If someone replaces it in the Secret with a different token of the same

@@ -20,9 +20,9 @@ from .common import child
 def min_available(configuration: ConfigurationModel, joining: int = 0) -> int:
     """Returns the budget's `minAvailable`, or 0 if the cluster should have no budget.
 
-    `joining` is the number of members that the next change adds. They already count as voters here, because the leader
-    promotes them automatically. The operator might be down at that moment, and would then be unable to raise
-    `minAvailable`.
+    `joining` is the number of members that the next change adds. These members already count as voters here, because
+    the leader promotes them automatically. The operator might be down when they are promoted, and would then be unable
+    to raise `minAvailable`.
     """
     new = len(configuration.voters)
     promoted = new + sum(member.promote for member in configuration.learners) + joining

@@ -9,8 +9,8 @@
   startup probe checks that the member has loaded its identity and opened its port. The liveness probe only checks that
   the event loop is responsive.
 * The template must work with the image of every release, because `spec.image` may name an old one. The exception is a
-  template for `spec.tls.clientCA`. If an old image cannot verify client certificates, it must fail to start with that
-  template.
+  cluster that sets `spec.tls.clientCA`. If an old image cannot verify client certificates, it must fail to start with
+  that cluster's template.
 """
 
 from __future__ import annotations

@@ -82,7 +82,7 @@ class Endpoint:
 
 @dataclass(frozen=True, slots=True)
 class Crash:
-    """The last crash of a container. A termination by a Node restart or an eviction does not count as a crash."""
+    """The last crash of a container. A termination caused by a Node restart or an eviction does not count."""
 
     restarts: int
     at: float  # Unix seconds, from the kubelet's clock
@@ -180,7 +180,7 @@ class KubeNode:
 
 @dataclass(frozen=True, slots=True)
 class Surroundings:
-    """Kubernetes objects that the operator reads only when a member is unreachable or a PVC is going away.
+    """Kubernetes objects that are fetched only if a member is unreachable or a PVC is being deleted or replaced.
 
     If a PersistentVolume is tied to a single Node, `hosts` maps the volume to a one-element tuple with that Node. The
     tuple is empty if the Node was deleted.

@@ -83,8 +83,8 @@ def status(
 def served(wanted: Status, cluster: Cluster) -> bool | None:
     """Returns whether the cluster serves clients, according to the condition Available.
 
-    Returns None if the availability is unknown. Also returns None if the cluster is not expected to be available. That
-    is the case before it reaches its initial number of voters, and while it is hibernated, paused or being deleted.
+    Returns None if the availability is unknown. Also returns None if the cluster is not expected to be available,
+    because it has not yet reached its initial number of voters, or is hibernated, paused or being deleted.
     """
     available = next(one for one in wanted.conditions if one.type == "Available")
     silent = available.reason in ("AwaitingBootstrap", "WaitingForVoters", "Hibernated")

@@ -101,7 +101,10 @@ class ProgressTracker:
 
 
 def judged(found: ConditionValue, world: ObservedState, diagnosis: Diagnosis, stall: Stall) -> ConditionValue:
-    """Returns the Progressing condition `found`, or a False condition with a new reason if the cluster is stuck."""
+    """Returns the Progressing condition `found`.
+
+    If the cluster is stuck, the result has the status False, and a reason and message that describe the stall.
+    """
     if found.reason == "ReconcileError":
         return found
     if stall.repeated:

@@ -1,4 +1,4 @@
-"""Reconciles `spec.auth` and the token of each RaftUser. This rule acts only while all other rules are waiting.
+"""Reconciles `spec.auth` and the token of each RaftUser. This rule acts only if the other rules return a `Wait`.
 
 The operator writes a token to a Secret, and then registers the token's digest with the members. It registers the token
 again if the Secret or the permissions change. It revokes the token if the RaftUser is deleted, or if the cluster does
@@ -6,7 +6,7 @@ not accept RaftUsers from that RaftUser's namespace.
 
 The Secret is always written first. In the opposite order, the token would be lost if the operator stopped between
 registering it and storing it. Every reconcile compares the Secrets with the registered tokens. If the operator is
-interrupted, the next reconcile therefore performs the missing steps. These steps require a leader, but not a fully
+interrupted, the next reconcile therefore performs the missing steps. This rule requires a leader, but not a fully
 healthy cluster. A token's revocation is therefore not delayed if a member is unreachable or a Pod cannot start.
 """
 

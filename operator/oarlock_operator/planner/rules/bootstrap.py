@@ -98,7 +98,8 @@ def leaving(world: ObservedState) -> list[str]:
 def untouched(world: ObservedState, seen: MemberObservation) -> TakeVolume | None:
     """Returns an action that adopts the PVC of the Pod in `seen`, or None if the PVC should not be adopted.
 
-    The Pod's member must be Idle. The PVC is adopted if it was created for an earlier RaftCluster and never held data.
+    The caller has checked that the Pod's member is Idle. The PVC is adopted if it was created for an earlier
+    RaftCluster and never held data.
     """
     volume = world.volume(seen.pod.ordinal)
     if volume is None or ours(world.cluster, volume) or _held(world, volume):

@@ -22,8 +22,8 @@ def wait_while_diverged(world: ObservedState, diagnosis: Diagnosis) -> Decision 
     Two actions are still allowed:
 
     * If the leader is marked for replacement, leadership is transferred to another member.
-    * A rolling update may run if every member executes the commands of a custom state machine, as at older cluster
-      versions. A new version of the state machine may then fix the cause of the divergence.
+    * A rolling update may run if every member executes the commands of a custom state machine. That is the case only
+      below cluster version 3. A new version of the state machine may then fix the cause of the divergence.
     """
     leader = diagnosis.leader
     if leader is None or leader.status is None or not differing(diagnosis):

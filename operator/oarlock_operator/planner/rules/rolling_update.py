@@ -74,7 +74,7 @@ def repair_pods(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
 
 
 def roll_pods(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
-    """Recreates outdated Pods whose members are participating. It runs after all membership and volume changes."""
+    """Recreates outdated Pods whose members are participating. This rule runs after membership and volume changes."""
     if world.statefulset is None or diagnosis.configuration is None or diagnosis.leader is None:
         return None
     pods = pod_templates.outdated(world)
@@ -280,8 +280,8 @@ def unsettled(world: ObservedState, diagnosis: Diagnosis) -> str | None:
 def _moving(world: ObservedState, diagnosis: Diagnosis, ends: int | None = None) -> str | None:
     """Returns a phrase such as "waiting for demo-1 to terminate" if Pods are terminating or missing, or else None.
 
-    If `ends` is set, Pods with that ordinal or a higher one are ignored, because Kubernetes currently cannot create
-    them.
+    If `ends` is set, it is the lowest ordinal whose Pod Kubernetes currently cannot create. Pods with that ordinal or a
+    higher one are ignored.
     """
     if ending := [pod.name for pod in world.pods if pod.terminating and (ends is None or pod.ordinal < ends)]:
         return f"waiting for {', '.join(ending)} to terminate"

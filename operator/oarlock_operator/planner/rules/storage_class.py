@@ -1,8 +1,9 @@
 """Removes the next member whose volume has the old storage class. See `diagnosis/storage_class.py` for the procedure.
 
-This rule runs after the rules that add members. By then, the temporary extra member is already a voter, and the last
-member that this rule removed has been replaced. After this rule removes a member, the rules for lost disks take over.
-They replace the removed member's PVC, and add a new member on the new PVC.
+The cluster has a temporary extra member during a storage class change. This rule runs after the rules that add members.
+By then, the extra member is already a voter, and the last member that this rule removed has been replaced. After this
+rule removes a member, the rules for lost disks take over. They replace the removed member's PVC, and add a new member
+on the new PVC.
 """
 
 from __future__ import annotations
