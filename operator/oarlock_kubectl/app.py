@@ -128,7 +128,7 @@ def _show_tree(seen: ObservedCluster) -> None:
 def _look(kubectl: Kubectl, name: str) -> RenderableType:
     """Returns the status tree.
 
-    If the status cannot be read, it returns the error text instead, so that --watch survives an API server outage.
+    If the status cannot be read, returns the error text instead, so that --watch survives an API server outage.
     """
     try:
         return tree(read(kubectl, name))

@@ -3,7 +3,8 @@
 Invariants:
 * This is the only module of the plugin that starts processes. Every process has a timeout, except for a login and
   a port forward.
-* It never adds `--request-timeout` to a request, because that flag turns off kubectl's in-cluster configuration.
+* This module does not add `--request-timeout` to requests, because that flag turns off kubectl's in-cluster
+  configuration. The only exception is the login request.
 * If the user may not read one kind of object, the other kinds are still returned. `FoundObjects.denied` reports the
   missing permission.
 """
@@ -157,7 +158,7 @@ class Kubectl:
         return made
 
     def forward_port(self, pod: str, port: int) -> PortForward:
-        """Forwards a free local port to the Pod's port, and returns when it is listening. Raises CommandError."""
+        """Forwards a free local port to the Pod's port, and returns once kubectl is listening. Raises CommandError."""
         command = ["kubectl", "port-forward", *self.options, "--address=127.0.0.1", f"pod/{pod}", f":{port}"]
         deadline = time.monotonic() + EXEC_SECONDS + self.extra_seconds
         # kubectl prints a line for each connection, so a pipe that nobody reads would eventually block it.
@@ -238,8 +239,8 @@ def told(done: KubectlResult) -> CommandError | None:
 def kubectl_error(done: KubectlResult, code: int = FAILED) -> CommandError:
     """Returns an error that explains why kubectl failed.
 
-    The error's exit code is FAILED if kubectl's output proves that the request changed nothing. Otherwise, it is the
-    value of the parameter `code`.
+    The error's exit code is FAILED if kubectl's output proves that the request changed nothing. Otherwise, the exit
+    code is the value of the parameter `code`.
     """
     if rights := denials(done.errors):
         return missing_permission(rights)

@@ -112,7 +112,7 @@ class ObservedCluster:
 
     @cached_property
     def configuration(self) -> ConfigurationModel | None:
-        """The leader's configuration. If there is no leader, it comes from the member with the newest log."""
+        """The leader's configuration or, if there is no leader, the configuration of the member with the newest log."""
         told = [one for one in self.statuses.values() if one.configuration is not None]
         best = self.leader or max(told, key=lambda one: (one.last_term, one.last_index), default=None)
         return best.configuration if best is not None else None

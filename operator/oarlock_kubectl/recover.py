@@ -1,7 +1,7 @@
 """Implements `kubectl raft recover` and `kubectl raft detach`.
 
 `recover` asks the operator to create a new cluster from the data of the surviving members, and waits for the result.
-`detach` makes the same request for a copy of another cluster.
+`detach` makes the same request for a cluster that is a copy of another cluster.
 
 These commands leave all recovery decisions, and all requests to the members, to the operator. See safety rule 37
 (quorum recovery) in docs/development/safety-rules.md. The request is stored in an annotation, so the command can be

@@ -1,7 +1,7 @@
 """The `oarlock-operator` command, which reads its settings (`OARLOCK_OPERATOR_*`) and starts the operator.
 
-This module imports nothing from the `operator` extra at the top level. If the extra is not installed, the command can
-therefore print an explanation instead of a traceback.
+This module imports nothing from the `operator` extra at the top level, so that the command can print an explanation
+instead of a traceback if the extra is not installed.
 """
 
 from __future__ import annotations

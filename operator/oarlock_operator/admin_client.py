@@ -126,8 +126,8 @@ class MemberClient:
     async def snapshot_file(self, endpoint: Endpoint) -> AsyncIterator[httpx.Response]:
         """Yields a response that streams a fresh snapshot. Raises MemberError if the request fails.
 
-        A member of an older version does not serve snapshots on its peer port. The request then falls back to the
-        client port. This fallback works only while authentication is disabled.
+        A member that runs an older version does not serve snapshots on its peer port. For such a member, the request
+        falls back to the client port. This fallback works only while authentication is disabled.
         """
         client, headers = await self._client(endpoint), {"Authorization": f"Bearer {endpoint.token}"}
         ways: tuple[tuple[int, str, dict[str, str]], ...] = (

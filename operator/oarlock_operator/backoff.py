@@ -16,7 +16,8 @@ class Backoff:
     def after(self, outcome: object, first: float, most: float = LONGEST_SECONDS) -> float:
         """Returns the delay in seconds before the next attempt.
 
-        The delay is `first` if `outcome` differs from the previous call. Otherwise it doubles, up to `most`.
+        The delay is `first` if `outcome` has changed since the previous call. Otherwise, the delay doubles, up to
+        `most`.
         """
         again = outcome == self._last
         self._seconds = min(most, max(first, SHORTEST_SECONDS, 2 * self._seconds)) if again else first

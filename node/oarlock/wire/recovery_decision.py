@@ -3,10 +3,10 @@
 This module implements the checks of safety rule 37 (quorum recovery), and performs no I/O.
 
 A recovery sends its freeze request to every member twice. The field `before` in the second response is true if the
-member was still frozen by the same request. If that holds for every member, no other recovery has frozen a member
-between the two requests. `decide_recovery` bases its decision on the responses to the second request. Before the new
-cluster is created, every frozen member is told which member's data was chosen. recovery_steps.py implements these
-steps.
+member was still frozen under the same `request_id`. If `before` is true for every member, no other recovery has frozen
+a member between the two requests. `decide_recovery` bases its decision on the responses to the second request. Before
+the new cluster is created, every frozen member is told which member's data was chosen. recovery_steps.py implements
+these steps.
 
 Invariants:
 * In every configuration that may be active, each member is either frozen or permanently gone. The old cluster therefore

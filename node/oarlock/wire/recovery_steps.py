@@ -133,8 +133,8 @@ def recover(
 ) -> RecoverySteps[RecoverResponse | AdminFailure]:
     """Sends the recovery decision to every frozen member, and then creates the new cluster on the chosen member.
 
-    This step is irreversible, so call it only after `decide_recovery` has allowed it. If the response is lost, the
-    chosen member's status shows whether the recovery succeeded.
+    This step is irreversible, so call it only after `decide_recovery` has allowed it. If the response to
+    `/admin/recover` is lost, the chosen member's status shows whether the recovery succeeded.
     """
     survivor = everybody.judge(()).survivor
     assert survivor is not None, "the recovery decision must have chosen a survivor"

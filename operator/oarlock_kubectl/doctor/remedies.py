@@ -19,7 +19,7 @@ def remedies(seen: ObservedCluster, condition: Condition) -> tuple[str, ...]:
 
 
 def _about(condition: Condition, *reasons: str) -> bool:
-    """Returns True if the condition has one of the reasons.
+    """Returns True if the condition has one of the given `reasons`.
 
     The message is searched too, because a condition with the reason `Stuck` names the underlying reason in its message.
     """

@@ -80,7 +80,8 @@ def _hibernates(seen: ObservedCluster) -> bool:
 def _conditions(seen: ObservedCluster, known: set[str]) -> Iterator[Finding]:
     """Yields a finding for each RaftCluster condition that reports a problem.
 
-    `known` holds the codes of the findings so far. A condition is skipped if one of them explains the same problem.
+    `known` holds the codes of the findings so far. A condition is skipped if one of those findings explains the same
+    problem.
     """
     failed = any(one.type == "Progressing" and one.reason == "ReconcileError" for one in seen.status.conditions)
     for one in seen.status.conditions:

@@ -1,8 +1,8 @@
 """Defines `RaftCluster.spec`, the desired state of a cluster. The field names are a public API and must never change.
 
 The CRD deliberately allows a user to decrease the volume size or change the storage class. A validation rule against
-these changes could make an existing RaftCluster impossible to correct or delete. If the operator cannot carry out the
-change, it reports this in a condition.
+these changes could make an existing RaftCluster impossible to correct or delete. If the operator cannot carry out such
+a change, it reports the problem in a condition.
 """
 
 from __future__ import annotations

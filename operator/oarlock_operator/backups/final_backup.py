@@ -1,8 +1,8 @@
 """Plans the final backup, which is taken before a RaftCluster is deleted (`spec.finalBackup`). This module is pure.
 
-* The RaftCluster has a finalizer only while its spec requires a final backup. While the deletion waits, the operator
-  keeps managing the cluster. A broken or hibernated cluster can therefore still be repaired or resumed, so that the
-  backup can be taken.
+* The RaftCluster has a finalizer only while its spec requires a final backup. While the deletion waits for that
+  backup, the operator keeps managing the cluster. A broken or hibernated cluster can therefore still be repaired or
+  resumed, so that the backup can be taken.
 * The spec may ask for the PVCs to be deleted with the RaftCluster. In that case, the operator waits until the backup
   exists, and only then makes the RaftCluster the owner of the PVCs. After that, it removes the finalizer.
 * If the final backup can no longer be taken, the PVCs are kept regardless of the spec.

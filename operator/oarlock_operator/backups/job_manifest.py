@@ -4,8 +4,9 @@ Each Job runs one Pod with the operator's image and without any Kubernetes permi
 
 * The Pod has none of the labels that Services, PodDisruptionBudgets and StatefulSets use to select members.
 * The Pod can read the cluster's admin token and CA certificate, but no private key.
-* A backup's replacement Pod starts only after the previous Pod has terminated. A Pod on an unreachable Node may still
-  be running. If two Pods ran at the same time, each could delete the files that the other Pod has just verified.
+* A backup's replacement Pod starts only after the previous Pod has terminated, because a Pod on an unreachable Node
+  may still be running. If two Pods ran at the same time, each could delete the files that the other Pod has just
+  verified.
 * Kubernetes deletes a finished Job after a while. If the operator has missed the result, it creates the Job again. The
   new Job then finds the backup that is already stored.
 """
@@ -103,8 +104,8 @@ def _asked(settings: JobSettings | None) -> dict[str, Any]:
 def _settle(made: dict[str, Any], asked: dict[str, Any]) -> None:
     """Applies the Job settings to the manifest in place, and records their hash.
 
-    The operator uses the hash to detect that the settings have changed. If the Job's Pod is rejected or cannot start,
-    the operator then replaces the Job.
+    The operator uses the hash to detect that the settings have changed. After such a change, the operator replaces a
+    Job whose Pod is rejected or cannot start.
     """
     meta, spec = made["spec"]["template"]["metadata"], made["spec"]["template"]["spec"]
     (container,) = spec["containers"]

@@ -9,7 +9,7 @@ from .observed_state import Job, ObservedBackups
 
 
 def stall(view: ObservedBackups, name: str, job: Job | None) -> ConditionValue | None:
-    """Returns the Stalled condition for the Job with this name, or None. `job` is None if it does not exist yet."""
+    """Returns the Stalled condition for the Job with this name, or None. `job` is None until the Job exists."""
     say = partial(ConditionValue, "Stalled")
     if job is None:
         why = view.rejections.get(f"Job/{name}")

@@ -75,7 +75,7 @@ class Backup:
     def new_directory(self) -> str:
         """The directory in which this RaftBackup stores a new backup.
 
-        Its name is unique, even if other clusters write to the same bucket.
+        The directory's name is unique, even if other clusters write to the same bucket.
         """
         return f"{self.spec.cluster.name}/{self.created:%Y%m%dT%H%M%SZ}-{self.uid[:8]}"
 
@@ -99,7 +99,8 @@ class Schedule:
 
         Normally, a match of either field is enough. Earlier releases required both fields to match if one of them
         started with `*`. A schedule that ran under such a release keeps the old rule until spec.schedule changes.
-        Otherwise, an operator upgrade would make backups more frequent, and `keepLast` would delete old backups sooner.
+        Without this exception, an operator upgrade would make backups more frequent, and `keepLast` would delete old
+        backups sooner.
         """
         return bool(self.status.conditions) and self.status.effective_schedule in ("", self.spec.schedule)
 

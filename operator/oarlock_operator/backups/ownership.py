@@ -8,7 +8,8 @@ Backup tools and GitOps tools re-create a RaftBackup without its UID and status,
 * If a RaftBackup has no record, it is either new or an earlier RaftBackup that was re-created from Git. To tell these
   cases apart, the operator first searches the store for a backup with the same name.
 * A re-created RaftBackup owns its stored backup only if it is in the same namespace and Kubernetes cluster as the
-  original RaftBackup. If the ownership is in doubt, the backup is never deleted.
+  original RaftBackup. With the annotation `oarlock.dev/take-over=true`, only the namespace must match. If the ownership
+  is in doubt, the backup is never deleted.
 """
 
 from __future__ import annotations

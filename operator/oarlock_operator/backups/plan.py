@@ -318,7 +318,8 @@ def kept_until(view: ObservedBackups, schedule: Schedule) -> datetime:
     """Returns the time at which the schedule's newest backup was due.
 
     If the schedule has not created a backup yet, the result is the time at which the schedule was created. The function
-    also looks at the existing RaftBackups, because the schedule's status may not show the newest one yet.
+    looks at both the schedule's status and the existing RaftBackups, because the status may not show the newest backup
+    yet.
     """
     told = schedule.status.last_schedule_time
     begun: Iterable[datetime] = (one.at for one in made_by(view, schedule) if one.at is not None)

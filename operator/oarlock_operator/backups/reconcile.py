@@ -1,4 +1,4 @@
-"""Reconciles the backups of one namespace: it reads the objects, takes the next step for each, and writes its status.
+"""Reconciles the backups of one namespace: reads each object, takes its next step, and writes its status.
 
 Invariants:
 * A failure of one object does not block any other object.
@@ -61,8 +61,8 @@ class BackupReconciler:
     async def one_pass(self, *, woken: bool) -> float | None:
         """Reconciles once, and returns the seconds until the next reconcile. Raises KubeError.
 
-        It never returns None, which would stop the loop. The loop must keep running, because a new backup can appear at
-        any time.
+        This method never returns None, because None would stop the reconcile loop. The loop must keep running, because
+        a new backup can appear at any time.
         """
         seen = await observe_backups(self._kube, self._namespace, self._ask, self._wall(), with_jobs=self._jobs_active)
         now, writes, self._pending = self._wall(), self._writes, False
@@ -206,7 +206,7 @@ class BackupReconciler:
             self._writes += 1
 
     async def _tell(self, manifest: Manifest, manager: str = names.STATUS_MANAGER) -> bool:
-        """Writes a status. Returns False if the write failed or is waiting for its retry."""
+        """Writes a status. Returns False if the write failed, or was skipped because it is still in backoff."""
         key = (manager, manifest["metadata"]["uid"])
         if not self._retries.begin(key, "", self._wall()):
             self._pending = True

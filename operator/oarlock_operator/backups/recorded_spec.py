@@ -33,7 +33,7 @@ _MACHINE = "OARLOCK_MACHINE"
 def record(spec: Spec) -> dict[str, Any]:
     """Returns the fields of a RaftCluster's spec that a backup's manifest records.
 
-    Literal `env` values are omitted, because they may be passwords. Only the value of OARLOCK_MACHINE is kept.
+    Literal `env` values are omitted, because they may be passwords. The only exception is OARLOCK_MACHINE.
     """
     whole = spec.model_dump(mode="json", by_alias=True, exclude_none=True)
     kept = {field: whole[field] for field in FIELDS if field in whole}
