@@ -66,7 +66,7 @@ async def run(names: Sequence[str], servers: Mapping[str, Make], plan: Plan, fil
         if file:
             STORED.write_bytes(msgspec.json.encode(published))
             page.replace_table(file, MARKER, section(about, published, list(servers)))
-    print(f"\n{table(results, list(servers))}")
+    print(f"\n{table(results, list(servers), targets=True)}")
     return all(verdict(WORKLOADS[name], result)[1] is not False for name, result in results.items())
 
 

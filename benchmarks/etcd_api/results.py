@@ -47,7 +47,8 @@ def figure(kind: Kind, samples: Sequence[Sample]) -> str:
     return f"{a_second(value)} (p99 {milliseconds(latency)})" if latency else a_second(value)
 
 
-def table(results: Mapping[str, Result], servers: Sequence[str]) -> str:
+def table(results: Mapping[str, Result], servers: Sequence[str], *, targets: bool = False) -> str:
+    """Formats the results. The terminal output has columns for the `targets`, but the page does not."""
     rows = []
     for name, workload in WORKLOADS.items():
         if (result := results.get(name)) is None:
@@ -56,10 +57,10 @@ def table(results: Mapping[str, Result], servers: Sequence[str]) -> str:
         figures = [figure(workload.kind, result.samples.get(server, ())) for server in servers]
         rounds = min(map(len, result.samples.values()), default=0)
         target = "Passes" if workload.kind is Kind.CHECK else str(workload.target or "")
-        rows.append(
-            [workload.title, *figures, str(rounds), ratio, target, {True: "Yes", False: "**No**", None: ""}[met]]
-        )
-    return markdown(["Workload", *servers, "Rounds", "Ratio", "Target", "Met"], rows)
+        cells = [workload.title, *figures, str(rounds), ratio]
+        rows.append([*cells, target, {True: "Yes", False: "**No**", None: ""}[met]] if targets else cells)
+    header = ["Workload", *servers, "Rounds", "Ratio"]
+    return markdown([*header, "Target", "Met"] if targets else header, rows)
 
 
 def section(about: str, results: Mapping[str, Result], servers: Sequence[str]) -> str:

@@ -16,7 +16,7 @@ CHECK = "PASS: Throughput is 998 writes/s\nPASS: Slowest request took 0.125000s\
 
 def cells(name: str, result: Result) -> list[str]:
     """Returns the cells of a row after its title."""
-    return [cell.strip() for cell in table({name: result}, SERVERS).splitlines()[-1].split("|")[2:-1]]
+    return [cell.strip() for cell in table({name: result}, SERVERS, targets=True).splitlines()[-1].split("|")[2:-1]]
 
 
 def one_round(*values: float) -> Result:
@@ -56,6 +56,12 @@ def test_duration_is_compared_with_the_shortest_duration_of_etcd() -> None:
 def test_check_meets_its_target_only_if_oarlock_passes() -> None:
     result = Result({"Oarlock": [Sample(998, 750, passed=False)], "etcd 3.6": [Sample(999, 20)]})
     assert cells("check", result)[-2:] == ["Passes", "**No**"]
+
+
+def test_page_shows_the_ratio_but_not_the_target() -> None:
+    text = section("facts", {"put": one_round(280, 200, 100)}, SERVERS)
+    assert "| 280/s | 200/s | 100/s | 1 | 1.40x |\n" in text
+    assert "Target" not in text
 
 
 def test_page_names_rows_that_are_missing_or_from_a_separate_run() -> None:
