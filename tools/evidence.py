@@ -30,7 +30,8 @@ Each result applies only to the commit that it names. `git log COMMIT..` lists w
 * **alerts** causes a real fault for each alert, waits until the alert fires, and follows the runbook until it clears.
 * **etcd** runs the test suites of etcd and Kubernetes against Oarlock, compares Oarlock with a real etcd, and runs
   Patroni, CoreDNS and the client libraries for Java and Node.js.
-* **kubernetes** runs Kubernetes with Oarlock as its store: under faults, through a migration, and for an hour.
+* **kubernetes** runs Kubernetes with Oarlock as its store. It includes Kubernetes' integration tests, fault
+  injection, a migration from etcd, and a load test of one hour.
 * **mutants** introduces known bugs into the sources, one at a time, and checks that the tests detect each of them.
 * **soak** runs complete clusters in the simulator, with new random faults in each run.
 

@@ -205,7 +205,10 @@ def client_port_context(authorities: bytes | None = None) -> ssl.SSLContext:
 
 
 def client_context(authorities: bytes) -> ssl.SSLContext:
-    """Returns a context that trusts only the CAs in `authorities`, which is canonical PEM. Raises OSError."""
+    """Returns a context that trusts only the given CAs. Raises OSError.
+
+    `authorities` must be in the normalized PEM form that `pem.certificates` returns.
+    """
     context = _configured(ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT))
     _trust(context, authorities)
     return context

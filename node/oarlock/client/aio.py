@@ -366,7 +366,7 @@ class AsyncClient:
 
 
 class Transaction:
-    """A transaction's view of the store. `AsyncClient.transaction` passes it to the function that it decorates.
+    """A transaction's view of the store. A function decorated with `AsyncClient.transaction` receives this view.
 
     It works like a dictionary of strings, and its reads see the transaction's own writes:
 

@@ -88,8 +88,8 @@ def _drop_closed_loops(pools: Pools[httpx.AsyncClient]) -> None:
 async def cancellable(call: Awaitable[T]) -> T:
     """Awaits an httpx call, and makes sure that a cancellation of this task is not lost.
 
-    httpx uses anyio, which sometimes cancels the task itself. If our caller cancels the task at the same moment, anyio
-    swallows that cancellation too. This function raises the swallowed cancellation again.
+    httpx uses anyio, which sometimes cancels the task and then catches its own cancellation. If the caller cancels the
+    task at the same moment, anyio also swallows the caller's cancellation. This function raises it again.
     """
     task = asyncio.current_task()
     before = task.cancelling() if task else 0

@@ -355,7 +355,7 @@ class Client:
 
 
 class Transaction:
-    """A transaction's view of the store. `Client.transaction` passes it to the function that it decorates.
+    """A transaction's view of the store. A function decorated with `Client.transaction` receives this view.
 
     It works like a dictionary of strings, and its reads see the transaction's own writes:
 

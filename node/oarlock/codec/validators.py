@@ -1,6 +1,6 @@
 """Validates arguments against the `Annotated` metadata of pydantic and `annotated_types`. Stored rows are not checked.
 
-This module imports pydantic, so it is imported only if a declared type has such metadata.
+This module is loaded only if a declared type has such metadata, so that other programs need not import pydantic.
 """
 
 from __future__ import annotations

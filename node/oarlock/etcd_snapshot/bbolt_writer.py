@@ -113,8 +113,8 @@ class _Level:
     def add(self, child: _Child) -> list[_Child]:
         """Adds a page that has no parent yet.
 
-        Once there are enough such pages to fill a branch page, this method removes them from the level and returns
-        them. Until then, it returns an empty list.
+        Once there are enough such pages to fill a branch page, this method removes them from this level of the tree
+        and returns them. Until then, it returns an empty list.
 
         The last few pages stay in the level. They ensure that the next branch page has at least the minimum number of
         children.

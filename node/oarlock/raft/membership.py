@@ -1,4 +1,4 @@
-"""Implements membership changes, one at a time. Any change to the voters uses joint consensus (thesis 4).
+"""Implements membership changes, one at a time. Any change to the voters uses joint consensus (thesis 4.3).
 
     old ──append──> joint (majorities of old and new) ──committed──> final (majority of new) ──committed──> done
                       │ active when appended, rolled back when truncated

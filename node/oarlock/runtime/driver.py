@@ -5,7 +5,7 @@ iteration. It then sends the resulting messages, writes to the log and applies c
 
 Invariants:
 * The member's clock is `Host.monotonic`, because the event loop's clock has only millisecond resolution.
-* The member's state changes only on the event loop, either in an iteration or in a call that schedules an iteration.
+* The member's state changes only on the event loop, either in a driver iteration or in a call that schedules one.
 * Nothing in this module blocks.
 * Once `halted` is set, nothing is written, sent or applied.
 """

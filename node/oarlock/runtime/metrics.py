@@ -1,6 +1,6 @@
 """Holds a member's metrics as plain integers and fixed-bucket histograms, which are read on each scrape.
 
-* Recording a value needs no allocation, lock or metrics library. It is only `x.count += 1` or `h.observe(seconds)`.
+* Recording a value needs no allocation, lock or metrics library. One statement, such as `x.count += 1`, is enough.
 * Only the event loop updates the metrics. `wal_fsync` and the snapshot figures describe work in other threads, but the
   event loop records them when it receives the results.
 * The number of buckets and counters is fixed, so no client can increase it. See safety rule 33 (bounded resources).

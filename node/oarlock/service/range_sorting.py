@@ -55,7 +55,7 @@ class SortedItems:
             self._add_run(best, size_bytes)
 
     async def pages(self) -> AsyncIterator[Sequence[KeyValue]]:
-        """Yields the items in order. A page is never empty, and its keys and values are limited to about PAGE_BYTES."""
+        """Yields the items in order. A page is never empty, and its total size is limited to about PAGE_BYTES."""
         merged = islice(heapq.merge(*self._runs, key=self._field, reverse=self._descending), self._limit or None)
         while True:
             await self._reader.pause()

@@ -158,7 +158,7 @@ class ChangeSignal:
 
 
 class RevisionSlice:
-    """A chunk of the changes of one revision, for a revision whose events are sent in several pieces.
+    """One chunk of a revision whose changes are sent in several chunks.
 
     A sub-revision is the position of a change within its revision. The chunk starts after the sub-revision `after`,
     which is -1 for the first chunk. It extends at most to the sub-revision `last`. `more` is True if further changes up

@@ -35,7 +35,7 @@ class Declarations(NamedTuple):
 
 
 class Replayed(NamedTuple):
-    """The tables, values and commands that release 0.2.0 would find in a class.
+    """The subset of a class's tables, values and commands that Oarlock 0.2.0 recognized.
 
     That release looked only at the class itself and at its first `Machine` base. Log entries from before cluster
     version 3 are replayed with only these declarations.

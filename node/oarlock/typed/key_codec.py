@@ -314,7 +314,7 @@ def _restorer(declared: Any) -> Callable[[Any], Any] | None:
 
 
 def _union_restorer(alternatives: tuple[Any, ...], restorers: list[Callable[[Any], Any]]) -> Callable[[Any], Any]:
-    """Returns a function that converts a key to the first type in a union that represents the key exactly."""
+    """Returns a function that converts a key to the union's first type that can represent the key exactly."""
     checks = [checker(one) for one in alternatives]
 
     def restore(key: Any) -> Any:

@@ -100,7 +100,7 @@ class Table(MutableMapping[K, V]):
         return self._keys(reverse=True)
 
     def _reject_in_old_call(self, message: str) -> None:
-        """Raises TypeError if this call must behave as it did in release 0.2.0.
+        """Raises TypeError if the running command is limited to the features of release 0.2.0.
 
         This method is called by the table operations that did not exist in release 0.2.0. A command from before cluster
         version 3 that used such an operation failed on that release. When the command is replayed, it must fail with

@@ -39,8 +39,9 @@ def open_console(
 ) -> None:
     """Open a cluster's web console through a forwarded port, until you press Ctrl-C.
 
-    The command prints a URL on 127.0.0.1. If the cluster uses TLS, the command verifies the member's certificate, so
-    the browser does not need the cluster's CA. If the member stops, the command connects to another member.
+    The command prints a URL on 127.0.0.1. If the cluster uses TLS, the command itself makes the TLS connection and
+    verifies the member's certificate, so the browser does not need the cluster's CA. If the member stops, the command
+    connects to another member.
 
     Examples:
 

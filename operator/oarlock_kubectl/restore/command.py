@@ -183,7 +183,7 @@ def begins(cluster: Manifest, wanted: Mapping[str, Any]) -> bool:
 
 
 def _covers(there: Any, wanted: Any) -> bool:
-    """Returns True if the value `there` matches `wanted`, ignoring extra fields such as added defaults."""
+    """Returns True if the actual value (`there`) matches `wanted`, ignoring extra fields such as added defaults."""
     if isinstance(wanted, Mapping):
         return isinstance(there, Mapping) and all(_covers(there.get(key), value) for key, value in wanted.items())
     return bool(there == wanted)

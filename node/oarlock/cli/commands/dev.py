@@ -56,8 +56,8 @@ def dev(
             min=1,
             max=65_000,
             help="Client port of the first member. Its peer port and metrics port are the next two port numbers. The"
-            " ports of each further member are 10 higher. The web console uses this port plus 9, or any free port if"
-            " that port is taken.",
+            " ports of each additional member are 10 higher than those of the previous member. The web console uses"
+            " this port plus 9, or any free port if that port is taken.",
         ),
     ] = 2379,
     machine: Annotated[

@@ -206,7 +206,7 @@ class ExecutionCoordinator:
 
         Cluster time updates and wake-ups for waiting commands may have been lost while the streams were closed.
         If `peer` is the leader, this member therefore retries all its waiting commands. If this member is the leader,
-        it tells `peer` to retry them. This member also sends its cluster time again.
+        it tells `peer` to retry the peer's own waiting commands. This member also sends its cluster time again.
         """
         replica = self._owner.replica
         if peer == replica.core.leader:

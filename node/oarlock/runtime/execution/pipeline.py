@@ -221,7 +221,7 @@ class Pipeline:
                 self._unconfirmed.pop()
 
     def _conclude(self, one: Unconfirmed) -> bool:
-        """Finishes executed commands that need no log entry. Returns False if they must keep waiting.
+        """Finishes executed commands that need no log entry. Returns False if their results cannot be delivered yet.
 
         The results are delivered once a quorum has confirmed that this member is still the leader, and the entries of
         the commands that ran earlier have been applied. If the confirmation failed, or an earlier entry did not take

@@ -190,9 +190,9 @@ class PeerReports:
     def _tell_compared(self, report: Report, now: float) -> None:
         """Tells the sender of `report` whether the state hashes of all members match.
 
-        The leader replies only if `report.asks` is set. If the leader has found no mismatch between any two members, it
-        replies only if it can also check the sender's state. For that check, the leader needs its own hash for at least
-        one log index in the report.
+        The leader replies only if `report.asks` is set. It can confirm a match only after it has compared the sender's
+        state with its own, which requires its own hash for at least one log index in the report. Without such a hash,
+        the leader replies only to report a known mismatch.
         """
         core = self._core
         if core.role is not Role.LEADER:

@@ -298,7 +298,7 @@ class Proposals:
     def _decide_executed(self, batch: list[PendingWrite], results: Sequence[Result]) -> None:
         """Returns the results of an applied entry to the waiting clients, and requeues the writes that conflicted.
 
-        The leader executes these writes before it appends them to the log. A write conflicts if the leader executed it
+        The leader executed all writes in `batch` before it logged them. A write conflicts if the leader executed it
         on an outdated state. A conflicting write has no effect. A conflict is detected only when the entry is applied
         (safety rule 40, execution on the leader).
         """

@@ -3,8 +3,9 @@
 The older snapshot is needed only if the newer snapshot is damaged.
 
 All other snapshot work takes priority over compression. If compression fails, the only effect is that no space is
-saved. The member does not count the saved space as free. It reserves that space, so that the next snapshot fits even if
-the disk fills up. See safety rules 5 (disk failures and full disks) and 19 (snapshot retention).
+saved. If it succeeds, the member does not count the saved space as free. It reserves that space, so that the next
+snapshot fits even if the disk fills up. See safety rules 5 (disk failures and full disks) and 19 (snapshot
+retention).
 """
 
 from __future__ import annotations

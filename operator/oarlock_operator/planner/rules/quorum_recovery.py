@@ -9,7 +9,7 @@ docs/development/safety-rules.md.
 
 The request is the annotation `oarlock.dev/recover` with the UID of this RaftCluster. A request is carried out only
 once, and its outcome stays in `status.recovery` until the annotation is removed. Before the operator freezes the
-members, it checks the member at every Pod ordinal. Each member must either respond or have permanently lost its disk.
+members, it checks the member of each Pod ordinal. Each member must either respond or have permanently lost its disk.
 
 The same request is also used to detach a copied cluster from its original, and to let the operator manage a cluster on
 restored volumes (see `wait_for_detach.py`).
