@@ -90,7 +90,9 @@ async def test_console_works_with_tls_and_authentication_while_pods_are_replaced
         await replace_the_leader(page, cluster, forwarding)
         await replace_the_forwarded_pod(page, cluster, forwarding)
         await edit_greeting(page, "edited", "edited again")
-    assert shell.check(f"{in_pod}$({READ_TOKEN}) oarlock get app/greeting").strip() == "edited again"
+    # Cluster DNS may still return the address of a replaced Pod, so this command does not use the Pod's name.
+    local_get = "OARLOCK_ENDPOINTS=https://localhost:2379 oarlock get app/greeting"
+    assert shell.check(f"{in_pod}$({READ_TOKEN}) {local_get}").strip() == "edited again"
 
 
 async def sign_in_after_a_wrong_token(console: Console, url: str, token: str) -> None:
