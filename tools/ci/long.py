@@ -53,6 +53,7 @@ KUBERNETES = {  # Each of these files tests a Kubernetes whose store is Oarlock.
     "one hour": "tests/etcd/kubernetes/soak.py",
 }
 KUBERNETES_PACKAGES = tiers.ROOT / "tests/etcd/kubernetes/integration.toml"
+PERMISSIONS_CHECK = "rights"  # This step reads the audit logs of all e2e scenarios, and is not counted as one of them.
 IN_BACKGROUND = ("one hour",)  # These scenarios mostly wait, so they run while the others do.
 PARTS = ("e2e", "chaos", "alerts", "etcd", "kubernetes", "mutants", "soak")
 ETCD_WORKERS = str(2 * int(tiers.CORES))  # With more, the tests that have tight time limits lack processor time.
@@ -63,7 +64,7 @@ def scenarios(part: str, hours: float, earlier: Mapping[str, Result]) -> Scenari
     if part == "e2e":
         tested = {name: partial(pytest, part, name, *chosen, **rotation.SLOW_DNS) for name, chosen in E2E.items()}
         built = {"cert-manager": partial(after_build, "tools.kube.cert_manager", tested["cert-manager"])}
-        return {**tested, **built, "rights": rights}  # The last one reads the audit logs of all others.
+        return {**tested, **built, PERMISSIONS_CHECK: rights}
     if part == "chaos":
         return {name: partial(pytest, part, name, f"tests/chaos/test_{name}.py") for name in CHAOS}
     if part == "alerts":
@@ -157,7 +158,8 @@ def summed(results: Mapping[str, Result]) -> str:
             repeated.setdefault(result["repeated_on"][:12], []).extend(f'"{part}"' for part in parts)
     for commit, names in repeated.items():
         figures += f"; {', '.join(names)} failed at first, and passed on `{commit}` after a fix"
-    for commit, count in Counter(result["ran_on"][:12] for result in results.values() if "ran_on" in result).items():
+    later = [result["ran_on"] for name, result in results.items() if "ran_on" in result and name != PERMISSIONS_CHECK]
+    for commit, count in Counter(commit[:12] for commit in later).items():
         figures += f"; {count} of the scenarios ran on `{commit}`"
     if failed := [name for name, result in results.items() if not result["passed"]]:
         figures += f"; failed: {', '.join(failed)}"
