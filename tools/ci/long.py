@@ -76,7 +76,7 @@ def scenarios(part: str, hours: float, earlier: Mapping[str, Result]) -> Scenari
     if part == "kubernetes":
         return {name: partial(kubernetes, name, *chosen) for name, chosen in kubernetes_scenarios().items()}
     if part == "mutants":
-        return {"every mutant": partial(mutants, earlier.get("every mutant", {}))}
+        return {group: partial(mutants, names, earlier.get(group, {})) for group, names in mutant_groups().items()}
     return {f"hour {n + 1}": partial(soak, min(1.0, hours - n)) for n in range(math.ceil(hours))}
 
 
@@ -276,10 +276,18 @@ def kubernetes(name: str, *arguments: str) -> Result:
     return {**result, "counts": {"tests passed": len(result["tests"])}, "pauses": []}
 
 
-def mutants(earlier: Result) -> Result:
-    """Runs every mutant, or only those that survived the `earlier` run. The last line of the output has the counts."""
+def mutant_groups() -> dict[str, list[str]]:
+    """Returns the names of the mutants in each scenario. An interrupted run has to repeat only one of these groups."""
+    from tests.mutants.catalog import FEATURES, PACKAGES, bugs_of
+
+    files = {**{package: (package,) for package in PACKAGES}, "features": FEATURES}
+    return {group: [bug.name for file in files[group] for bug in bugs_of(file)] for group in files}
+
+
+def mutants(group: list[str], earlier: Result) -> Result:
+    """Runs a group, or only its mutants that survived the `earlier` run. The last line of the output has the counts."""
     began, last, survivors, names = time.monotonic(), "", [], earlier.get("survivors", [])
-    command = [sys.executable, "-m", "tests.mutants", *names]
+    command = [sys.executable, "-m", "tests.mutants", *(names or group)]
     process = subprocess.Popen(command, cwd=tiers.ROOT, stdout=subprocess.PIPE, text=True)
     assert process.stdout is not None
     for last in process.stdout:

@@ -8,6 +8,7 @@ import threading
 
 import pytest
 from tests.alerts.scenarios import ELSEWHERE
+from tests.mutants.catalog import bugs
 from tools import evidence, guarantees
 from tools.ci import long
 
@@ -100,6 +101,11 @@ def test_failed_scenarios_are_repeated_only_on_a_later_commit(tmp_path: pathlib.
     assert not long.run(outcomes(a=True, c=False), "third", progress, fixed=True)["c"]["passed"]
     results = long.run(outcomes(a=True, c=True, d=True, rights=True), "third", progress, fixed=True)
     assert long.summed(results).endswith("; 2 of the scenarios ran on `third`; failed: c")
+
+
+def test_every_mutant_is_in_exactly_one_scenario() -> None:
+    grouped = [name for group in long.mutant_groups().values() for name in group]
+    assert sorted(grouped) == sorted(bug.name for bug in bugs())
 
 
 def test_every_alert_is_fired_by_a_fault_or_by_a_test_elsewhere() -> None:
