@@ -41,7 +41,7 @@ steps = st.one_of(
     st.tuples(st.just("batch"), st.lists(commands, min_size=1, max_size=6)),
     st.tuples(st.just("sweep"), st.integers(1, 5)),
     st.tuples(st.just("reopen")),
-    st.tuples(st.just("forget")),  # all that may be: nothing is left of a key that was deleted last
+    st.tuples(st.just("forget")),  # Compacts at the current revision, and sweeps.
 )
 
 

@@ -79,3 +79,4 @@ def test_a_member_that_is_low_on_space_deletes_only_numerous_tombstones(kv: Driv
         with kv.environment.reader() as trees:
             assert trees.txn.stat(trees.named[REVISIONS])["entries"] == expected
             assert history.compact_revision(trees) == (count + 1 if expected else count + 2)
+    assert kv.commands(encode_put(b"k", b""))[0].revision == count + 2, "the revision must not depend on the history"
