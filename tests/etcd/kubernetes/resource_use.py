@@ -6,12 +6,12 @@ import contextlib
 import re
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from statistics import fmean
+from statistics import fmean, quantiles
 
 from tests.support.process_cluster import MemberProcess
 
 MIB = 1 << 20
-ALLOWED_GROWTH = 1.1  # A quantity that grows steadily from zero reaches 1.67.
+ALLOWED_GROWTH = 1.1  # A quantity that grows steadily from zero reaches 1.5 or more.
 MIN_SAMPLES = 30
 
 Sample = Mapping[str, int]  # The size in bytes of each measured quantity.
@@ -30,26 +30,36 @@ def sample(member: MemberProcess) -> Sample:
     }
 
 
-def means(samples: Sequence[Sample]) -> dict[str, tuple[float, ...]]:
-    """Returns each quantity's mean in each third of the run.
+def level(quantity: str, sizes: Sequence[int]) -> float:
+    """Returns the 90th percentile for memory, and the mean for a size on disk.
 
     Maxima are not comparable, because a sample only sometimes falls into the seconds in which a snapshot is written.
+    Means of memory are not comparable either. A snapshot frees the log entries in memory, but the allocator only
+    sometimes returns that memory to the operating system. A percentile of a size on disk jumps by a whole log segment.
     """
+    return quantiles(sizes, n=10, method="inclusive")[-1] if quantity == "memory" else fmean(sizes)
+
+
+def levels(samples: Sequence[Sample]) -> dict[str, tuple[float, ...]]:
+    """Returns each quantity's level in each third of the run."""
     if len(samples) < MIN_SAMPLES:
         raise ValueError(f"a trend needs at least {MIN_SAMPLES} samples, but there are {len(samples)}")
     thirds = [samples[len(samples) * n // 3 : len(samples) * (n + 1) // 3] for n in range(3)]
-    return {quantity: tuple(fmean(one[quantity] for one in third) for third in thirds) for quantity in samples[0]}
+    return {
+        quantity: tuple(level(quantity, [one[quantity] for one in third]) for third in thirds)
+        for quantity in samples[0]
+    }
 
 
 def still_growing(samples: Sequence[Sample]) -> list[str]:
-    """Returns the quantities whose mean grew too much from the second third to the last. The first is the warm-up."""
-    return [quantity for quantity, (_, second, last) in means(samples).items() if last > second * ALLOWED_GROWTH]
+    """Returns the quantities that grew too much from the second third to the last. The first is the warm-up."""
+    return [quantity for quantity, (_, second, last) in levels(samples).items() if last > second * ALLOWED_GROWTH]
 
 
 def describe(samples: Sequence[Sample]) -> str:
     return "; ".join(
-        f"{quantity} {', '.join(f'{mean / MIB:.0f}' for mean in three)} MiB"
-        for quantity, three in means(samples).items()
+        f"{quantity} {', '.join(f'{size / MIB:.0f}' for size in three)} MiB"
+        for quantity, three in levels(samples).items()
     )
 
 

@@ -64,7 +64,7 @@ async def _soak(root: Path, seconds: float, count: int, *flags: str) -> dict[str
                     )
         load.cancel()
         revision = (await client.get(CONFIG_MAPS, params={"limit": 1})).json()["metadata"]["resourceVersion"]
-        print(f"\nThe store reached revision {revision}. These are the means in each third of the run:")
+        print(f"\nThe store reached revision {revision}. These are the levels in each third of the run:")
         print(*(f"{name}: {resource_use.describe(series)}" for name, series in samples.items()), sep="\n")
         print(f"{len(failures)} rounds failed.", *failures, sep="\n")
         rounds = seconds / ROUND_SECONDS

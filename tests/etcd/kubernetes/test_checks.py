@@ -16,6 +16,7 @@ from tests.etcd.kubernetes.resource_use import still_growing
         pytest.param(lambda minute: min(minute, 15) * 10, False, id="warm-up"),
         pytest.param(lambda minute: 100 + minute % 7 * 20, False, id="sawtooth"),
         pytest.param(lambda minute: 130 if minute == 50 else 100, False, id="brief-spike"),
+        pytest.param(lambda minute: 100 + minute % 7 * 10 if minute < 40 else 160, False, id="freed-memory-is-kept"),
         pytest.param(lambda minute: minute, True, id="steady-growth"),
         pytest.param(lambda minute: 100 + minute % 7 * 20 + minute * 3, True, id="sawtooth-with-a-leak"),
         pytest.param(lambda minute: 100 if minute < 55 else 150, True, id="late-step"),
