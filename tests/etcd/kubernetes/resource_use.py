@@ -34,8 +34,8 @@ def level(quantity: str, sizes: Sequence[int]) -> float:
     """Returns the 90th percentile for memory, and the mean for a size on disk.
 
     Maxima are not comparable, because a sample only sometimes falls into the seconds in which a snapshot is written.
-    Means of memory are not comparable either. A snapshot frees the log entries in memory, but the allocator only
-    sometimes returns that memory to the operating system. A percentile of a size on disk jumps by a whole log segment.
+    The mean of memory use varies too much, because the allocator only sometimes returns the memory that a snapshot
+    frees to the operating system. On disk, the mean is steadier, because a percentile jumps by a whole log segment.
     """
     return quantiles(sizes, n=10, method="inclusive")[-1] if quantity == "memory" else fmean(sizes)
 

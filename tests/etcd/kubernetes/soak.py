@@ -64,7 +64,8 @@ async def _soak(root: Path, seconds: float, count: int, *flags: str) -> dict[str
                     )
         load.cancel()
         revision = (await client.get(CONFIG_MAPS, params={"limit": 1})).json()["metadata"]["resourceVersion"]
-        print(f"\nThe store reached revision {revision}. These are the levels in each third of the run:")
+        print(f"\nThe store reached revision {revision}.")
+        print("For each third of the run, these are the 90th percentile of memory use and the mean sizes on disk:")
         print(*(f"{name}: {resource_use.describe(series)}" for name, series in samples.items()), sep="\n")
         print(f"{len(failures)} rounds failed.", *failures, sep="\n")
         rounds = seconds / ROUND_SECONDS
