@@ -36,6 +36,15 @@ class State(StrEnum):
     DRAINING = "Draining"  # The member is shutting down. It transfers leadership and accepts no new writes.
 
 
+class Drain(StrEnum):
+    """How far a member has progressed in moving its clients to other members. It still participates in Raft."""
+
+    NONE = "none"
+    ANNOUNCED = "announced"  # The readiness probe fails, but the member still serves all clients.
+    DRAINING = "draining"  # The member is sending its clients away, and refuses new gRPC connections.
+    DRAINED = "drained"  # The calls of those clients have ended.
+
+
 class Role(StrEnum):
     FOLLOWER = "follower"
     PRE_CANDIDATE = "pre-candidate"
@@ -127,6 +136,16 @@ class ConfigurationRequest(_Request):
 
 class ConfigurationResponse(_Answer):
     id: str  # The ID of the final configuration, which is committed.
+
+
+class DrainRequest(_Request):
+    node_id: str  # The request is rejected if the member has a different node ID.
+    delay_seconds: Annotated[float, Field(ge=0, le=600)] = 0  # The time for load balancers to notice the failing probe.
+    ttl_seconds: Annotated[float, Field(ge=0, le=3600)] = 60  # The drain ends unless it is renewed within this time.
+
+
+class DrainResponse(_Answer):
+    drain: Drain
 
 
 class TransferRequest(_Request):
@@ -353,6 +372,7 @@ class StatusResponse(_Answer):
     # The node IDs of recently rejected peers. Each was a second process with a member's node ID, or in another scope.
     duplicates: list[str] = []
     activity: ActivityModel | None = None  # None if the member has not read its log, or runs an older version.
+    drain: Drain | None = None  # None if the member runs an older version, which cannot be drained.
 
     def peer_urls(self) -> list[tuple[str, str]]:
         """Returns the node ID and peer URL of each configured member that a tool may contact.
