@@ -44,6 +44,7 @@ class Call:
     lines: list[Any] = field(default_factory=list)
     paused: bool = False
     on_drained: Callable[[], None] = lambda: None
+    disconnect: Callable[[], object] = lambda: None  # closes the client's connection
 
     @property
     def status(self) -> int | None:
@@ -169,6 +170,7 @@ class Cluster:
         content = b"" if body is None else body if isinstance(body, bytes) else msgspec.json.encode(body)
         exchange = Exchange(member, Request(method, target, pairs, (content,)), call.respond, call)
         member.loop.call_soon(exchange.begin, member.api)
+        call.disconnect = lambda: member.loop.call_soon(exchange.leave)
         return call
 
     def finish(self, call: Call, seconds: float = 30.0) -> Call:

@@ -93,7 +93,7 @@ class Locks:
                 held_at = await self._wait(request, entry, entered, client, deadline, return_at, context.caller)
             except (Disconnected, RequestError, DeadlineExceeded) as error:
                 if not may_come_back:
-                    await self._abandon(Leave(request.name, entry.token, entered))
+                    await self._abandon(request.name, entry, entered)
                 if isinstance(error, RequestError) and not isinstance(error, ServiceError):
                     # The command that created the queue entry has been applied.
                     raise error.with_unknown_outcome() from None
@@ -202,8 +202,16 @@ class Locks:
             log.debug("place_not_kept", why=repr(error))
             return None
 
-    async def _abandon(self, leave: Leave) -> None:
-        """Tries to remove a queue entry. If that fails, the entry expires later."""
+    async def _abandon(self, name: bytes, entry: QueueEntry, entered: int) -> None:
+        """Tries to remove the queue entry of a request that ended without the lock. If that fails, it expires later.
+
+        `entered` is the revision at which this request wrote the entry. The entry must stay if another request may have
+        acquired the lock with it, possibly on another member. The command checks both cases when it is applied:
+        * A later request has written the entry again, so the entry no longer has the revision `entered`.
+        * An earlier request created the entry, and the entry is first in the queue.
+        """
+        is_repeat = entry.token != entered  # The token is the revision at which the entry was created.
+        leave = Leave(name, entry.token, entered, waits=is_repeat)
         try:
             await asyncio.shield(self._propose(leave))
         except (RequestError, DeadlineExceeded) as error:
