@@ -1,6 +1,7 @@
 """The released versions: commits whose data, members and objects every later version must get on with.
 
-A release is added here, at the end; whatever test needs a former version takes it from here.
+Add each new release at the end of `RELEASED`. A test that depends on the behavior of one release must name that
+release instead of `NEWEST`.
 """
 
 from __future__ import annotations
@@ -13,7 +14,8 @@ import sys
 import pytest
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
-RELEASED = ("bc21fff", "4ac693a", "9ec53cf", "c3a9aec")
+V0_2_0, V0_3_0 = "c3a9aec", "1fb3915a"
+RELEASED = ("bc21fff", "4ac693a", "9ec53cf", V0_2_0, V0_3_0)
 NEWEST = RELEASED[-1]
 
 

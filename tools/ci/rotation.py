@@ -55,7 +55,8 @@ SCENARIOS = {
     "backup records": ("tests/e2e/scenarios/backup_records.py",),
     "bucket": ("tests/e2e/scenarios/restore_from_store.py",),
     "downgrades": ("tests/e2e/scenarios/downgrades.py",),
-    "upgrades": ("tests/e2e/scenarios/upgrades.py",),
+    "upgrades": ("tests/e2e/scenarios/upgrades.py", "-k", "not from-0.2.0"),
+    "upgrades from 0.2.0": ("tests/e2e/scenarios/upgrades.py", "-k", "from-0.2.0"),
 }
 
 

@@ -16,7 +16,7 @@ from tests.e2e.raftcluster import RaftCluster, manifest
 from tests.e2e.scenarios.downgrades import load
 from tests.e2e.shell import Shell
 from tests.e2e.velero_imitation import DATA, EVERYTHING, back_up, restore
-from tests.support.releases import NEWEST
+from tests.support.releases import V0_2_0
 
 TLS = {"mode": "Permissive"}  # The members use TLS among themselves, and the load may use plain HTTP.
 KEYS = 20
@@ -74,7 +74,7 @@ async def test_a_copy_under_load_leaves_the_original_intact(
     kube, shell = installed, Shell(installed, tmp_path)
     spec = {}
     if case != "today":
-        spec["image"] = f"oarlock/node:{await asyncio.to_thread(load, kube, NEWEST, tmp_path / 'old', 'node')}"
+        spec["image"] = f"oarlock/node:{await asyncio.to_thread(load, kube, V0_2_0, tmp_path / 'old', 'node')}"
     prod = await asyncio.to_thread(with_keys, kube, namespace, **spec)
     copy = RaftCluster(kube, "db", f"{namespace}-copy")
     before = prod.get()["status"]

@@ -1,4 +1,4 @@
-"""The newest release becomes this version under load: definition, operator and members; by kubectl, and by Helm."""
+"""A release becomes this version under load: definition, operator and members; by kubectl, and by Helm."""
 
 from __future__ import annotations
 
@@ -18,48 +18,53 @@ from tests.e2e.raftcluster import Found
 from tests.e2e.scenarios.downgrades import load
 from tests.e2e.scenarios.helm import Helm
 from tests.e2e.scenarios.rolling_update import images, rolled
-from tests.support.releases import NEWEST
+from tests.support.releases import NEWEST, V0_2_0
 
 NOW = IMAGES["node"].rpartition(":")[2]
 RELEASE = "oarlock-operator"  # Helm's, and the Deployment's name either way
 
 
+@pytest.fixture(scope="module", params=[V0_2_0, NEWEST], ids=["from-0.2.0", "from-newest"])
+def release(request: pytest.FixtureRequest) -> str:
+    return str(request.param)
+
+
 @pytest.fixture(scope="module")
-def former(installed: Kubernetes, tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """Sources of the newest release, whose images are on every node, with its commit as their tag."""
+def former(installed: Kubernetes, release: str, tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """Sources of the release, whose images are on every node, with its commit as their tag."""
     place = tmp_path_factory.mktemp("former")
-    load(installed, NEWEST, place, *IMAGES)
+    load(installed, release, place, *IMAGES)
     return place
 
 
 @dataclass(frozen=True)
 class Way:
-    """How people install the newest release, and upgrade it to these sources."""
+    """How people install the release, and upgrade it to these sources."""
 
     install: Callable[[], object]
     upgrade: Callable[[], object]
 
 
 @pytest.fixture
-def way(request: pytest.FixtureRequest, installed: Kubernetes, former: Path) -> Iterator[Way]:
+def way(request: pytest.FixtureRequest, installed: Kubernetes, former: Path, release: str) -> Iterator[Way]:
     if request.param == "kubectl":
-        yield Way(lambda: apply(installed, former), lambda: operators.install(installed))
+        yield Way(lambda: apply(installed, former, release), lambda: operators.install(installed))
         return
     helm, where = Helm(installed), ("-n", operators.NAMESPACE, "--wait", "--timeout=90s")
     # As people have it who never used kubectl for this: else it would own the fields that an upgrade changes.
     installed.kubectl("delete", "-f", ROOT / "manifests/install.yaml", "--timeout=90s")
     chart = former / "charts/oarlock-operator"
     yield Way(
-        lambda: helm("install", RELEASE, chart, *where, "--create-namespace", tags(NEWEST)),
+        lambda: helm("install", RELEASE, chart, *where, "--create-namespace", tags(release)),
         lambda: helm("upgrade", RELEASE, OPERATOR, *where, "--reset-then-reuse-values", tags(NOW)),
     )
     helm("uninstall", RELEASE, *where)
     operators.install(installed)
 
 
-def apply(kube: Kubernetes, former: Path) -> None:
+def apply(kube: Kubernetes, former: Path, release: str) -> None:
     text = (former / "manifests/install.yaml").read_text()
-    kube.kubectl("apply", "-f", "-", stdin=re.sub(r"(oarlock/(?:node|operator)):[\w.]+", rf"\1:{NEWEST}", text))
+    kube.kubectl("apply", "-f", "-", stdin=re.sub(r"(oarlock/(?:node|operator)):[\w.]+", rf"\1:{release}", text))
     kube.kubectl("rollout", "status", f"deployment/{RELEASE}", "-n", operators.NAMESPACE, "--timeout=60s")
 
 
@@ -74,17 +79,17 @@ def tags(tag: str) -> str:
     indirect=["way"],
     ids=["kubectl", "operator-killed", "helm"],
 )
-async def test_the_newest_release_is_upgraded(
-    way: Way, found: Found, logs: LogKeeper, name: str, kill: str | None
+async def test_a_release_is_upgraded(
+    way: Way, release: str, found: Found, logs: LogKeeper, name: str, kill: str | None
 ) -> None:
     """A cluster that names no image gets the new operator's. Members of both versions serve beside each other."""
     way.install()
     cluster = found(name, minReadySeconds=15)
-    assert images(cluster) == {f"oarlock/node:{NEWEST}"}
+    assert images(cluster) == {f"oarlock/node:{release}"}
     before = {member["nodeID"] for member in cluster.get()["status"]["members"]}
     goal = lambda: rolled(cluster, f"oarlock/node:{NOW}")  # noqa: E731
     async with trial(cluster, logs, cluster.name) as tried:
-        async with tried.disturbance(f"upgrade from {NEWEST}", goal, kill=kill) as upgrade:
+        async with tried.disturbance(f"upgrade from {release}", goal, kill=kill) as upgrade:
             await asyncio.to_thread(way.upgrade)
             await asyncio.to_thread(until, "both versions run", lambda: len(images(cluster)) == 2, 90)
         if kill is None:

@@ -30,7 +30,6 @@ CREATIONS_BETWEEN_FAULTS = 250
 KEPT_ONE_IN = 4
 DOWN_SECONDS = (20, 3, 3, 3, 3)  # The first outage is longer than the 15 seconds for which a leader lease is valid.
 PAUSE_SECONDS = (4, 4, 45)  # After 40 seconds, kube-apiserver's keepalive closes its connections to a paused member.
-EARLIER_COMMIT = "d479e98"  # The members are upgraded from this commit, because no release serves etcd's API.
 CONTROLLERS = ("kube-controller-manager", "kube-scheduler")
 
 pytestmark = pytest.mark.timeout(1200)
@@ -44,7 +43,7 @@ def kube(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Kubernetes]:
 
 async def test_kills_and_a_rolling_upgrade_lose_no_object_and_no_leader_lease(kube: Kubernetes) -> None:
     store = OarlockStore(kube.state)
-    earlier = releases.python(EARLIER_COMMIT, store.directory / "earlier")
+    earlier = releases.python(releases.NEWEST, store.directory / "earlier")
     _restart_controllers(kube, leader_election=True)
     holders = until("both controllers hold a lease", lambda: _lease_holders(kube), 60)
 

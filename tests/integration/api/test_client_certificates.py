@@ -17,7 +17,7 @@ import pytest
 from tests.integration.support.commands import Shell
 from tests.support.client_certificates import CertifyingMember, certifying_member, new_ca
 from tests.support.process_cluster import cluster
-from tests.support.releases import NEWEST, python
+from tests.support.releases import V0_2_0, python
 
 from oarlock.client import AsyncClient, Client, Error
 
@@ -284,7 +284,7 @@ def test_unusable_client_ca_prevents_the_start(tmp_path: pathlib.Path) -> None:
 
 @pytest.mark.slow
 async def test_released_member_accepts_no_secret_for_a_certificate_token(tmp_path: pathlib.Path) -> None:
-    async with cluster(tmp_path, "a", python=python(NEWEST, tmp_path / "released")) as running:
+    async with cluster(tmp_path, "a", python=python(V0_2_0, tmp_path / "released")) as running:
         running.python = (sys.executable,)
         old, new = running.members["a"], running.add("b")
         await running.reconfigure("a", "b")

@@ -12,7 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from tests.integration.support.shared_cluster import eventually, frozen, shared_cluster
 from tests.support.process_cluster import free_ports
-from tests.support.releases import NEWEST, python
+from tests.support.releases import V0_2_0, python
 
 from oarlock.client import AsyncClient, Client, Compacted, Error, Held
 
@@ -191,7 +191,7 @@ def test_waiters_and_watches_outlast_an_outage_and_log_it(tmp_path, pool, caplog
 
 @pytest.mark.slow
 def test_the_client_waits_and_watches_on_a_released_member_without_heartbeats(tmp_path, pool):
-    with shared_cluster(tmp_path, "m1", python=python(NEWEST, tmp_path / "released")) as one, Client(one.urls) as store:
+    with shared_cluster(tmp_path, "m1", python=python(V0_2_0, tmp_path / "released")) as one, Client(one.urls) as store:
         changes = store.watch("key", since=store.put("key", "before"))
         next(changes)
         change = pool.submit(next, changes)

@@ -14,11 +14,12 @@ import pytest
 from tests.support.etcd_client import EtcdClient
 from tests.support.load.generator import Load
 from tests.support.process_cluster import Cluster, cluster
-from tests.support.releases import NEWEST, RELEASED, python
+from tests.support.releases import RELEASED, V0_2_0, V0_3_0, python
 
 from oarlock.kv import KvMachine
 
-LEASES_SINCE = 2
+LEASES_SINCE, ETCD_SINCE = 2, 4
+HIGHEST_CLUSTER_VERSION = {RELEASED[0]: 1, V0_2_0: 2, V0_3_0: 4}
 
 
 @pytest.fixture(scope="module", params=RELEASED)
@@ -65,6 +66,14 @@ async def check_etcd_is_unavailable(running: Cluster) -> None:
         assert (error.code().name, "upgrade the remaining members" in error.details()) == ("UNAVAILABLE", True), error
 
 
+async def check_etcd_is_available(running: Cluster) -> None:
+    """Member a is upgraded, but c is not. Each of them reads a key that was written through the other."""
+    for writer, reader in ("ac", "ca"):
+        put = await etcd(running, writer, "Put", key=b"shared", value=writer.encode())
+        (found,) = (await etcd(running, reader, "Range", key=b"shared")).kvs
+        assert (found.value, found.mod_revision) == (writer.encode(), put.header.revision)
+
+
 async def check_etcd_serves_old_data(running: Cluster, written: dict[str, httpx.Response]) -> None:
     """Reads and deletes the keys that the release wrote, through different members."""
     old = {key.encode(): first.json()["revision"] for key, first in written.items() if key.startswith("old-")}
@@ -83,7 +92,7 @@ async def test_rolling_upgrade_and_downgrade_under_load_lose_no_writes(
     tmp_path: pathlib.Path, released: list[str]
 ) -> None:
     """Member by member, back, and forth again; each version leads beside the other. A repeat under an Idempotency-Key
-    is known across the versions. etcd's API is unavailable until the last member is upgraded."""
+    is known across the versions. etcd's API is available only while every member supports it."""
     names = ("a", "b", "c")
     written: dict[str, httpx.Response] = {}
 
@@ -105,11 +114,12 @@ async def test_rolling_upgrade_and_downgrade_under_load_lose_no_writes(
         load = Load(list(urls.values()), members=urls, rate=120.0)
         async with load.running():
             await each("old")
+            serves_etcd = (await running.status("a")).get("cluster_version", 1) >= ETCD_SINCE
             for name in ("a", "b"):
                 async with load.disturb(f"{name} is updated"):
                     await change(running, name, [sys.executable])
             await each("mixed")
-            await check_etcd_is_unavailable(running)
+            await (check_etcd_is_available if serves_etcd else check_etcd_is_unavailable)(running)
             if (await running.status("a"))["cluster_version"] < LEASES_SINCE:
                 refused = await coordinates(running, "a")
                 assert (refused.status_code, refused.json()["code"]) == (503, "version_not_in_force")
@@ -144,11 +154,13 @@ async def test_rolling_upgrade_and_downgrade_under_load_lose_no_writes(
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("release", [RELEASED[0], NEWEST])
+@pytest.mark.parametrize(
+    "release", [name for name, known in HIGHEST_CLUSTER_VERSION.items() if known < KvMachine.version]
+)
 async def test_member_downgraded_too_far_reports_outdated_and_keeps_its_data(
     tmp_path: pathlib.Path, release: str
 ) -> None:
-    """No release can read a log in which cluster version 4 is active. The operator rolls such an update back."""
+    """A release cannot read a log with a newer cluster version. The operator rolls such an update back."""
     older = python(release, tmp_path / "released")
     async with cluster(tmp_path, "a") as running:
         for _ in range(100):  # until the cluster is known to run this version

@@ -82,7 +82,7 @@ def eventually(condition: Callable[[], bool]) -> None:
         time.sleep(0.1)
 
 
-VERSIONS = [releases.RELEASED[0], releases.NEWEST, CURRENT]
+VERSIONS = [releases.RELEASED[0], releases.V0_2_0, releases.NEWEST, CURRENT]
 
 
 @pytest.mark.parametrize("version", VERSIONS)

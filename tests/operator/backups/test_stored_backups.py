@@ -101,9 +101,9 @@ async def test_find_returns_the_newest_backup_of_an_owner(tmp_path: Path, monkey
 
 
 @pytest.mark.slow
-async def test_the_last_release_reads_a_manifest_with_an_owner(tmp_path: Path) -> None:
+async def test_release_0_2_0_reads_a_manifest_with_an_owner(tmp_path: Path) -> None:
     taken = await run(tmp_path, order("take", PROD))
     code = "import sys, oarlock_operator.backups.order as o; print(o.Taken.model_validate_json(sys.argv[1]).file)"
-    command = [*releases.python(releases.NEWEST, tmp_path / "old"), "-c", code]
+    command = [*releases.python(releases.V0_2_0, tmp_path / "old"), "-c", code]
     read = await asyncio.to_thread(subprocess.check_output, [*command, (tmp_path / "demo/1" / MANIFEST).read_text()])
     assert read.decode().strip() == taken.file

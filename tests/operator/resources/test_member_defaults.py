@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import pathlib
 import subprocess
+import sys
 from typing import Any
 
 import pytest
@@ -20,7 +21,7 @@ from oarlock_operator.resources.statefulset import Template
 from oarlock_operator.state.observed import Manifest
 
 DEFAULT = {"requests": {"cpu": "100m", "memory": "128Mi"}}
-# This program runs on the sources of the newest release, which have other module names.
+# This program runs on the sources of release 0.2.0, which have other module names.
 RENDER = """
 import json
 from oarlock_operator.api.spec import Spec
@@ -35,12 +36,20 @@ print(json.dumps([made.hash, made.body]))
 @pytest.fixture(scope="module")
 def released_template(tmp_path_factory: pytest.TempPathFactory) -> Template:
     place: pathlib.Path = tmp_path_factory.mktemp("released")
-    command = [*releases.python(releases.NEWEST, place), "-c", RENDER]
+    command = [*releases.python(releases.V0_2_0, place), "-c", RENDER]
     return Template(*json.loads(subprocess.run(command, capture_output=True, text=True, check=True).stdout))
 
 
+@pytest.mark.slow
+def test_the_pod_template_is_that_of_release_0_3_0(tmp_path: pathlib.Path) -> None:
+    """A different hash would restart the members of every cluster when the operator is upgraded."""
+    program = RENDER.replace("oarlock_operator.world", "oarlock_operator.state.observed")
+    released = subprocess.check_output([*releases.python(releases.V0_3_0, tmp_path), "-c", program])
+    assert json.loads(subprocess.check_output([sys.executable, "-c", program])) == json.loads(released)
+
+
 async def created_by_the_release(template: Template) -> Sim:
-    """Returns a running cluster with the pod template and the claims that the newest release creates."""
+    """Returns a running cluster with the pod template and the claims that release 0.2.0 creates."""
 
     async def no_defaults(*_: Any) -> str:
         return ""
