@@ -52,7 +52,7 @@ def running(directory: Path, *flags: str, program: tuple[str, ...] = ()) -> Iter
         process = subprocess.Popen([*(program or command()), *arguments, *flags], stdout=output, stderr=output)
     try:
         deadline = time.monotonic() + START_SECONDS
-        while not _healthy(client):
+        while not is_healthy(client):
             assert process.poll() is None, f"etcd exited:\n{log.read_text()[-4000:]}"
             assert time.monotonic() < deadline, f"etcd did not become healthy:\n{log.read_text()[-4000:]}"
             time.sleep(0.1)
@@ -62,7 +62,7 @@ def running(directory: Path, *flags: str, program: tuple[str, ...] = ()) -> Iter
         process.wait()
 
 
-def _healthy(url: str) -> bool:
+def is_healthy(url: str) -> bool:
     try:
         return httpx.get(f"{url}/health", trust_env=False, verify=False).is_success
     except httpx.TransportError:

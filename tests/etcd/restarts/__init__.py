@@ -1,0 +1,1 @@
+"""Checks that clients do not notice graceful restarts."""

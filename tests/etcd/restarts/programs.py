@@ -1,0 +1,13 @@
+"""Builds the Go workload in this directory."""
+
+from pathlib import Path
+
+from tests.etcd import go_build
+
+
+def build() -> Path:
+    return go_build.program("restarts", Path(__file__).parent)
+
+
+if __name__ == "__main__":
+    print(build())
