@@ -88,7 +88,7 @@ def main(arguments: list[str]) -> int:
     if arguments not in (["--write"], ["--check"]):
         print(__doc__, file=sys.stderr)
         return 2
-    stale = []
+    problems = []
     # In this order: Helm reads the CRDs from the chart's files.
     for file, render in (
         (protos.PACKAGE / "descriptors.binpb", protos.descriptors),
@@ -111,7 +111,11 @@ def main(arguments: list[str]) -> int:
         (ROOT / "manifests/grafana-dashboard.yaml", lambda: dashboard.config_map(dashboard.render())),
         (ROOT / "manifests/install.yaml", install),
     ):
-        rendered = render()
+        try:
+            rendered = render()
+        except helm.HelmUnavailable as error:
+            problems.append(f"{file.relative_to(ROOT)} cannot be rendered: {error}")
+            continue
         content = rendered.encode() if isinstance(rendered, str) else rendered
         if file.exists() and file.read_bytes() == content:
             continue
@@ -119,10 +123,10 @@ def main(arguments: list[str]) -> int:
             file.parent.mkdir(exist_ok=True)
             file.write_bytes(content)
         else:
-            stale.append(file)
-    for file in stale:
-        print(f"{file.relative_to(ROOT)} is stale: run tools/render.py --write", file=sys.stderr)
-    return bool(stale)
+            problems.append(f"{file.relative_to(ROOT)} is stale: run tools/render.py --write")
+    for problem in problems:
+        print(problem, file=sys.stderr)
+    return bool(problems)
 
 
 if __name__ == "__main__":
