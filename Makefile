@@ -57,8 +57,12 @@ screenshots: .venv/ready ## Regenerate the pictures of the web console in docs/i
 	@$(BIN)/python -m tools.ci.run --prepare screenshots
 	@$(BIN)/python -m tools.console.screenshots
 
-test: .venv/ready ## Run the quick tests (under 10 min); use TIERS=all for every tier, or name tiers: TIERS="unit property"
+test: .venv/ready ## Run the quick tests (about 3 min); use TIERS=all for every tier, or name tiers: TIERS="unit property"
+ifeq ($(strip $(TIERS)$(MUST)),)
+	@env -u PYTHONDONTWRITEBYTECODE $(BIN)/python -m pytest -n logical --maxprocesses 8 --dist worksteal
+else
 	@$(BIN)/python -m tools.ci.run $(TIERS) $(if $(MUST),--must "$(MUST)")
+endif
 
 rotation: ## Print the simulation seeds and the Kubernetes scenario that CI runs for this commit, or for ROTATION=N
 	@$(PYTHON) -m tools.ci.rotation

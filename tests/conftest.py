@@ -1,14 +1,67 @@
-"""Properties are tried with the same examples in each run, so that a change is what makes one fail."""
+"""Selects the tests of a run by level, and gives property tests the same examples in every run.
+
+    level   tests                                  is the default for
+    quick   those not marked `slow` or `long`      `pytest` without paths, which uses `testpaths` in pyproject.toml
+    ci      also `slow`, and one long chaos test   `pytest DIRECTORY` and `pytest FILE`
+    long    all                                    `pytest FILE::TEST`
+
+Collecting tests must not install, build or start anything. Such work belongs in a fixture or in `tools/ci/tiers.py`.
+"""
 
 import gc
+from pathlib import Path
 
+import pytest
 from hypothesis import settings
+from tools.ci import rotation
+
+OMITTED_MARKERS = {"quick": ("slow", "long"), "ci": ("long",), "long": ()}
+CHAOS, ETCD = Path(__file__).parent / "chaos", Path(__file__).parent / "etcd"
+
+collect_ignore = ["console"]  # These tests have their own pytest.ini, which applies only to `pytest tests/console`.
 
 settings.register_profile("default", derandomize=True, database=None)
 
-gc.set_threshold(20_000)  # importing and collecting tests makes many objects that stay
+gc.set_threshold(20_000)  # Importing and collecting tests creates many long-lived objects.
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption(
+        "--level",
+        choices=list(OMITTED_MARKERS),
+        help="quick omits slow and long tests, ci omits long tests, and long omits nothing "
+        "(default: quick without paths, ci for directories and files, long for test IDs)",
+    )
+
+
+def level(config: pytest.Config) -> str:
+    if given := config.getoption("--level"):
+        return str(given)
+    if config.args_source is pytest.Config.ArgsSource.TESTPATHS:
+        return "quick"
+    return "long" if all("::" in argument for argument in config.args) else "ci"
+
+
+def pytest_report_header(config: pytest.Config) -> str:
+    return f"level: {level(config)} (set with --level={'|'.join(OMITTED_MARKERS)})"
+
+
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    long = [item for item in items if item.get_closest_marker("long")]
+    for item in long:
+        if {CHAOS, ETCD}.isdisjoint(item.path.parents):
+            raise pytest.UsageError(
+                f"{item.nodeid} would never run, because `make test-long` looks for the marker `long` only in "
+                "tests/chaos and tests/etcd. Mark the test `slow` instead."
+            )
+    markers = OMITTED_MARKERS[level(config)]
+    omitted = {item for item in items if any(map(item.get_closest_marker, markers))}
+    if level(config) == "ci" and (rotating := [item for item in long if CHAOS in item.path.parents]):
+        omitted.remove(rotating[rotation.number() % len(rotating)])
+    config.hook.pytest_deselected(items=[item for item in items if item in omitted])
+    items[:] = [item for item in items if item not in omitted]
 
 
 def pytest_collection_finish() -> None:
-    """No later collection of garbage goes through the modules and the tests again."""
+    """Keeps later garbage collections from scanning the modules and the tests again."""
     gc.freeze()

@@ -2,19 +2,22 @@
 
 from __future__ import annotations
 
+import shutil
 from collections.abc import AsyncIterator
 
 import pytest
 from playwright.async_api import Browser
 from tests.console.browser import Console, chromium, console_tab
 from tests.console.clusters import Served, serve
-from tests.console.network import isolate_if_permitted
 from tools.console.packages import node_modules
 
 
-def pytest_runtestloop() -> None:
-    node_modules()  # Installing the packages needs the host's network.
-    isolate_if_permitted()
+@pytest.fixture(scope="session", autouse=True)
+def _npm_packages() -> None:
+    """Installs the packages before the first test, unless they are already in the cache."""
+    if not (shutil.which("node") and shutil.which("npm")):
+        pytest.skip("the console's tests need Node.js and npm")
+    node_modules()
 
 
 @pytest.fixture(scope="session")

@@ -37,7 +37,7 @@ def reached() -> Counter[str]:
 
 
 @pytest.mark.parametrize(
-    "seed", [seed if seed in QUICK_SEEDS else pytest.param(seed, marks=pytest.mark.whole_tier) for seed in SEEDS]
+    "seed", [seed if seed in QUICK_SEEDS else pytest.param(seed, marks=pytest.mark.slow) for seed in SEEDS]
 )
 def test_nondeterministic_commands_form_one_serial_history(seed: int, reached: Counter[str]) -> None:
     story = tell(seed, EVENTS, kind=ChainStory)
@@ -45,7 +45,7 @@ def test_nondeterministic_commands_form_one_serial_history(seed: int, reached: C
     reached += story.world.reached
 
 
-@pytest.mark.whole_tier
+@pytest.mark.slow
 @pytest.mark.timeout(600)
 def test_every_coverage_point_is_reached(reached: Counter[str]) -> None:
     missing = set(POINTS) - set(reached)

@@ -21,21 +21,21 @@ from tools.ci import rotation
 
 ROOT = Path(__file__).resolve().parents[2]
 EVENTS = 20_000
-QUICK_SEEDS = FIXED_SEEDS[:20]
 
 
 @pytest.fixture(scope="module")
-def stories(request: pytest.FixtureRequest) -> list[Told]:
+def stories() -> list[Told]:
     """The runs of the fixed seeds. Coverage is measured on these alone, so that it does not depend on the rotation."""
-    return list(run_all(QUICK_SEEDS if request.config.getoption("--quick") else FIXED_SEEDS, EVENTS))
+    return list(run_all(FIXED_SEEDS, EVENTS))
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(1200)
 def test_fixed_seeds_violate_no_oracle(stories: list[Told]) -> None:
     check_no_failure(stories)
 
 
-@pytest.mark.whole_tier
+@pytest.mark.slow
 @pytest.mark.timeout(1200)
 def test_rotating_seeds_violate_no_oracle() -> None:
     """If a seed fails, fix the cause and add the seed to kept.json, because the next commit runs other seeds."""
@@ -51,7 +51,7 @@ def check_no_failure(stories: list[Told]) -> None:
     assert all(told.events >= EVENTS for told in stories)
 
 
-@pytest.mark.whole_tier
+@pytest.mark.slow
 @pytest.mark.timeout(1200)
 def test_every_coverage_point_is_reached(stories: list[Told]) -> None:
     """Any change to the member changes what a seed does, so a rare point may need some of the reserve seeds."""
@@ -67,7 +67,7 @@ def test_every_coverage_point_is_reached(stories: list[Told]) -> None:
     assert not missing
 
 
-@pytest.mark.whole_tier
+@pytest.mark.slow
 def test_runs_reach_the_expected_coverage(stories: list[Told]) -> None:
     done: Counter[str] = sum((told.reached for told in stories), Counter())
     done["crashes"] = sum(done[point] for point in CRASHES)

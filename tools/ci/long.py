@@ -175,7 +175,7 @@ def pytest(part: str, name: str, *arguments: str, **environment: str) -> Result:
     for old in (report, loads, audit):
         old.unlink(missing_ok=True)
     kept = {"OARLOCK_LOADS": str(loads), "OARLOCK_AUDIT": str(audit)}
-    command = [sys.executable, "-m", "pytest", "-q", "-s", f"--junitxml={report}", *arguments]
+    command = [sys.executable, "-m", "pytest", "-q", "-s", "--level=long", f"--junitxml={report}", *arguments]
     began = time.monotonic()
     code = subprocess.run(command, env={**os.environ, **environment, **kept}, cwd=tiers.ROOT).returncode
     seconds = time.monotonic() - began
@@ -253,7 +253,7 @@ def etcd_scenarios() -> dict[str, tuple[str, ...]]:
 
 def etcd(name: str, *arguments: str) -> Result:
     """The recorded result must be Oarlock's, even if the caller's environment selects a real etcd."""
-    result = pytest("etcd", name, "--everything", *arguments, OARLOCK_SUITE_SERVER="oarlock")
+    result = pytest("etcd", name, *arguments, OARLOCK_SUITE_SERVER="oarlock")
     return {**result, "counts": {"tests passed": len(result["tests"])}}
 
 

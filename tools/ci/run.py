@@ -1,7 +1,6 @@
 """Runs the tiers of tests, keeps their time, and says at the end which ran, which did not and why.
 
-    python -m tools.ci.run                   the quick tiers
-    python -m tools.ci.run all               every tier, whole
+    python -m tools.ci.run all               every tier
     python -m tools.ci.run unit property     some
     python -m tools.ci.run --prepare e2e     only what that tier needs
 
@@ -60,11 +59,6 @@ class Result:
     skipped: int = 0
     skips: list[str] = field(default_factory=list)
     failures: list[str] = field(default_factory=list)
-    whole: bool = True
-
-    @property
-    def planned_minutes(self) -> float:
-        return self.tier.planned_minutes(whole=self.whole)
 
 
 def refusal(tier: Tier) -> str:
@@ -79,9 +73,9 @@ def refusal(tier: Tier) -> str:
     return ""
 
 
-def plan(tiers: Collection[Tier], refusals: dict[str, str], *, whole: bool) -> None:
+def plan(tiers: Collection[Tier], refusals: dict[str, str]) -> None:
     """What will run, for how long, and what will not."""
-    minutes = {tier.name: tier.planned_minutes(whole=whole) for tier in tiers if not refusals[tier.name]}
+    minutes = {tier.name: tier.minutes for tier in tiers if not refusals[tier.name]}
     computing = sum(minutes.get(tier.name, 0) for tier in tiers if tier.computes)
     others = sum(minutes.values()) - computing
     total = max(others, computing + others / 2)  # the others leave half of the processor time
@@ -94,11 +88,11 @@ def plan(tiers: Collection[Tier], refusals: dict[str, str], *, whole: bool) -> N
     print("A line follows when a tier has ended. Until then, its output is in build/test-logs/.\n", flush=True)
 
 
-def run(tier: Tier, *, whole: bool = True) -> Result:
-    result = Result(tier, whole=whole)
+def run(tier: Tier) -> Result:
+    result = Result(tier)
     began = time.monotonic()
     try:
-        prepare_tier(tier, whole=whole)
+        prepare_tier(tier)
     except CannotRun as why:
         result.state, result.why = "cannot", str(why)
         return result
@@ -113,7 +107,7 @@ def run(tier: Tier, *, whole: bool = True) -> Result:
     if tier.command:
         command = tier.command(report)
     else:
-        options = tier.options if whole else (*tier.options, *tier.quick_options)
+        options = tier.options
         if tier.computes:
             options = (*options, f"--timeout={WAITS_MINUTES * 60}")
         command = [PYTHON, "-m", "pytest", "-q", *options, f"--junitxml={report}", *tier.paths]
@@ -176,12 +170,12 @@ def reap(child: subprocess.Popen[bytes], options: int) -> float | None:
     return used.ru_utime + used.ru_stime
 
 
-def run_all(tiers: Collection[Tier], refusals: dict[str, str], *, whole: bool) -> list[Result]:
+def run_all(tiers: Collection[Tier], refusals: dict[str, str]) -> list[Result]:
     """Each is told once it has ended."""
 
     def run_one(tier: Tier) -> Result:
         why = refusals[tier.name]
-        result = Result(tier, "cannot", why) if why else run(tier, whole=whole)
+        result = Result(tier, "cannot", why) if why else run(tier)
         tell(result)
         return result
 
@@ -214,8 +208,8 @@ def count(result: Result, report: pathlib.Path) -> None:
 
 def tell(result: Result) -> None:
     """One line now, and the end of the log where something is wrong."""
-    late = result.seconds > result.planned_minutes * 60 and not result.tier.computes
-    took = f"{result.seconds:.1f} s of {result.planned_minutes:g} min{', longer than planned' if late else ''}"
+    late = result.seconds > result.tier.minutes * 60 and not result.tier.computes
+    took = f"{result.seconds:.1f} s of {result.tier.minutes:g} min{', longer than planned' if late else ''}"
     took += f", prepared in {result.prepared_seconds:.0f} s" if result.prepared_seconds >= 1 else ""
     counts = f"{result.passed} passed, {result.failed} failed, {result.skipped} skipped"
     said = [f"{result.tier.name:<12} {result.state:<7} {counts}; {took} {result.why}".rstrip()]
@@ -236,7 +230,7 @@ def summary(results: list[Result], must: Collection[str] = ()) -> int:
     print(f"\n{'tier':<12} {'':<10} {'seconds':>8} {'planned':>7} {'of cores':>8}  passed  failed  skipped")
     for r in results:
         word = {"ran": "ran", "failed": "FAILED", "cannot": "not run"}[r.state]
-        times = f"{r.seconds:>8.1f} {r.planned_minutes * 60:>7.0f} {r.processor_seconds:>8.0f}"
+        times = f"{r.seconds:>8.1f} {r.tier.minutes * 60:>7.0f} {r.processor_seconds:>8.0f}"
         numbers = f"{times} {r.passed:>7} {r.failed:>7} {r.skipped:>8}"
         print(f"{r.tier.name:<12} {word:<10} {numbers}  {r.why}".rstrip())
     for r in results:
@@ -282,26 +276,23 @@ def main() -> int:
     LOGS.mkdir(parents=True, exist_ok=True)
     if arguments.prepare:
         return prepare_only(arguments.prepare)
+    if not arguments.tiers:
+        parser.error("name the tiers to run, or all")
     os.environ.pop("PYTHONDONTWRITEBYTECODE", None)  # or hundreds of processes would each compile the same sources
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     signal.signal(signal.SIGINT, signal.default_int_handler)  # a shell's background job inherits it ignored
-    whole = bool(arguments.tiers)
-    chosen = [t for t in TIERS if (t.name in arguments.tiers or "all" in arguments.tiers if whole else t.quick)]
+    chosen = [t for t in TIERS if t.name in arguments.tiers or "all" in arguments.tiers]
     if forgotten := set(must) - {t.name for t in chosen}:
         parser.error(f"--must names tiers that are not to run: {', '.join(sorted(forgotten))}")
     refusals = {tier.name: refusal(tier) for tier in chosen}
-    if whole:
-        os.environ["OARLOCK_ROTATION"] = str(rotation.number())  # a commit during the run must not change the choice
-        print(rotation.describe(rotation.number()))
-    plan(chosen, refusals, whole=whole)
+    os.environ["OARLOCK_ROTATION"] = str(rotation.number())  # a commit during the run must not change the choice
+    print(rotation.describe(rotation.number()))
+    plan(chosen, refusals)
     try:
-        results = run_all(chosen, refusals, whole=whole)
+        results = run_all(chosen, refusals)
     except KeyboardInterrupt:
         print("\nInterrupted. Tiers without a line above have no result.")
         return 130
-    if not whole:
-        others = ", ".join(tier.name for tier in TIERS if not tier.quick)
-        print(f"\nTIERS=all runs the others too ({others}), and what is slow of these.")
     return summary(results, must)
 
 

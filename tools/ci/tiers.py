@@ -1,9 +1,7 @@
 """The tiers of tests: what each runs, how long that takes, and what it needs. Standard library only.
 
-Rules:
-* A quick tier is part of plain `make test`. It needs nothing but the Python environment, and installs nothing.
-* What a tier needs and a test run can give (Debian packages, a compiled Kubernetes, images) is made before its time
-  begins.
+A tier's requirements (Debian packages, a compiled Kubernetes, images) are prepared before its time is measured. Each
+tier passes paths to pytest, and therefore runs at the level `ci` (see tests/conftest.py).
 """
 
 from __future__ import annotations
@@ -49,21 +47,15 @@ class Tier:
     name: str
     minutes: float  # on two cores, once everything is prepared
     paths: tuple[str, ...]
-    quick: float = 0  # minutes in plain `make test`; 0: it is no part of that
     computes: bool = False  # and hardly waits for anything, so it runs beside the others
     options: tuple[str, ...] = ()
-    quick_options: tuple[str, ...] = ()  # besides, in plain `make test`
     command: Callable[[pathlib.Path], list[str]] | None = None  # in place of pytest; given where the JUnit report goes
     first_time: str = ""  # what preparations add then
     packages: tuple[str, ...] = ()  # of Debian; without them it cannot run
     helpful: tuple[str, ...] = ()  # of Debian; without them some tests are skipped
     permits: tuple[Callable[[], None], ...] = ()  # raise CannotRun at once
     prepares: tuple[Callable[[], None], ...] = ()  # may take long
-    whole_prepares: tuple[Callable[[], None], ...] = ()  # besides, where its slow tests run, too
     limit_minutes: float = 25  # one that takes longer hangs, and is ended
-
-    def planned_minutes(self, *, whole: bool) -> float:
-        return self.minutes if whole else self.quick
 
 
 # -- preparations ------------------------------------------------------------------------------------------------------
@@ -91,9 +83,8 @@ def install(packages: tuple[str, ...]) -> None:
         host_capabilities.give_back(lacking)
 
 
-def prepare_tier(tier: Tier, *, whole: bool = True) -> None:
+def prepare_tier(tier: Tier) -> None:
     """Raises CannotRun or NotPrepared."""
-    prepares = (*tier.prepares, *(tier.whole_prepares if whole else ()))
     for path in tier.paths:
         if not (ROOT / path).exists():
             raise NotPrepared(f"{path} is missing")
@@ -102,9 +93,9 @@ def prepare_tier(tier: Tier, *, whole: bool = True) -> None:
     install(tier.packages)
     with contextlib.suppress(CannotRun):  # the tests that need them say so
         install(tier.helpful)
-    if prepares:
+    if tier.prepares:
         print(f"{tier.name:<12} is being prepared; build/test-logs/prepare.log says how far it is", flush=True)
-    for make in prepares:
+    for make in tier.prepares:
         make()
 
 
@@ -225,10 +216,10 @@ def python_313() -> list[str]:
 # -- the tiers ---------------------------------------------------------------------------------------------------------
 
 
-def chaos(report: pathlib.Path) -> list[str]:
-    """With one long scenario: another one with each commit."""
-    turn = str(rotation.number())
-    return [PYTHON, "-m", "pytest", "-q", "-s", "--turn", turn, f"--junitxml={report}", "tests/chaos"]
+def console(report: pathlib.Path) -> list[str]:
+    """Runs the browser tests in their own network. `console_tools` has already installed the npm packages."""
+    isolated = [PYTHON, "-m", "tests.console.network"]
+    return [*isolated, PYTHON, "-m", "pytest", "-q", f"--junitxml={report}", "tests/console"]
 
 
 def long_scenario(report: pathlib.Path) -> list[str]:
@@ -250,40 +241,15 @@ def pytest_313(report: pathlib.Path) -> list[str]:
 
 BOTH = ("-n", CORES, "--dist", "worksteal")  # tests of one process each, on all cores
 WAITING = ("-n", str(int(CORES) * 3 // 2), "--dist", "worksteal")  # tests that wait for half of their time
-NOT_SLOW = ("-m", "not slow")
 COMPILED = "up to 25 min more, to compile a Kubernetes"
 ISOLATED = (host_capabilities.root, host_capabilities.isolation)
 TIERS = (
-    Tier("check", 1, ("tools/check.py",), quick=0.5, computes=True, command=check),
-    Tier("unit", 1, ("tests/unit", "tests/golden"), quick=1, options=BOTH),
-    Tier("property", 3, ("tests/property",), quick=1.5, computes=True, options=BOTH, quick_options=NOT_SLOW),
-    Tier(
-        name="simulation",
-        minutes=4,
-        paths=("tests/simulation",),
-        quick=1.5,
-        computes=True,
-        options=("-s",),
-        quick_options=("--quick",),
-    ),
-    Tier(
-        name="integration",
-        minutes=8,
-        paths=("tests/integration",),
-        quick=2.5,
-        options=WAITING,
-        quick_options=NOT_SLOW,
-        whole_prepares=(proxies, s3_server),
-    ),
-    Tier(
-        name="planner",
-        minutes=4,
-        paths=("tests/operator",),
-        quick=1.5,
-        computes=True,
-        options=BOTH,
-        quick_options=NOT_SLOW,
-    ),
+    Tier("check", 1, ("tools/check.py",), computes=True, command=check),
+    Tier("unit", 1, ("tests/unit", "tests/golden"), options=BOTH),
+    Tier("property", 3, ("tests/property",), computes=True, options=BOTH),
+    Tier("simulation", 4, ("tests/simulation",), computes=True, options=("-s",)),
+    Tier("integration", 8, ("tests/integration",), options=WAITING, prepares=(proxies, s3_server)),
+    Tier("planner", 4, ("tests/operator",), computes=True, options=BOTH),
     Tier(
         name="unit-3.13",
         minutes=1.5,
@@ -305,6 +271,7 @@ TIERS = (
         name="console",
         minutes=3,
         paths=("tests/console",),
+        command=console,
         packages=(*BROWSER, *PROXIES),
         prepares=(console_tools,),
     ),
@@ -333,7 +300,7 @@ TIERS = (
         options=BOTH,
         prepares=(kubernetes_if_possible,),
     ),
-    Tier("chaos", 3, ("tests/chaos",), command=chaos, packages=CHAOS, permits=ISOLATED),
+    Tier("chaos", 3, ("tests/chaos",), options=("-s",), packages=CHAOS, permits=ISOLATED),
     Tier(
         name="e2e",
         minutes=7,

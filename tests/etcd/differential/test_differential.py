@@ -64,7 +64,7 @@ def test_random_requests_have_equal_results(etcd: EtcdClient, cluster: SharedClu
     assert EXPECTED_OUTCOMES - outcomes == set()
 
 
-@pytest.mark.exhaustive
+@pytest.mark.long
 @pytest.mark.parametrize("seed", MORE_SEEDS)
 def test_more_random_requests_have_equal_results(etcd: EtcdClient, cluster: SharedCluster, seed: int) -> None:
     compare(etcd, cluster, seed)

@@ -18,7 +18,7 @@ from oarlock.kv import KeyValue
 from oarlock.kv.lease_ids import unsigned
 
 ALL_KEYS = {"key": b"\0", "range_end": b"\0"}
-VERSIONS = ("3.4", pytest.param("3.5", marks=pytest.mark.exhaustive), "3.6")
+VERSIONS = ("3.4", pytest.param("3.5", marks=pytest.mark.long), "3.6")
 
 
 def run(*command: str | Path) -> str:

@@ -51,7 +51,7 @@ def exported(backup: Path) -> Path:
     return file
 
 
-@pytest.mark.parametrize("seed", [1, 10, *(pytest.param(seed, marks=pytest.mark.exhaustive) for seed in range(11, 31))])
+@pytest.mark.parametrize("seed", [1, 10, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(11, 31))])
 def test_random_history_survives(version: str, seed: int, driver: Driver, tmp_path: Path) -> None:
     leases = random_store.LEASES if version == "3.4" else (*random_store.LEASES, random_store.NEGATIVE_LEASE)
     random_store.fill(driver, seed, 200, leases)

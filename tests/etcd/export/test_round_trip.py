@@ -67,7 +67,7 @@ def oarlock_from(file: Path, directory: Path) -> Iterator[str]:
             runner.run(cluster.close())
 
 
-@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.exhaustive) for seed in range(1, 6))])
+@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 6))])
 def test_etcd_gives_the_same_responses_after_a_round_trip(seed: int, tmp_path: Path) -> None:
     first, second = tmp_path / "from-etcd.db", tmp_path / "from-oarlock.db"
     with real_etcd.running(tmp_path / "original") as server, EtcdClient(server.url) as original:

@@ -96,7 +96,7 @@ def events(client: EtcdClient, start: int, end: int, **options: Any) -> list[Any
     return found
 
 
-@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.exhaustive) for seed in range(1, 10))])
+@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 10))])
 def test_a_planned_move_is_invisible_to_reads_and_watches(
     version: str, seed: int, etcd: EtcdClient, tmp_path: Path
 ) -> None:

@@ -97,7 +97,7 @@ async def test_traffic_is_valid_while_the_leader_is_killed_paused_and_partitione
     await check_under_faults(tmp_path, profile, [(fault, True) for fault in faults.QUICK])
 
 
-@pytest.mark.exhaustive
+@pytest.mark.long
 @pytest.mark.parametrize("repetition", range(2))
 @pytest.mark.parametrize("profile", PROFILES)
 async def test_traffic_is_valid_under_all_faults(tmp_path: Path, profile: str, repetition: int) -> None:

@@ -20,7 +20,7 @@ def go_tests() -> Iterator[Any]:
     rotating = [test for test in tests if not test.quick and test.use is not Use.WITHOUT_SERVER]
     share = rotation.etcd_share(rotating, rotation.number())
     for test in tests:
-        yield pytest.param(test, id=str(test), marks=() if test.quick or test in share else pytest.mark.exhaustive)
+        yield pytest.param(test, id=str(test), marks=() if test.quick or test in share else pytest.mark.long)
 
 
 @pytest.mark.usefixtures("_fork_servers_ready")

@@ -60,13 +60,9 @@ def test_ci_requires_every_tier() -> None:
     assert set(required.split()) == set(TIERS)
 
 
-def test_only_the_full_integration_tier_installs_proxies(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_integration_tier_installs_proxies(monkeypatch: pytest.MonkeyPatch) -> None:
     installed: list[str] = []
     monkeypatch.setattr(tiers, "install", installed.extend)
     monkeypatch.setattr(tiers, "prepare", lambda *_: "")
-    for tier in tiers.TIERS:
-        if tier.quick:
-            tiers.prepare_tier(tier, whole=False)
-    assert installed == []
     tiers.prepare_tier(TIERS["integration"])
     assert {"nginx", "haproxy"} <= set(installed) & set(host_capabilities.STARTED), "their services are stopped again"

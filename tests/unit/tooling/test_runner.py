@@ -124,7 +124,7 @@ def test_compute_only_tier_runs_concurrently_at_low_priority(tmp_path: pathlib.P
         ),
         pytest_of(tmp_path, f"{meeting}def test_it():\n    wait({here!r})\n    open({there!r}, 'w')\n", "reacts"),
     ]
-    results = run.run_all(both, {"computes": "", "reacts": ""}, whole=True)
+    results = run.run_all(both, {"computes": "", "reacts": ""})
     assert [(r.tier.name, r.state, r.passed) for r in results] == [("computes", "ran", 1), ("reacts", "ran", 1)]
 
 
@@ -142,6 +142,6 @@ def test_interrupt_terminates_running_tiers(tmp_path: pathlib.Path, monkeypatch:
     ended: list[int] = []
     monkeypatch.setattr(run, "end", lambda child, end=run.end: ended.append(child.pid) or end(child))
     with pytest.raises(KeyboardInterrupt):
-        run.run_all([computes, tier(prepares=(interrupt,))], {"computes": "", "t": ""}, whole=True)
+        run.run_all([computes, tier(prepares=(interrupt,))], {"computes": "", "t": ""})
     with pytest.raises(ProcessLookupError):
         os.kill(ended[0], 0)
