@@ -3,13 +3,17 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from pathlib import Path
 
 import pytest
+from tests.support.in_process_member import running_member, until
 
-from oarlock.runtime.command_thread import CommandThread
+from oarlock import Machine, command
+from oarlock.runtime.command_thread import INLINE_SECONDS, CommandThread
 from oarlock.runtime.execution.time_limit import TimeLimit
 from oarlock.runtime.settings import NodeSettings
+from oarlock.typed import TypedMachine
 
 
 class MeteredThread(CommandThread):
@@ -25,3 +29,21 @@ async def test_a_throttled_process_counts_as_frozen_but_a_paused_process_does_no
     limit = TimeLimit(NodeSettings("a", Path("data"), "http://a:2380", "http://a:2379", "token"), thread, 0.0)
     thread.used = cpu_seconds
     assert limit.was_frozen(30.0) is frozen
+
+
+async def test_the_watchdog_is_armed_only_while_a_command_runs(tmp_path, monkeypatch):
+    """An armed watchdog terminates a process that is merely paused."""
+    timeouts = [None]
+    monkeypatch.setattr(CommandThread, "exit_unless_called_within", lambda _, seconds: timeouts.append(seconds))
+
+    class Probe(Machine):
+        @command
+        def is_armed(self, seconds: float) -> bool:
+            time.sleep(seconds)
+            return timeouts[-1] is not None
+
+    async with running_member(tmp_path, machine=TypedMachine(Probe)) as member:
+        await until(member.node, lambda: member.node.environment.cluster_version >= TypedMachine.executes_since)
+        for seconds in (0, 0, 2 * INLINE_SECONDS):
+            response = await member.client.post("/v1/commands/is_armed", json={"seconds": seconds})
+            assert (response.json()["result"], timeouts[-1]) == (True, None)

@@ -68,6 +68,8 @@ class ExecutionCoordinator:
             if pipeline.idle:
                 self._wake_waiting(pipeline.executor)
                 self._set_alarm(pipeline)
+        if self._busy_executor() is None:
+            self._limit.unguard()  # The watchdog cannot distinguish a paused process from a frozen process.
         ready = pipeline is not None and pipeline.accepts_commands and self._owner.now() >= self._not_before
         replica.writes.executor_busy = replica.writes.executes and not ready
 
@@ -176,12 +178,16 @@ class ExecutionCoordinator:
                 core.propose(core.node_id.encode(), now, EntryKind.NOOP)
         self._owner.wake()
 
+    def _busy_executor(self) -> Executor | None:
+        """Returns the executor whose batch of commands is in the command thread, or None if that thread is idle."""
+        if self._pipeline is not None and self._pipeline.running is not None:
+            return self._pipeline.executor
+        if self._orphan is not None and self._orphan[0].outcome is None:
+            return self._orphan[1]
+        return None
+
     def _check_time_limit(self, now: float) -> None:
-        pipeline, executor = self._pipeline, None
-        if pipeline is not None and pipeline.running is not None:
-            executor = pipeline.executor
-        elif self._orphan is not None and self._orphan[0].outcome is None:
-            executor = self._orphan[1]
+        pipeline, executor = self._pipeline, self._busy_executor()
         if not self._limit.is_exceeded(executor.running if executor is not None else None, now) or executor is None:
             return
         stack = self._thread.stack()
