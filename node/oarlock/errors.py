@@ -8,7 +8,7 @@ from typing import Any, Literal, TypeAlias
 
 Outcome: TypeAlias = Literal["not_applied", "unknown"]
 
-_CODE = re.compile(r"[a-z][a-z0-9_]{0,63}")
+CODE_PATTERN = re.compile(r"[a-z][a-z0-9_]{0,63}")
 
 
 class Error(Exception):
@@ -51,7 +51,7 @@ class Rejected(Error):
     def __init__(self, message: str, *, code: str = "rejected") -> None:
         if not isinstance(message, str):
             raise TypeError("the message of Rejected must be a string")
-        if not _CODE.fullmatch(code):
+        if not CODE_PATTERN.fullmatch(code):
             raise ValueError(
                 f"{code!r} is not a valid error code: use up to 64 lowercase letters, digits and underscores, starting"
                 " with a letter"

@@ -9,6 +9,8 @@ An embedded member therefore follows the logging configuration of the program th
 from __future__ import annotations
 
 import logging
+import sys
+import traceback
 from typing import Any
 
 import structlog
@@ -35,16 +37,30 @@ class EventLogger:
 
     def exception(self, event: str, **values: Any) -> None:
         """Logs an error with the traceback of the exception that is being handled."""
-        _write("error", event, {"exc_info": True, **values})
+        _write("error", event, {"exc_info": sys.exception(), **values})
 
 
 def _write(level: str, event: str, values: dict[str, Any]) -> None:
+    error = values.get("exc_info")
+    if error is not None and issubclass(type(error), BaseException) and not _can_format(error):
+        frames = "".join(traceback.format_tb(BaseException.__getattribute__(error, "__traceback__")))
+        values["exception"] = f"{frames}{type(error).__name__} (the exception cannot be formatted)"
+        del values["exc_info"]
     if structlog.is_configured():
         getattr(structlog.get_logger(), level)(event, **values)
         return
     exc_info = values.pop("exc_info", None)
     said = f"{event} {_PLAIN(None, level, values)}" if values else event
     _logger.log(logging.getLevelNamesMapping()[level.upper()], "%s", said, exc_info=exc_info)
+
+
+def _can_format(error: BaseException) -> bool:
+    """Returns False if the methods of an exception, which may be user code, fail when the exception is logged."""
+    try:
+        "".join(traceback.format_exception(error)).encode()
+        return bool(error)  # The loggers omit an exception that is false.
+    except BaseException:
+        return False
 
 
 log = EventLogger()

@@ -36,6 +36,7 @@ from oarlock.raft.types import Entry, EntryKind
 from oarlock.typed import Machine, TypedMachine
 from oarlock.typed.call_encoding import call_of, query_of, submitted_call, value_of
 from oarlock.typed.execution.wait_list import CLOCK_MS
+from oarlock.typed.user_errors import describe
 from oarlock.wait_time import checked_wait
 
 M = TypeVar("M", bound=Machine)
@@ -200,7 +201,9 @@ class LocalMember(Generic[M]):
         if version > self._environment.class_version:
             self._round(class_due=version)
         if (error := self._machine.error) is not None:
-            raise MachineError(f"version {version} of {self._machine.name} cannot be activated: {error!r}") from error
+            raise MachineError(
+                f"version {version} of {self._machine.name} cannot be activated: {describe(error)}"
+            ) from error
 
     def _do(self, command: Callable[..., Any], arguments: tuple[Any, ...], named: Mapping[str, Any]) -> Any:
         call = call_of(self._machine.cls, command)

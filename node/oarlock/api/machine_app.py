@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from typing import Any
+from typing import Any, cast
 from urllib.parse import parse_qsl, unquote
 
 from oarlock.api.command_options import command_options
@@ -46,6 +46,7 @@ from oarlock.typed.call_encoding import machine_error
 from oarlock.typed.calls import Call
 from oarlock.typed.errors import VersionNotActive
 from oarlock.typed.log_entries import decode_failure
+from oarlock.typed.user_errors import is_a, is_ctrl_c, plain_rejection, valid_text
 
 COMMANDS, QUERIES = b"/v1/commands/", b"/v1/queries/"
 READ_PARAMETERS = ("consistency", "min_revision")
@@ -129,7 +130,7 @@ class MachineApp(RawApp):
         self, call: Call, media_type: bytes, scope: Scope, headers: RequestHeaders, receive: Receive, send: Send
     ) -> int:
         stream = open_stream(QueryStream, self, scope, headers, media_type)
-        stream.convert_error = partial(query_error, call)
+        stream.convert_error = partial(call_error, call)
         arguments, freshness = await self._parse_query(call, scope, headers, receive)
         if headers.get(b"last-event-id"):  # A stale read could be older than the result that the client already has.
             freshness = Freshness(False, freshness.min_revision)
@@ -167,8 +168,8 @@ class MachineApp(RawApp):
     def _read(self, call: Call, arguments: dict[str, Any]) -> Response:
         try:
             return _response(call.signature.value_json(self._calls.evaluate(call, arguments)), self.node.revision)
-        except Exception as error:
-            raise query_error(call, error) from None
+        except BaseException as error:
+            raise call_error(call, error) from None
 
 
 def _fast_route(call: Call) -> tuple[Call, str, Callable[[Result], Response]]:
@@ -177,14 +178,24 @@ def _fast_route(call: Call) -> tuple[Call, str, Callable[[Result], Response]]:
     return call, f"POST /v1/commands/{call.name}", partial(_command_response, call)
 
 
-def query_error(call: Call, error: Exception) -> Exception:
-    """Returns the error response for an exception in a query, and logs the exception if it is unexpected."""
-    if isinstance(error, RequestError):
-        return error
-    if isinstance(error, (Rejected, VersionNotActive)):
+def call_error(call: Call, error: BaseException) -> Exception:
+    """Returns the error response for an exception in a query, or in the validation of a call's arguments.
+
+    The exception is logged if it is unexpected.
+    """
+    if is_ctrl_c(error):
+        raise error
+    if is_a(error, RequestError):
+        return cast(RequestError, error)
+    if type(error) is VersionNotActive:
         return _api_error(error)
-    log.error("query_failed", query=call.name, exc_info=error)
-    return ApiError("machine_error", f"the query {call.name} failed; see this member's log for the cause")
+    if is_a(error, Rejected):
+        return _api_error(plain_rejection(error))
+    if call.mark.kind == "query":
+        log.error("query_failed", query=call.name, exc_info=error)
+    else:
+        log.error("command_failed", command=call.name, exc_info=error)
+    return ApiError("machine_error", f"the {call.mark.kind} {call.name} failed; see this member's log for the cause")
 
 
 def _command_response(call: Call, result: Result, wait_order: int = 0) -> Response:
@@ -217,8 +228,8 @@ def _unchanged(response: Response) -> Response:
 def _arguments(call: Call, body: bytes) -> dict[str, Any]:
     try:
         found = call.signature.from_json(body)
-    except InvalidArguments as e:
-        raise bad_request(f"invalid arguments for {call.name}: {e}") from None
+    except BaseException as error:
+        raise _argument_error(call, error) from None
     if len(body) <= CHECKED_BYTES:
         check_duplicate_keys(body)
     return found
@@ -227,8 +238,14 @@ def _arguments(call: Call, body: bytes) -> dict[str, Any]:
 def _from_parameters(call: Call, given: dict[str, str]) -> dict[str, Any]:
     try:
         return call.signature.from_query(given)
-    except InvalidArguments as e:
-        raise bad_request(f"invalid arguments for {call.name}: {e}") from None
+    except BaseException as error:
+        raise _argument_error(call, error) from None
+
+
+def _argument_error(call: Call, error: BaseException) -> Exception:
+    if is_a(error, InvalidArguments):
+        return bad_request(valid_text(f"invalid arguments for {call.name}: {error}"))
+    return call_error(call, error)
 
 
 def _not_allowed(why: str, allow: bytes) -> ApiError:

@@ -12,7 +12,6 @@ from oarlock.codec.legacy import DEEPEST
 from oarlock.codec.node import RESPONSE, Mismatch, Mode, Node, too_deep
 from oarlock.codec.untyped import ANY, content_of
 from oarlock.codec.values import Converter
-from oarlock.errors import Error
 
 _RETURNING = Mode(quick=True, lenient=True, loose=True)
 _SIMPLE = frozenset({type(None), bool, int, str})
@@ -58,7 +57,7 @@ class Results:
                 pass
         try:
             return self.value_json(self._converter.decode(body))
-        except (Mismatch, Error, ValueError):
+        except BaseException:  # The command has taken effect, so a failing validator must not hide its result.
             return _encode_json(ANY.write(content_of(wire.decode(body)), 3 * DEEPEST, RESPONSE))
 
     def value_json(self, value: Any) -> bytes:

@@ -32,10 +32,11 @@ from oarlock.service.consensus import Consensus
 from oarlock.service.context import RequestContext
 from oarlock.service.machine_calls import LAST_ATTEMPT, MAX_WAIT_SECONDS, MachineCalls
 from oarlock.typed import Machine
-from oarlock.typed.call_encoding import call_of, query_of, value_of
+from oarlock.typed.call_encoding import bound_arguments, call_of, query_of, value_of
 from oarlock.typed.calls import Call
 from oarlock.typed.errors import VersionNotActive
 from oarlock.typed.log_entries import Wait, decode_failure
+from oarlock.typed.user_errors import describe, is_ctrl_c
 from oarlock.wait_time import checked_wait
 
 F = TypeVar("F", bound=Callable[..., Awaitable[Any]])
@@ -138,7 +139,7 @@ class Calls:
         """
         call = call_of(self._life.machine.cls, command)
         timer = _Timer(max(self._life.timeout, wait_seconds))
-        pending = _Command(call, call.signature.bind(arguments, named), key, timer.now() + wait_seconds)
+        pending = _Command(call, bound_arguments(call, arguments, named), key, timer.now() + wait_seconds)
         node = await self._life.in_cluster(timer.deadline)
         if not wait_seconds:
             result = await self._submit(node, pending, None, timer)
@@ -239,15 +240,17 @@ class Calls:
     async def query(self, query: Callable[..., Any], arguments: tuple[Any, ...], named: dict[str, Any]) -> Any:
         """Returns the result of a linearizable query."""
         call = query_of(self._life.machine.cls, query)
-        given = call.signature.bind(arguments, named)
+        given = bound_arguments(call, arguments, named)
         async with self.read(stale=False) as state:
             try:
                 return call.signature.run(state, given)
             except (Rejected, VersionNotActive):
                 raise
-            except (Exception, SystemExit) as error:  # SystemExit would stop the event loop.
+            except BaseException as error:  # SystemExit would stop the event loop.
+                if is_ctrl_c(error):
+                    raise
                 log.exception("query_failed", query=call.name)
-                raise MachineError(f"the query {call.name} raised {error!r}") from error
+                raise MachineError(f"the query {call.name} raised {describe(error)}") from error
 
     def read(self, *, stale: bool) -> StateView[Any]:
         return StateView(self.view, lambda: self.environment(stale=stale))

@@ -7,7 +7,8 @@ from starlette.responses import Response
 
 from oarlock.api.framework.app_factory import problem_response
 from oarlock.api.http.errors import ApiError
-from oarlock.errors import Error
+from oarlock.errors import Error, Rejected
+from oarlock.typed.user_errors import plain_rejection
 
 
 async def problem(request: Request, error: Exception) -> Response:
@@ -20,6 +21,8 @@ async def problem(request: Request, error: Exception) -> Response:
     """
     if not isinstance(error, Error):
         raise error
+    if isinstance(error, Rejected):  # A query may raise a subclass that lacks some attributes.
+        error = plain_rejection(error)
     response = ApiError(
         error.code, error.message, status=error.status, retryable=error.retryable, outcome=error.outcome
     )

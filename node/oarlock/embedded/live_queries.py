@@ -23,9 +23,10 @@ from oarlock.service.consensus import Consensus
 from oarlock.service.live.hub import LiveQueryHub
 from oarlock.service.live.subscriptions import QueryFailed, QueryResult, Subscription
 from oarlock.service.machine_calls import MachineCalls
-from oarlock.typed.call_encoding import query_of
+from oarlock.typed.call_encoding import bound_arguments, query_of
 from oarlock.typed.calls import Call
 from oarlock.typed.errors import VersionNotActive
+from oarlock.typed.user_errors import contained_exits, describe
 
 RETRY_SECONDS = 0.2
 
@@ -68,7 +69,7 @@ class LiveQueries:
 
     def _reader(self, query: Callable[..., Any], arguments: tuple[Any, ...], named: dict[str, Any]) -> _Reader:
         call = query_of(self._life.machine.cls, query)
-        return _Reader(self._life, self._current_hub, call, call.signature.bind(arguments, named))
+        return _Reader(self._life, self._current_hub, call, bound_arguments(call, arguments, named))
 
     async def _current_hub(self) -> LiveQueryHub:
         """Returns the `LiveQueryHub`, which runs this member's live queries. Raises Error.
@@ -112,7 +113,8 @@ class _Reader:
                 continue
             if result.data != self._reported:
                 self._reported = result.data
-                return copy.deepcopy(result.value)
+                with contained_exits:
+                    return copy.deepcopy(result.value)
 
     async def _next_result(self) -> QueryResult:
         try:
@@ -125,7 +127,7 @@ class _Reader:
                 self._arrived.clear()
                 await self._arrived.wait()
         except QueryFailed as error:
-            raise MachineError(f"the query {self._call.name} raised {error.__cause__!r}") from error.__cause__
+            raise MachineError(f"the query {self._call.name} raised {describe(error.cause)}") from error.cause
         except RequestError as error:
             raise public_error(error) from None
         result, self._latest = self._latest, None

@@ -29,6 +29,7 @@ from oarlock.typed.calls import Call
 from oarlock.typed.errors import VersionNotActive
 from oarlock.typed.log_entries import Wait, decode_failure
 from oarlock.typed.rows.source import RowSource
+from oarlock.typed.user_errors import contained_exits
 
 T = TypeVar("T")
 
@@ -76,15 +77,16 @@ class MachineCalls:
         context.caller.check_call(call.name)
         environment, key = self.node.environment, context.idempotency_key
         try:
-            if (active := self._active_version(environment)).is_older and active.version:
-                active.check_call(call, arguments)
-            if environment.cluster_version >= self.machine.executes_since:
-                payload = submitted_call(call, arguments, keyed=bool(key), wait=wait)
-            elif wait is None:
-                payload = canonical_call(call, arguments, keyed=bool(key))
-            else:
-                raise VersionNotActive("waiting requires cluster version 3; upgrade Oarlock on every member first")
-            fingerprint = fingerprint_of(call, arguments) if key else b""
+            with contained_exits:
+                if (active := self._active_version(environment)).is_older and active.version:
+                    active.check_call(call, arguments)
+                if environment.cluster_version >= self.machine.executes_since:
+                    payload = submitted_call(call, arguments, keyed=bool(key), wait=wait)
+                elif wait is None:
+                    payload = canonical_call(call, arguments, keyed=bool(key))
+                else:
+                    raise VersionNotActive("waiting requires cluster version 3; upgrade Oarlock on every member first")
+                fingerprint = fingerprint_of(call, arguments) if key else b""
         except VersionNotActive as error:
             raise ServiceError(
                 error.code, error.message, retryable=True, retry_after_seconds=RETRY_AFTER_SECONDS

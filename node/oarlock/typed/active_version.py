@@ -13,8 +13,6 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any, Final
 
-import lmdb
-
 from oarlock.codec import same_defaults
 from oarlock.typed.calls import Call
 from oarlock.typed.compatibility import EXECUTED, INHERITED, comparable_schemas, kind_of, stored_types
@@ -25,6 +23,7 @@ from oarlock.typed.metadata import decode_schema
 from oarlock.typed.rows.buffer import ABSENT, Rows
 from oarlock.typed.rows.source import Changes, RowSource, end_of_table, table_of
 from oarlock.typed.tables import Field, TableField
+from oarlock.typed.user_errors import is_ctrl_c
 
 UNFILLED: Final = b"!unfilled\0"
 """The key prefix of an internal table that tracks the backfill of default values into stored rows.
@@ -164,12 +163,13 @@ def _matches_sample(index: IndexField, source: RowSource) -> bool:
     for entry in (source.first(low, high), source.last(low, high)):
         if entry is not None:
             row = table.prefix + index.table_key(entry)
+            data = source.get(row) or b""
             try:
-                if index.entry(row, table.codec.decode(source.get(row) or b"")) != entry:
+                if index.entry(row, table.codec.decode(data)) != entry:
                     return False
-            except lmdb.Error:
-                raise
-            except Exception:
+            except BaseException as error:
+                if is_ctrl_c(error):
+                    raise
                 return False
     return True
 

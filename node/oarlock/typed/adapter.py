@@ -20,6 +20,7 @@ from oarlock.typed.rows.buffer import Rows
 from oarlock.typed.rows.source import RowSource
 from oarlock.typed.rows.stored import StoredRows
 from oarlock.typed.runtime_state import KEPT_RESULT_BYTES, RuntimeState
+from oarlock.typed.user_errors import contained_exits
 
 
 class TypedMachine(RuntimeState):
@@ -76,7 +77,7 @@ class TypedMachine(RuntimeState):
     def rehearse(self, trees: Trees, time_ms: int) -> Iterator[None]:
         """Tests the migration to `class_version` without writing its changes. It is used only before cluster version 3.
 
-        This generator yields at each `yield` in the user's `migrate`, and raises any exception that `migrate` raises.
+        This generator yields at each `yield` in the user's `migrate`, and raises an `Exception` if `migrate` fails.
         """
         now = metadata.read_metadata(trees)
 
@@ -84,9 +85,12 @@ class TypedMachine(RuntimeState):
             context = OldContext(now.commands + 1, time_ms / 1000, 0.0, self.cls.version, str(now.commands))
             return self.cls._at(Rows(StoredRows(trees), writable=True, replaying=True), context)
 
-        for changes in migrated(state, now.version, self.cls.version):
-            if changes is None:
-                yield
+        steps = migrated(state, now.version, self.cls.version)
+        while True:
+            with contained_exits:
+                if next(steps) is not None:
+                    return
+            yield
 
     def begin(self, trees: Trees) -> TypedSession:
         """Returns a session that applies commands in the write transaction `trees`."""

@@ -15,6 +15,7 @@ from oarlock.typed.calls import Call
 from oarlock.typed.definition import Machine
 from oarlock.typed.errors import VersionNotActive
 from oarlock.typed.log_entries import CommandEntry, SubmittedCall, Wait, decode_failure, encode
+from oarlock.typed.user_errors import contained_exits, valid_code
 
 
 def call_of(machine: type[Machine], command: Callable[..., Any]) -> Call:
@@ -28,6 +29,12 @@ def call_of(machine: type[Machine], command: Callable[..., Any]) -> Call:
 def query_of(machine: type[Machine], query: Callable[..., Any]) -> Call:
     """Returns the `Call` that describes a method. Raises TypeError if the method is not a query of `machine`."""
     return calls.call_of(machine._queries, query, f"a @query of {machine.__name__}")
+
+
+def bound_arguments(call: Call, arguments: tuple[Any, ...], named: Mapping[str, Any]) -> dict[str, Any]:
+    """Validates the arguments of a Python call on a member's event loop. Raises TypeError if they do not match."""
+    with contained_exits:
+        return call.signature.bind(arguments, named)
 
 
 def submitted_call(call: Call, arguments: dict[str, Any], *, keyed: bool, wait: Wait | None = None) -> bytes:
@@ -72,7 +79,8 @@ def payload_of(call: Call, arguments: tuple[Any, ...], named: Mapping[str, Any],
 def value_of(call: Call, result: Result) -> Any:
     """Returns the command's return value. Raises Error or one of its subclasses if the command did not succeed."""
     if result.status == Status.OK:
-        return call.signature.decode_result(result.body)
+        with contained_exits:
+            return call.signature.decode_result(result.body)
     if (error := machine_error(call, result)) is not None:
         raise error
     if result.status == Status.KEY_EXPIRED:
@@ -102,7 +110,7 @@ def machine_error(call: Call, result: Result) -> Error | None:
     failure = decode_failure(result.body)
     match result.status:
         case Status.REJECTED:
-            return Rejected(failure.message, code=failure.code)
+            return Rejected(failure.message, code=valid_code(failure.code))
         case Status.NOT_YET:
             return NotYet(failure.message)
         case Status.UNKNOWN_COMMAND:

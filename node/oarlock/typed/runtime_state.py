@@ -15,6 +15,7 @@ from oarlock.typed.blocked_calls import BlockedCalls
 from oarlock.typed.definition import Machine
 from oarlock.typed.errors import CannotActivate, VersionNotActive
 from oarlock.typed.rows.changed_keys import ChangedKeys
+from oarlock.typed.user_errors import describe
 
 SLOW_SECONDS = 0.1
 KEPT_RESULT_BYTES = 64 << 10
@@ -61,7 +62,7 @@ class RuntimeState:
 
     def failed(self, command: str, index: int, error: BaseException) -> None:
         """Logs that a command raised an exception other than `Rejected`."""
-        with suppress(BaseException):  # Even formatting the exception for the log may fail.
+        with suppress(BaseException):  # The log handlers of a program that embeds a member may fail too.
             log.error("command_failed", command=command, index=index, exc_info=error)
 
     def timer_failed(self, command: str, index: int, error: BaseException) -> None:
@@ -75,7 +76,7 @@ class RuntimeState:
         if version == self.cls.version:
             why = f"it raised {type(error).__name__}; the log event migration_failed has the traceback"
             if type(error) in (CannotActivate, VersionNotActive):  # The messages of other errors may contain data.
-                why = str(error)
+                why = describe(error, str)
             self.activation_failure = f"version {version} of {self.cls.__name__} could not be activated: {why}"
         with suppress(BaseException):
             log.error("migration_failed", version=version, exc_info=error, effect="the previous version stays active")

@@ -29,6 +29,7 @@ from oarlock.typed.rows.reads import RecordingRows, Span, merged_spans
 from oarlock.typed.rows.source import table_of
 from oarlock.typed.rows.span_index import SpanIndex
 from oarlock.typed.rows.stored import StoredRows
+from oarlock.typed.user_errors import contained_exits, is_a, is_ctrl_c
 
 MAX_RESULT_BYTES: Final = 8 << 20
 MAX_TOTAL_BYTES: Final = 128 << 20  # the arguments and the latest results of all queries
@@ -68,7 +69,8 @@ class Evaluator:
         """
         environment = self._node.environment
         try:
-            encoded = call.signature.encode(dict(sorted(arguments.items())))
+            with contained_exits:
+                encoded = call.signature.encode(dict(sorted(arguments.items())))
         except InvalidArguments as error:
             raise invalid_argument(f"invalid arguments for {call.name}: {error}") from None
         query = self._queries.get((call.name, encoded))
@@ -175,9 +177,9 @@ class Evaluator:
         began = node.host.work_clock()
         try:
             result = self._run(query)
-        except (RequestError, Rejected, VersionNotActive, KeyboardInterrupt):
-            raise
         except BaseException as error:  # SystemExit would stop the event loop.
+            if is_a(error, RequestError, Rejected, VersionNotActive) or is_ctrl_c(error):
+                raise
             log.error("query_failed", query=query.call.name, exc_info=error)
             raise QueryFailed(query.call.name, error) from error
         finally:

@@ -28,7 +28,7 @@ class QueryFailed(ServiceError):
 
     def __init__(self, name: str, cause: BaseException) -> None:
         super().__init__("machine_error", f"the query {name} failed; see this member's log for the cause")
-        self.__cause__ = cause
+        self.cause = self.__cause__ = cause
 
 
 class QuerySubscriber(Protocol):

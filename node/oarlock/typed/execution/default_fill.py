@@ -20,6 +20,7 @@ from oarlock.event_logging import log
 from oarlock.typed.active_version import UNFILLED, ActiveVersion
 from oarlock.typed.rows.source import Changes, RowSource, end_of_table, scan
 from oarlock.typed.tables import Field, ValueField
+from oarlock.typed.user_errors import describe
 
 STEP_ROWS: Final = 256
 STEP_BYTES: Final = 128 << 10
@@ -66,6 +67,7 @@ def generated_defaults(field: Field, source: RowSource) -> Changes:
 def _filled(field: Field, data: bytes) -> bytes:
     try:
         return field.codec.encode(field.codec.decode(data))
-    except Exception as error:
-        log.warning("row_not_rewritten", table=field.name, why=str(error), effect="the row keeps its stored bytes")
+    except BaseException as error:
+        why = describe(error, str)
+        log.warning("row_not_rewritten", table=field.name, why=why, effect="the row keeps its stored bytes")
         return data

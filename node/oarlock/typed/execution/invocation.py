@@ -24,6 +24,7 @@ from oarlock.typed.rows.buffer import ABSENT, Rows
 from oarlock.typed.rows.source import Changes, RowSource, table_of
 from oarlock.typed.runtime_state import KEPT_RESULT_BYTES
 from oarlock.typed.timers import TimerBuffer
+from oarlock.typed.user_errors import is_a, plain_rejection
 
 
 class Outcome(Struct, frozen=True):
@@ -61,11 +62,12 @@ def invoke(
 
 
 def failure(error: BaseException, index: int) -> Outcome:
-    if isinstance(error, (Rejected, VersionNotActive)):
-        status = Status.NOT_YET if isinstance(error, NotYet) else Status.REJECTED
-        if isinstance(error, VersionNotActive):
-            status = Status.UNKNOWN_COMMAND
-        return Outcome(status, encode_failure(error.code, error.message, index), [], error)
+    if type(error) is VersionNotActive:
+        return Outcome(Status.UNKNOWN_COMMAND, encode_failure(error.code, error.message, index), [], error)
+    if is_a(error, Rejected):
+        status = Status.NOT_YET if is_a(error, NotYet) else Status.REJECTED
+        rejection = plain_rejection(error)
+        return Outcome(status, encode_failure(rejection.code, rejection.message, index), [], error)
     what = f"ValueError ({error})" if type(error) is CannotStore else type(error).__name__
     return Outcome(Status.FAILED, encode_failure("machine_error", what, index), [], error)
 

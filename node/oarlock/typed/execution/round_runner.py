@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from typing import Final, NamedTuple
 
-import lmdb
 from msgspec import Struct
 
 from oarlock.machine.command import Command, Result, Status
@@ -77,7 +76,7 @@ class RoundRunner:
         try:
             changes = activation_changes(self.active, writer.rows, writer.context(cls.version))
         except BaseException as error:
-            if self._reader.closed or isinstance(error, lmdb.Error):
+            if self._reader.closed:
                 raise
             self.machine.migration_failed(cls.version, error)
             return False

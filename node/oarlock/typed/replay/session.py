@@ -37,6 +37,7 @@ from oarlock.typed.rows.changed_keys import ChangedKeys
 from oarlock.typed.rows.source import Changes
 from oarlock.typed.rows.stored import RowWriter
 from oarlock.typed.runtime_state import KEPT_RESULT_BYTES, RuntimeState
+from oarlock.typed.user_errors import is_a, text_attribute
 
 
 class ReplaySession:
@@ -133,8 +134,10 @@ class ReplaySession:
     def _raised(self, name: str, index: int, error: BaseException) -> Result:
         if self._buffer.failure is not None:
             raise self._buffer.failure
-        if isinstance(error, Rejected):
-            return Result(Status.REJECTED, self._revision, encode_failure(error.code, error.message, index))
+        if is_a(error, Rejected):
+            # A missing message is not replaced with `str(error)`, which may differ between members.
+            code, message = text_attribute(error, "code"), text_attribute(error, "message")
+            return Result(Status.REJECTED, self._revision, encode_failure(code, message, index))
         self._machine.failed(name, index, error)
         return Result(Status.FAILED, self._revision, encode_failure("machine_error", type(error).__name__, index))
 
