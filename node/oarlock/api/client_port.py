@@ -25,8 +25,11 @@ from oarlock.api.kv.keys import PREFIX
 from oarlock.api.machine_app import COMMANDS, QUERIES, MachineApp
 from oarlock.api.machine_state import is_state_path
 from oarlock.api.rpc import Code
+from oarlock.runtime.auth_gate import UNKNOWN
+from oarlock.runtime.client_lifecycle import WAIT, Kind
 from oarlock.runtime.errors import RequestError
 from oarlock.runtime.node import Node
+from oarlock.runtime.replica.types import ReplicaLimits
 from oarlock.service.auth import CERTIFICATE_REQUIRED, Caller, check_certificate
 from oarlock.typed import TypedMachine
 
@@ -41,6 +44,8 @@ class ClientApp:
     def __init__(self, node: Node, limits: Limits, counts: HttpCounts) -> None:
         machine = node.machine
         self._node = node
+        # A request waits as long for a starting member as for an election, after which its client tries another member.
+        self._wait_seconds = min(limits.request_seconds, ReplicaLimits().leaderless_seconds)
         self._raw_app: RawApp
         if isinstance(machine, TypedMachine):
             self._raw_app, self._is_ours = MachineApp(node, machine, limits, counts), _is_call
@@ -77,8 +82,11 @@ class ClientApp:
     def knows_caller(self, scope: Scope) -> bool:
         """Returns False if the request's credentials are missing, unknown or unusable. Such a request takes the ASGI
         path instead of the fast path. An unknown token may have just been issued, and only the ASGI path can wait until
-        this member has applied the log entry that creates the token."""
-        auth = self._node.auth
+        this member has applied the log entry that creates the token. A request also takes the ASGI path if it has to
+        wait for this member to start."""
+        auth, gate = self._node.auth, self._node.clients
+        if not gate.is_open and gate.action(Kind.CALL) is WAIT:
+            return False
         if not auth.state.on and not auth.has_client_ca:
             return True
         if auth.has_client_ca and self._certificate_error(scope) is not None:
@@ -113,9 +121,13 @@ class ClientApp:
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         node = self._node
+        if not node.clients.is_open:  # This comes first, because the other checks depend on the permissions.
+            kind = self._raw_app.kind_of(scope) if self._is_ours(scope["raw_path"]) else _kind_of_other(scope)
+            await node.clients.wait(kind, self._wait_seconds)
+        requires_token = node.auth.state.on and node.auth.state is not UNKNOWN
         if node.auth.has_client_ca and (error := self._certificate_error(scope)) is not None:
             await self._reject(scope, send, error, Code.UNAUTHENTICATED, CERTIFICATE_REQUIRED)
-        elif error := browser_write_error(scope, node.settings.client_url, authentication=node.auth.state.on):
+        elif error := browser_write_error(scope, node.settings.client_url, authentication=requires_token):
             await self._reject(scope, send, error, Code.PERMISSION_DENIED, error.detail)
         elif self._is_ours(scope["raw_path"]):
             await self._raw_app(scope, receive, send)
@@ -144,6 +156,7 @@ class RequireCaller:
         self._app, self._raw_app = app, raw_app
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        self._raw_app.node.clients.check(_kind_of_other(scope))
         if self._raw_app.node.auth.state.on and scope["path"].startswith("/v1/"):
             scope[CALLER_KEY] = await self._caller(scope)
         await self._app(scope, receive, send)
@@ -163,6 +176,13 @@ class RequireCaller:
             error = to_problem(raised)
         error.headers = [*error.headers, *raw_app.common()]
         raise error
+
+
+def _kind_of_other(scope: Scope) -> Kind:
+    """Classifies a request that no raw ASGI application serves. etcd's adapter classifies the gateway's requests."""
+    if scope["path"] == "/v1/snapshot":
+        return Kind.STALE_READ
+    return Kind.CALL if scope["path"].startswith("/v1/tokens") else Kind.STATUS
 
 
 def _is_key(raw_path: bytes) -> bool:

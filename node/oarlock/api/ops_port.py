@@ -4,7 +4,8 @@ No probe has side effects or contacts another member.
 
 * The startup probe succeeds once the ports are open and the identity is loaded. It does not wait for the log replay.
 * The readiness probe succeeds for a voter that participates in the cluster. It also succeeds for a voter that has lost
-  contact with the leader, because that member still serves stale reads and returns accurate errors.
+  contact with the leader, because that member still serves stale reads and returns accurate errors. It fails
+  while the member is being drained.
 * The liveness probe always succeeds, because any response proves that the event loop is running.
 """
 
@@ -63,6 +64,8 @@ class OpsApp:
     def _readiness(self, now: float) -> tuple[int, bytes]:
         if now >= self._ready_until:
             status, reason = state_of(self._node)
+            if not reason and self._node.drain.stage != "none":
+                reason = "this member is being drained, so clients should use other members"
             line = f"{status}: {reason}" if reason else status
             self._ready = (200 if self._node.ready else 503, line.encode() + b"\n")
             self._ready_until = now + READY_SECONDS

@@ -14,11 +14,12 @@ import socket
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import Any
+from typing import Any, cast
 
 import uvicorn
 
 from oarlock import system
+from oarlock.api.client_connections import ClientConnections, Drainable
 from oarlock.api.client_port import ClientApp
 from oarlock.api.grpc.detection import ProtocolDetector
 from oarlock.api.grpc.port import GrpcPort
@@ -29,6 +30,7 @@ from oarlock.api.http.counters import HttpCounts
 from oarlock.api.http.limits import Limits
 from oarlock.api.ops_port import OpsApp
 from oarlock.api.peer_port import PeerApp
+from oarlock.runtime.client_gate import ClientGate
 from oarlock.runtime.node import Node
 from oarlock.tls import ClientCa, Credentials, Mode
 
@@ -112,8 +114,10 @@ class _Server(uvicorn.Server):
         limits: Limits,
         rejected: dict[str, int],
         grpc: GrpcPort | None = None,
+        gate: ClientGate | None = None,
     ) -> None:
         super().__init__(config)
+        self._gate = gate
         self._door, self._limits, self._rejected, self._grpc = door, limits, rejected, grpc
 
     async def startup(self, sockets: list[socket.socket] | None = None) -> None:
@@ -122,9 +126,9 @@ class _Server(uvicorn.Server):
         protocol: Any = self.config.http_protocol_class
         make = partial(protocol, self.config, self.server_state, self.lifespan.state)
         if self._grpc is not None:
-            make = partial(ProtocolDetector, make, self._grpc)
-        acceptor = Acceptor(sockets[0], self._door, make, self._refuse, self._room, self._limits.head_seconds)
-        self.servers = [acceptor]  # type: ignore[list-item]  # it is only closed
+            make = partial(ProtocolDetector, make, self._grpc, self._gate)
+        self.acceptor = Acceptor(sockets[0], self._door, make, self._refuse, self._room, self._limits.head_seconds)
+        self.servers = [self.acceptor]  # type: ignore[list-item]  # it is only closed
         self.started = True
 
     async def shutdown(self, sockets: list[socket.socket] | None = None) -> None:
@@ -157,8 +161,9 @@ class _EmbeddedConfig(uvicorn.Config):
 class Servers:
     """The servers of the three ports. `stop` waits briefly for any responses in progress, then closes the servers."""
 
-    def __init__(self, servers: list[tuple[_Server, socket.socket]]) -> None:
-        self._servers = servers
+    def __init__(self, servers: list[tuple[_Server, socket.socket]], clients: ClientConnections | None = None) -> None:
+        """If `clients` is given, the first server is that of the client port."""
+        self._servers, self._clients = servers, clients
         self._tasks: list[asyncio.Task[None]] = []
 
     @classmethod
@@ -176,18 +181,19 @@ class Servers:
         certified = doors.peer is not None and doors.peer.mode is Mode.REQUIRED
         client = ClientApp(node, limits, counts)
         grpc_port = GrpcPort(client.etcd.methods, limits, counts, counts.port("client"))
-        ports: list[tuple[str, socket.socket, App, Limits, TlsPolicy | None, GrpcPort | None]] = [
-            ("client", listeners.client, client, limits, doors.client, grpc_port),
-            ("peer", listeners.peer, PeerApp(node, limits, counts, certified=certified), peer, doors.peer, None),
-            ("ops", listeners.ops, OpsApp(node, counts), ops, doors.ops, None),
+        peer_app = PeerApp(node, limits, counts, certified=certified)
+
+        def server(name: str, app: App, bounds: Limits, tls: TlsPolicy | None, grpc: GrpcPort | None = None) -> _Server:
+            rejected = counts.port(name)
+            return _Server(configuration(app, bounds, rejected), tls, bounds, rejected, grpc, node.clients)
+
+        servers = [
+            (server("client", client, limits, doors.client, grpc_port), listeners.client),
+            (server("peer", peer_app, peer, doors.peer), listeners.peer),
+            (server("ops", OpsApp(node, counts), ops, doors.ops), listeners.ops),
         ]
-        self = cls(
-            [
-                (_Server(configuration(app, bounds, counts.port(name)), door, bounds, counts.port(name), grpc), at)
-                for name, at, app, bounds, door, grpc in ports
-            ]
-        )
-        return await self._serve()
+        connections = cast(set[Drainable], servers[0][0].server_state.connections)
+        return await cls(servers, ClientConnections(node, connections, limits.drain_seconds))._serve()
 
     @classmethod
     async def start_embedded(cls, app: App, listener: socket.socket) -> Servers:
@@ -209,7 +215,16 @@ class Servers:
             await asyncio.sleep(0.005)
         return self
 
+    async def close_client_port(self) -> None:
+        """Refuses new clients, sends the connected clients away, and waits until their calls have ended."""
+        assert self._clients is not None, "an embedded member has no client port"
+        await self._servers[0][0].acceptor.close_listener()
+        await self._clients.drain_permanently()
+
     async def stop(self) -> None:
+        if self._clients is not None:
+            self._clients.close()
+            self._clients = None
         for server, _ in self._servers:
             server.should_exit = True
         serving = self._tasks[::2]

@@ -29,7 +29,7 @@ class AuthGate:
     """
 
     def __init__(self, switched_at: int, current_driver: Callable[[], Driver | None]) -> None:
-        self.state = AuthState()
+        self.state = UNKNOWN if switched_at else OPEN
         self.switched_at = switched_at
         self.has_client_ca = False
         self._current_driver = current_driver

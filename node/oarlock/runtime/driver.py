@@ -188,10 +188,12 @@ class Driver:
             self.wake()
         elif waiter.done():
             return
-        elif isinstance(said, RequestError):
-            waiter.set_exception(said)
-        else:
+        elif not isinstance(said, RequestError):
             waiter.set_result(said)
+        elif said.code == "no_leader" and self.replica.writes.ask_next_leader(pending, self.now()):
+            self.wake()
+        else:
+            waiter.set_exception(said)
 
     def read(self, waiter: ReadWaiter) -> None:
         self.replica.read(waiter, self.now())
@@ -251,8 +253,9 @@ class Driver:
             self._turn_due = True
             self.loop.call_soon(self._turn)
 
-    def lost_leader_within(self, seconds: float) -> bool:
-        return self._changes.lost_leader_within(seconds)
+    @property
+    def leaderless_seconds(self) -> float | None:
+        return self._changes.leaderless_seconds
 
     def participant(self, node_id: NodeId) -> Member | None:
         """Looks up `node_id` among the voters, learners and outgoing voters of the latest configuration."""

@@ -49,10 +49,12 @@ class ChangeNotifier:
         self._placed: PlacedConfiguration | None = None
         self._outline: Outline | None = None
 
-    def lost_leader_within(self, seconds: float) -> bool:
-        """Returns True if this member has no leader, but had one at most `seconds` ago."""
-        since = self._without_leader_since
-        return self._has_had_leader and since is not None and self._monotonic() - since <= seconds
+    @property
+    def leaderless_seconds(self) -> float | None:
+        """The time since this member lost its leader. It is 0 with a leader, and None before the first leader."""
+        if not self._has_had_leader:
+            return None
+        return 0.0 if self._without_leader_since is None else self._monotonic() - self._without_leader_since
 
     def notice(self, core: Core) -> None:
         outline = core.outline

@@ -7,6 +7,7 @@ timeout. The transfer is best effort, and never delays the shutdown beyond its t
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 
 from oarlock.event_logging import log
 from oarlock.raft.state import Role
@@ -16,28 +17,40 @@ from oarlock.runtime.driver import Driver
 POLL_SECONDS = 0.01  # Polling is acceptable because it happens only once, at shutdown.
 
 
-async def hand_over(driver: Driver, patience_seconds: float) -> None:
-    """Transfers leadership and then waits for in-flight writes. Both steps share the timeout `patience_seconds`."""
-    end = driver.host.monotonic() + patience_seconds
-    await _transfer(driver, end)
-    while driver.replica.writes.in_flight_bytes and driver.host.monotonic() < end and not driver.halted:  # noqa: ASYNC110
-        await asyncio.sleep(POLL_SECONDS)
-
-
-async def _transfer(driver: Driver, end: float) -> None:
-    core = driver.core
+async def transfer_leadership(driver: Driver, timeout_seconds: float) -> None:
+    """Transfers leadership if this member is the leader. Writes that arrive meanwhile go to the next leader."""
+    core, settings, now = driver.core, driver.settings, driver.now()
     if core.role is not Role.LEADER or driver.halted:
         return
-    peers = core.peers
-    others = [m.id for m in core.placed.configuration.voters if m.id in peers and m.id != core.node_id]
-    heard = [v for v in others if peers[v].contact_at is not None]
-    if not heard:
+    voters = {member.id for member in core.placed.configuration.voters} - {core.node_id}
+    candidates = [
+        (peer.match, peer.contact_at, node_id)
+        for node_id, peer in core.peers.items()
+        if node_id in voters and peer.contact_at is not None
+    ]
+    if not candidates:
         return
     try:
-        core.transfer(max(heard, key=lambda v: peers[v].match), driver.host.monotonic())
+        # In a quiet cluster, a stopped follower is as up to date as the others, so the latest contact decides.
+        core.transfer(max(candidates)[2], now)
     except Exception as e:
         log.warning("leadership_not_transferred", why=str(e))
         return
     driver.wake()
-    while (core.role is Role.LEADER or core.leader == NOBODY) and driver.host.monotonic() < end and not driver.halted:  # noqa: ASYNC110
+    await _wait(driver, lambda: not core.transferring and core.leader != NOBODY, timeout_seconds)
+    if core.role is not Role.LEADER:
+        # A follower forwards writes to this member until it learns of the new leader, and needs them to be returned.
+        await asyncio.sleep(min(2 * settings.heartbeat_seconds, now + timeout_seconds - driver.now()))
+
+
+async def finish_writes(driver: Driver, timeout_seconds: float) -> None:
+    """Rejects new writes, and waits for the writes in flight."""
+    writes = driver.replica.writes
+    writes.draining = True
+    await _wait(driver, lambda: not writes.in_flight_bytes, timeout_seconds)
+
+
+async def _wait(driver: Driver, is_done: Callable[[], bool], timeout_seconds: float) -> None:
+    end = driver.now() + timeout_seconds
+    while not is_done() and driver.now() < end and not driver.halted:  # noqa: ASYNC110
         await asyncio.sleep(POLL_SECONDS)

@@ -30,12 +30,13 @@ from oarlock.runtime.admin import cluster_operations, force_new_cluster
 from oarlock.runtime.admin.freeze import FreezeResult, freeze, frozen_by, start_frozen, unfreeze
 from oarlock.runtime.admin.reset import reset
 from oarlock.runtime.admin.restore import RestoreSource, receive_backup, restore_cluster
+from oarlock.runtime.client_gate import ClientGate
 from oarlock.runtime.driver import Driver
 from oarlock.runtime.driver_callbacks import DriverCallbacks
 from oarlock.runtime.errors import OUTDATED, Disabled, RequestError, disabled_by
 from oarlock.runtime.housekeeping import discard_quarantines, finish_bootstrap, housekeep
 from oarlock.runtime.injected_dependencies import Host
-from oarlock.runtime.leadership_handover import hand_over
+from oarlock.runtime.leadership_handover import finish_writes, transfer_leadership
 from oarlock.runtime.node_state import NodeState
 from oarlock.runtime.replica.types import ResultWaiter
 from oarlock.runtime.settings import NodeSettings
@@ -68,6 +69,7 @@ class Node(NodeState):
         host: Host,
     ) -> None:
         super().__init__(settings, machine, directory, on_fatal, host)
+        self.clients = ClientGate(self)
         self._process_id = host.process_id()
         self.transport = Transport(
             local=self._identity,
@@ -263,6 +265,18 @@ class Node(NodeState):
             recover, self.directory, self.machine, self.settings.segment_bytes, self.host.nonce
         )
 
+    def announce(self) -> None:
+        super().announce()
+        self.clients.refresh()
+        if self.drain.has_started and self.driver is not None and self.driver.execution is not None:
+            self.driver.execution.tickets.wake_all()  # The waiting commands must move to another member too.
+
+    async def prepare_stop(self) -> None:
+        """Fails the readiness probe and transfers leadership. The member continues to serve every request."""
+        self.stop_requested = True
+        if self.driver is not None:
+            await transfer_leadership(self.driver, HANDOVER_SECONDS)
+
     async def stop(self) -> None:
         """Shuts the member down cleanly.
 
@@ -272,11 +286,13 @@ class Node(NodeState):
         if self.stopping:
             return
         self.stopping = True
+        self.clients.refresh()
         async with self.admin.lifecycle:
             driver = self.driver
             if driver is not None:
-                driver.replica.writes.draining = True
-                await hand_over(driver, HANDOVER_SECONDS)
+                end = driver.now() + HANDOVER_SECONDS
+                await transfer_leadership(driver, HANDOVER_SECONDS)
+                await finish_writes(driver, end - driver.now())
             clean = await self.end_work()
             await self.transport.close()
             if self.participation.disabled is None and clean:
@@ -299,6 +315,7 @@ class Node(NodeState):
         if self.driver is None:
             return False
         self.driver.halt()
+        self.clients.refresh()
         return await self.driver.close()
 
     # -- clients ----------------------------------------------------------------------------------------------------
@@ -355,7 +372,8 @@ class Node(NodeState):
 
     @property
     def ready(self) -> bool:
-        return is_ready(self)
+        """The result of the readiness probes."""
+        return self.drain.stage == "none" and is_ready(self)
 
     def status(self) -> NodeStatus:
         return status_of(self)
@@ -380,6 +398,11 @@ class Node(NodeState):
 
     async def transfer(self, target: NodeId, timeout_seconds: float) -> tuple[NodeId, int]:
         return await cluster_operations.transfer(self, target, timeout_seconds)
+
+    def drain_clients(self, node_id: NodeId, delay_seconds: float, ttl_seconds: float) -> None:
+        if node_id != self.node_id:
+            raise RequestError("wrong_node", f"this member is {self.node_id}, not {node_id}", retryable=False)
+        self.drain.request(delay_seconds, ttl_seconds)
 
     async def barrier(self, timeout_seconds: float) -> tuple[int, int]:
         return await cluster_operations.barrier(self, timeout_seconds)

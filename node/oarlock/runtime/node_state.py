@@ -17,6 +17,7 @@ from oarlock.peers.tokens import ClusterTokens
 from oarlock.peers.transport import Transport
 from oarlock.raft.types import NOBODY, NodeId
 from oarlock.runtime.auth_gate import AuthGate
+from oarlock.runtime.client_drain import ClientDrain
 from oarlock.runtime.driver import Driver
 from oarlock.runtime.errors import Disabled, RequestError
 from oarlock.runtime.identity_writer import IdentityWriter
@@ -108,7 +109,9 @@ class NodeState:
         self._on_fatal = on_fatal
 
         self.driver: Driver | None = None
+        self.stop_requested = False  # The member is about to stop, but still serves requests.
         self.stopping = False
+        self.drain = ClientDrain(self.loop, self.announce)
         self.changed = asyncio.Event()  # set and replaced whenever the leader, the configuration or the state changes
         self.on_applied: list[Callable[[], None]] = []  # called after entries have been applied
         self.pins = Pins(lambda: self.environment, host.monotonic)

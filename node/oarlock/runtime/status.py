@@ -198,7 +198,7 @@ def state_of(node: NodeState) -> tuple[State, str]:
         return node.participation.disabled.state, node.participation.disabled.why
     if node.participation.removed:
         return "Removed", "this member was removed from the cluster, and cannot rejoin with the same node ID"
-    if node.stopping:
+    if node.stop_requested or node.stopping:
         return "Draining", "this member is stopping"
     if node.participation.stale is not None:
         return "Stale", node.participation.stale

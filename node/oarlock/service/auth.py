@@ -147,8 +147,7 @@ class Authenticator:
         if not auth.on:
             check_certificate(node, certificate_name)
             return ANONYMOUS
-        age = contact_age(node, node.host.monotonic())
-        if age is None or age > ALONE_SECONDS:
+        if not can_check_tokens(node):
             raise no_leader(
                 "this member cannot check tokens because it has been without a leader for too long; use another member"
             )
@@ -175,6 +174,15 @@ class Authenticator:
         if token is None:
             return None
         return Caller(token.number, token.rights, node.auth.has_client_ca and certificate_name is None)
+
+
+def can_check_tokens(node: Node) -> bool:
+    """Returns False if this member has been without a leader for so long that it may have missed a revocation."""
+    driver, age = node.driver, contact_age(node, node.host.monotonic())
+    if age is None and driver is not None and not driver.halted and (seconds := driver.leaderless_seconds) is not None:
+        # This member was the leader, and stepped down one election timeout after its last contact with a quorum.
+        age = seconds + node.settings.election_timeout_seconds
+    return age is not None and age <= ALONE_SECONDS
 
 
 def check_certificate(node: Node, certificate_name: str | None) -> None:

@@ -59,10 +59,13 @@ class Elections:
         observer: Observer,
         disconnect: WaitForDisconnect,
         heartbeat_seconds: float | None = None,
+        *,
+        outlasts_outages: bool = False,
     ) -> None:
         """Notifies `observer` of the election's current leader, and then of each change of leader.
 
-        A slow client may miss some changes of leader, but always learns of the latest leader.
+        A slow client may miss some changes of leader, but always learns of the latest leader. Unless
+        `outlasts_outages` is True, the observation fails when this member cannot reach the Raft leader.
 
         Once `observer.start` has been called, errors are passed to `observer.fail` instead of being raised.
         """
@@ -73,7 +76,7 @@ class Elections:
         interval = min(heartbeat_seconds or PROGRESS_SECONDS, PROGRESS_SECONDS)
         with WaitingClient(disconnect) as client:
             try:
-                await self._report(context, name, observer, client, interval)
+                await self._report(context, name, observer, client, interval, outlasts_outages=outlasts_outages)
             except Disconnected:
                 return
             except DeadlineExceeded:
@@ -82,20 +85,29 @@ class Elections:
                 observer.fail(error)
 
     async def _report(
-        self, context: RequestContext, name: bytes, observer: Observer, client: WaitingClient, interval: float
+        self,
+        context: RequestContext,
+        name: bytes,
+        observer: Observer,
+        client: WaitingClient,
+        interval: float,
+        *,
+        outlasts_outages: bool,
     ) -> None:
         node, reported, progress_at = self._node, None, 0.0
         while True:
             with self._watches.next_change(name + b"/", prefix=True) as changed:
                 leader, now = self._locks.holder(name), node.loop.time()
                 is_news = leader != reported or not progress_at
-                if (is_news or now >= progress_at) and not observer.paused:
+                is_paused = observer.paused or self._watches.token_recheck.is_pending()
+                if (is_news or now >= progress_at) and not is_paused:
                     if is_news:
                         observer.send_leader(node.revision, leader)
                     else:
                         observer.send_progress(node.revision)
                     reported, progress_at = leader, now + interval
                 has_changed = await client.wait(changed, progress_at if progress_at > now else now + interval)
-            if not has_changed:  # The lack of changes may mean that this member is cut off from the Raft leader.
+            # The lack of changes may mean that this member is cut off from the Raft leader.
+            if not has_changed and not outlasts_outages:
                 await self._consensus.read_barrier()
             check_still_valid(node, context.caller)

@@ -15,7 +15,6 @@ import asyncio
 from typing import Final
 
 from oarlock.kv.commands import RANGES_SINCE, Begin, encode
-from oarlock.runtime.status import state_of
 from oarlock.service.consensus import Consensus
 from oarlock.service.errors import RETRY_AFTER_SECONDS, ServiceError, check_ok
 
@@ -65,19 +64,6 @@ class FirstRevision:
         """
         driver = self._node.driver
         return driver is not None and driver.environment.cluster_version >= RANGES_SINCE and not self.exists
-
-    async def wait_for_recovery(self) -> None:
-        """Waits until this member has read its log after a start, or until the request timeout has passed.
-
-        An etcd server does not serve connections until it has read its log, so etcd's clients expect to wait. This
-        member must not reject a write while it is reading its own log, because those clients would not retry the write.
-        """
-        node = self._node
-        deadline = node.loop.time() + self._consensus.deadlines.seconds
-        while node.driver is None and state_of(node)[0] == "Replaying":
-            if node.loop.time() > deadline:
-                return
-            await asyncio.sleep(POLL_SECONDS)
 
     async def catch_up(self) -> None:
         """After a restart, waits until this member is back at the highest revision that it had reported to clients."""

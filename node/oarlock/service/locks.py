@@ -5,7 +5,7 @@
   wait.
 * While a request waits, this member keeps the request's queue entry alive. If the client disconnects, the entry is
   normally removed immediately. If the request has an idempotency key, the client may retry, so the entry is left in the
-  queue until it expires.
+  queue until it expires. The entry also stays if this member ends the request because it is stopping.
 * Several requests may wait on the same entry, such as a request and its retry. Once one of these requests has acquired
   the lock, the other requests must not remove the entry.
 * A request may return while its entry is still queued. The client can then resume waiting on any member. That member
@@ -92,7 +92,8 @@ class Locks:
                     await self._resume(request, entry)
                 held_at = await self._wait(request, entry, entered, client, deadline, return_at, context.caller)
             except (Disconnected, RequestError, DeadlineExceeded) as error:
-                if not may_come_back:
+                is_sent_away = isinstance(error, RequestError) and error.code == "stopping"
+                if not may_come_back and not is_sent_away:
                     await self._abandon(request.name, entry, entered)
                 if isinstance(error, RequestError) and not isinstance(error, ServiceError):
                     # The command that created the queue entry has been applied.
@@ -173,7 +174,7 @@ class Locks:
                             renewed_at, renew_at = now, now + RENEW_SECONDS
                             if renewal.status != Status.OK:
                                 break  # The lease has expired, and the entry with it.
-                        elif loop.time() > renewed_at + GIVE_UP_SECONDS:
+                        elif loop.time() > renewed_at + GIVE_UP_SECONDS and not request.outlasts_outages:
                             message = "this member cannot renew your entry in the lock's queue; retry on another member"
                             raise ServiceError("no_leader", message, retryable=True, outcome="unknown")
                         else:

@@ -16,7 +16,7 @@ from oarlock.codec import InvalidArguments
 from oarlock.machine import Result, Status
 from oarlock.machine.environment import Environment
 from oarlock.machine.interface import Trees
-from oarlock.runtime.errors import stopping
+from oarlock.runtime.client_lifecycle import Kind
 from oarlock.runtime.execution.coordinator import ExecutionCoordinator
 from oarlock.service.consensus import Consensus
 from oarlock.service.context import RequestContext
@@ -122,13 +122,17 @@ class MachineCalls:
                     is_parked = False
                     return result, order
                 order = decode_failure(result.body).index
+                self._check_may_wait()
                 if not await sleep(woken, until) and left < MAX_WAIT_SECONDS:
                     break
-                if node.stopping:
-                    raise stopping()
+                self._check_may_wait()
         finally:
             tickets.close(ticket, known_to_leader=is_parked)
         return await attempt(None), order
+
+    def _check_may_wait(self) -> None:
+        if (error := self.node.clients.rejection(Kind.STREAM)) is not None:
+            raise error
 
     # -- queries ----------------------------------------------------------------------------------------------------
 

@@ -89,6 +89,7 @@ class LockRequest(Struct, frozen=True):
     lease: int
     ttl_ms: int
     wait_seconds: float
+    outlasts_outages: bool = False  # If True, the request keeps waiting while this member has no leader.
 
 
 class Contender(Struct, frozen=True):

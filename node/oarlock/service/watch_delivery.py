@@ -61,7 +61,7 @@ class Delivery:
 
     The constructor takes two callbacks. `fail` closes a watcher with an error. `check` is called before anything is
     sent. It closes the watchers that are no longer allowed to receive events. `check` returns the applied state, or
-    None if this member cannot serve watches.
+    None if this member cannot serve watches now.
     """
 
     def __init__(
@@ -144,6 +144,10 @@ class Delivery:
     def on_applied(self) -> None:
         if self.live.watchers and self._scheduled is None:
             self._work()
+
+    def resume(self) -> None:
+        """Continues the delivery after `check` has returned None."""
+        self._schedule()
 
     def _schedule(self) -> None:
         if self._scheduled is None:

@@ -16,12 +16,14 @@ from oarlock.kv.key_ranges import end_of_prefix
 from oarlock.kv.metadata import read_metadata
 from oarlock.machine import Environment
 from oarlock.runtime.auth_gate import UNKNOWN
-from oarlock.runtime.errors import RequestError, no_leader, overloaded, stopping
+from oarlock.runtime.client_lifecycle import NO_LEADER_SECONDS, Kind
+from oarlock.runtime.errors import RequestError, no_leader, overloaded
 from oarlock.runtime.node import Node
 from oarlock.service.auth import CLUSTER, check_still_valid, invalidation_error, is_invalidated
 from oarlock.service.consensus import check_version
 from oarlock.service.context import RequestContext
 from oarlock.service.errors import WatcherTooSlow
+from oarlock.service.token_recheck import TokenRecheck
 from oarlock.service.watch_delivery import Delivery, compacted_error
 from oarlock.service.watch_events import ChangeSignal, Subscriber
 from oarlock.service.watchers import Watcher, WatcherState, WatchRequest
@@ -30,7 +32,6 @@ MAX_WATCHERS: Final = 100_000  # A member rejects further watches (safety rule 3
 TICK_SECONDS: Final = 0.1
 WHEEL_SLOTS: Final = 95  # ticks between two progress messages, unless the watcher asks for a shorter heartbeat
 SLOW_SECONDS: Final = 10.0  # If a client reads nothing for this long, it is disconnected.
-NO_LEADER_SECONDS: Final = 6.0  # After this long without a leader, a member ends its watches so that clients fail over.
 
 
 class WatchHub:
@@ -39,6 +40,7 @@ class WatchHub:
         self._watchers: dict[Watcher, None] = {}
         self._delivery = Delivery(node, self._fail, self._check_before_delivery)
         self._live = self._delivery.live
+        self.token_recheck = TokenRecheck(node, self._delivery.resume)
         # A timer wheel for progress messages. Every watcher with heartbeats is in one slot.
         self._wheel: list[dict[Watcher, None]] = [{} for _ in range(WHEEL_SLOTS)]
         self._slot = 0
@@ -86,10 +88,11 @@ class WatchHub:
         """Yields a future that completes when `key` next changes, or when this member stops serving watches.
 
         If `prefix` is True, a change of any key that starts with `key` completes the future. The future's result is
-        always None, so the caller must read the state again. Raises RequestError if the member is stopping.
+        always None, so the caller must read the state again. Raises RequestError if the member is sending its clients
+        away.
         """
-        if self._node.stopping:
-            raise stopping()
+        if (error := self._node.clients.rejection(Kind.STREAM)) is not None:
+            raise error
         changed: asyncio.Future[None] = self._node.loop.create_future()
         present = self._node.environment.revision
         watcher = Watcher(WatchRequest(key, prefix, heartbeats=False), ChangeSignal(changed), CLUSTER, present, 0)
@@ -128,18 +131,20 @@ class WatchHub:
         self.close(watcher)
         watcher.subscriber.fail(error)
 
-    def _fail_all(self, error: RequestError) -> None:
+    def _end_watches(self, error: RequestError) -> None:
+        """Ends the watches that have heartbeats, and wakes the callers of `next_change`."""
         for watcher in list(self._watchers):
-            self._fail(watcher, error)
+            if watcher.heartbeats or isinstance(watcher.subscriber, ChangeSignal):
+                self._fail(watcher, error)
 
     def _check_before_delivery(self) -> Environment | None:
         try:
             environment = self._node.environment
         except RequestError as error:
-            self._fail_all(error)
+            self._end_watches(error)
             return None
         self._fail_unauthorized()
-        return environment
+        return None if self.token_recheck.is_pending() else environment
 
     # -- progress on request ----------------------------------------------------------------------------------------
 
@@ -152,14 +157,16 @@ class WatchHub:
         """
         reached = self._live.position
         if watchers and all(one.state is WatcherState.LIVE and one.position <= reached for one in watchers):
-            return reached
+            return None if self.token_recheck.is_pending() else reached
         return None
 
     async def wait_for_live_feed(self) -> None:
         """Waits until the up-to-date watchers have been sent every revision that this member has applied so far."""
         applied = self._node.revision
         # A feed that is behind works in every iteration of the event loop, so this loop does not prevent idling.
-        while self._live.watchers and self._live.position < min(applied, self._node.revision):  # noqa: ASYNC110
+        while self._live.watchers and self._live.position < min(applied, self._node.revision):
+            if self._check_before_delivery() is None:
+                return
             await asyncio.sleep(0)
 
     # -- timers -----------------------------------------------------------------------------------------------------
@@ -181,10 +188,12 @@ class WatchHub:
             self._fail(watcher, WatcherTooSlow(SLOW_SECONDS, watcher.position + 1))
         if node.leader or not self._watchers:
             self._leader_seen_at = now
-        if node.stopping:
-            self._fail_all(stopping())
+        self.token_recheck.is_pending()
+        if (error := node.clients.rejection(Kind.STREAM)) is not None:
+            self._end_watches(error)
         elif now - self._leader_seen_at > NO_LEADER_SECONDS:
-            self._fail_all(
+            self._leader_seen_at = now
+            self._end_watches(
                 no_leader("this member has no leader, so its events may be out of date; watch on another member")
             )
 

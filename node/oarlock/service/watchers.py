@@ -30,6 +30,7 @@ class WatchRequest:
     If `heartbeats` is True, the watch hub sends a progress message at the start and at intervals. The hub also closes
     the watch if the client stops reading. If `heartbeats` is False, the protocol handler must ask the hub for the
     progress. In that mode, the watch stays open while the client is not reading, and later continues where it stopped.
+    It also stays open without a leader, and the protocol handler must close it when the member sends its clients away.
     """
 
     key: bytes

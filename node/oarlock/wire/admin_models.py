@@ -33,7 +33,7 @@ class State(StrEnum):
     # until a quorum recovery turns the copy into an independent cluster.
     COPIED = "Copied"
     FROZEN = "Frozen"  # The member is frozen for a quorum recovery. It does not vote or serve requests.
-    DRAINING = "Draining"  # The member is shutting down. It transfers leadership and accepts no new writes.
+    DRAINING = "Draining"  # The member is shutting down. It transfers leadership and sends its clients away.
 
 
 class Drain(StrEnum):

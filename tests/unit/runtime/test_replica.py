@@ -500,14 +500,27 @@ def test_commands_missing_from_a_forward_reply_fail_with_unknown_outcome() -> No
     assert member.writes.in_flight_bytes == 0
 
 
-def test_draining_leader_rejects_forwarded_writes() -> None:
+def test_write_that_a_stopping_leader_rejects_goes_to_the_next_leader() -> None:
     cluster = Cluster("abc")
     leader = cluster.elect()
     name = cluster.follower(leader)
     cluster[leader].writes.draining = True
     cluster.submit(name, b"x")
     cluster.run(0.5)
-    assert refused(cluster, b"x")[:2] == ("stopping", "not_applied")
+    assert b"x" not in cluster.results
+    cluster[leader].core.transfer(node_id(name), cluster.now)
+    cluster.run(1.0)
+    assert b"x" in cluster.results
+    cluster.judge()
+
+
+def test_write_that_a_stopping_leader_rejects_fails_without_a_next_leader() -> None:
+    cluster = Cluster("abc")
+    leader = cluster.elect()
+    cluster[leader].writes.draining = True
+    cluster.submit(cluster.follower(leader), b"x")
+    cluster.run(4.0)
+    assert refused(cluster, b"x")[:2] == ("no_leader", "not_applied")
 
 
 def test_writes_wait_during_a_leadership_transfer() -> None:

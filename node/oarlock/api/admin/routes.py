@@ -34,6 +34,9 @@ from oarlock.wire.admin_models import (
     BootstrapResponse,
     ConfigurationRequest,
     ConfigurationResponse,
+    Drain,
+    DrainRequest,
+    DrainResponse,
     FreezeRequest,
     FrozenResponse,
     MemberModel,
@@ -53,7 +56,7 @@ from oarlock.wire.auth_models import AuthRequest, AuthResponse
 DESCRIPTION = "The admin API of a member, which is served on the peer port. Every request requires the cluster token."
 TAGS = {
     "Cluster": "Bootstrap a cluster, change its membership, transfer leadership, and check that it has a quorum.",
-    "Member": "Reset one member, or store the UIDs of the member's Kubernetes Pod and volume.",
+    "Member": "Drain or reset one member, or store the UIDs of the member's Kubernetes Pod and volume.",
     "Snapshots": "Take a snapshot, or download a snapshot to use as a backup.",
     "Quorum recovery": "Create a new cluster from a surviving member after the quorum is permanently lost.",
     **TOKEN_TAGS,
@@ -169,6 +172,20 @@ def admin_app(node: Node, limits: Limits) -> FastAPI:
         """Returns an up-to-date snapshot as a file, like `GET /v1/snapshot?fresh=true` on the client port. The
         `Oarlock-Snapshot-Revision` header contains the snapshot's revision."""
         return await snapshot_response(node, limits, CLUSTER, {}, fresh=fresh, revision=True)
+
+    @app.post(
+        "/admin/drain",
+        tags=["Member"],
+        summary="Move the member's clients to other members",
+        response_model=DrainResponse,
+        dependencies=[no_parameters, Depends(noted("drain_member"))],
+    )
+    async def drain(request: DrainRequest) -> Response:
+        """Makes the readiness probe fail, and sends the member's clients away after `delay_seconds`. The response
+        returns immediately, and `GET /admin/status` reports the progress. The member accepts clients again
+        `ttl_seconds` after the latest request, so a TTL of 0 cancels the drain."""
+        node.drain_clients(request.node_id, request.delay_seconds, request.ttl_seconds)
+        return json_response(DrainResponse(drain=Drain(node.drain.stage)))
 
     @app.post(
         "/admin/reset",

@@ -15,6 +15,7 @@ from oarlock.wire.admin_models import (
     ActivityModel,
     CertificateModel,
     ConfigurationModel,
+    Drain,
     EventModel,
     EventsResponse,
     FrozenResponse,
@@ -34,7 +35,8 @@ from oarlock.wire.token import token_id
 
 def member_status(node: Node) -> StatusResponse:
     """Returns the response of `GET /admin/status`."""
-    return status_response(node.status(), node.settings, node.tokens, node.credentials, _activity(node))
+    drain = Drain(node.drain.stage)
+    return status_response(node.status(), node.settings, node.tokens, node.credentials, _activity(node), drain)
 
 
 def status_response(
@@ -43,6 +45,7 @@ def status_response(
     tokens: ClusterTokens,
     credentials: Credentials | None,
     activity: ActivityModel | None = None,
+    drain: Drain = Drain.NONE,
 ) -> StatusResponse:
     """Returns the full status for the admin API. `settings` contains the URLs that this member advertises."""
     storage = status.storage
@@ -103,6 +106,7 @@ def status_response(
         certificate=_certificate(credentials),
         client_authorities=_client_authorities(credentials),
         activity=activity,
+        drain=drain,
     )
 
 

@@ -21,10 +21,12 @@ from oarlock.api.etcd.services import all_procedures
 from oarlock.api.http.counters import HttpCounts
 from oarlock.api.http.limits import Limits
 from oarlock.api.rpc import Call, Code, Method
-from oarlock.runtime.errors import no_leader, stopping
+from oarlock.runtime.client_lifecycle import Kind, Phase
+from oarlock.runtime.errors import no_leader
 from oarlock.service.auth import check_certificate
 from oarlock.service.consensus import Consensus
 from oarlock.service.first_revision import FirstRevision
+from oarlock.service.long_operations import Disconnected
 from oarlock.service.store import Store
 
 
@@ -52,16 +54,14 @@ class EtcdAdapter:
     def _start(self, procedure: Procedure, streams: bool, call: Call, message: bytes) -> None:
         rpc = call.listener = Rpc(self, procedure, call, streams=streams)
         try:
-            if self.node.stopping:
-                raise stopping()
             if self.node.auth.has_client_ca:  # Public methods need no token, but they do need a required certificate.
                 check_certificate(self.node, call.certificate_name)
-            if rpc.requires_leader and not self.node.leader and not (streams and self._streams.admits_without_leader()):
-                raise no_leader()
             if procedure.writes and len(message) > self._limits.max_body_bytes:
                 raise etcd_error(Code.INVALID_ARGUMENT, "request is too large")
             request = rpc.parse(message)
-            if procedure.prepare is not None and self._first_revision.exists:
+            gate = self.node.clients
+            is_admitted = gate.is_open or gate.phase() is Phase.SERVING
+            if procedure.prepare is not None and is_admitted and self._first_revision.exists:
                 caller = self._callers.find(call)
                 if caller is not None:
                     rpc.context.caller = caller
@@ -89,12 +89,29 @@ class EtcdAdapter:
 
     async def _handle(self, request: Any, rpc: Rpc) -> Response | None:
         procedure = rpc.procedure
+        if not self.node.clients.is_open:
+            await self._admit(rpc, request)
+        check_certificate(self.node, rpc.call.certificate_name)  # The permissions may have been unknown at the start.
         if not procedure.public:
-            await self._first_revision.wait_for_recovery()
             rpc.context.caller = await self._callers.authenticate(rpc.call)
         if procedure.uses_store and not self._first_revision.exists:
+            if not self.node.leader and _kind_of(procedure, request) is Kind.STALE_READ:
+                raise no_leader()  # The state may be older than a revision that this member has already reported.
             await self._first_revision.create()
         return await procedure.handler(rpc, request)
+
+    async def _admit(self, rpc: Rpc, request: Any) -> None:
+        """Waits until the member's phase allows the call, for at most the request timeout. Raises RequestError."""
+        gate, kind = self.node.clients, _kind_of(rpc.procedure, request)
+        for column in (Kind.REQUIRE_LEADER, kind) if rpc.requires_leader else (kind,):
+            await gate.wait(column, self.deadlines.seconds)
+            gate.check(column)
+        if rpc.call.ended:  # A write must not take effect long after its client has given up.
+            raise Disconnected
+
+
+def _kind_of(procedure: Procedure, request: Any) -> Kind:
+    return procedure.kind if isinstance(procedure.kind, Kind) else procedure.kind(request)
 
 
 async def _finish(rpc: Rpc, remainder: Remainder) -> None:

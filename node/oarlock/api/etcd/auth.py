@@ -42,14 +42,22 @@ class AuthService:
     def procedures(self) -> list[Procedure]:
         auth = "/etcdserverpb.Auth"
         return [
-            Procedure(f"{auth}/Authenticate", pb.AuthenticateRequest, self.authenticate, uses_store=False, public=True),
+            Procedure(
+                f"{auth}/Authenticate",
+                pb.AuthenticateRequest,
+                self.authenticate,
+                uses_store=False,
+                public=True,
+                retried=True,
+            ),
             Procedure(f"{auth}/AuthStatus", pb.AuthStatusRequest, self.status, uses_store=False),
         ]
 
     async def authenticate(self, rpc: Rpc, request: pb.AuthenticateRequest) -> Response:
         token, certificate_name = token_of(request.name, request.password), rpc.call.certificate_name
         caller = self._authenticator.find(token.encode(), certificate_name)
-        if caller is None:  # The token may have been issued a moment ago.
+        # The token may have been issued a moment ago, or authentication enabled while this member was disconnected.
+        if caller is None or caller is ANONYMOUS:
             await self._consensus.read_barrier()
             caller = self._authenticator.find(token.encode(), certificate_name)
         if caller is ANONYMOUS:

@@ -7,6 +7,7 @@ custom state machine.
 from __future__ import annotations
 
 import contextlib
+from functools import partial
 
 from oarlock.api.etcd.errors import etcd_error, own_error
 from oarlock.api.etcd.headers import ETCD_CLUSTER_VERSION, ETCD_VERSION, Headers, member_id
@@ -16,6 +17,7 @@ from oarlock.api.etcd.request import Procedure, Response, Rpc
 from oarlock.api.http.limits import Limits
 from oarlock.api.rpc import Code
 from oarlock.raft.types import Member
+from oarlock.runtime.client_lifecycle import Kind
 from oarlock.runtime.errors import RequestError
 from oarlock.runtime.status import NodeStatus
 from oarlock.service.auth import audit
@@ -31,15 +33,15 @@ class ClusterService:
 
     def procedures(self) -> list[Procedure]:
         maintenance = "/etcdserverpb.Maintenance"
+        local = partial(Procedure, uses_store=False, kind=Kind.STALE_READ)
+        status = partial(Procedure, uses_store=False, kind=Kind.STATUS)
         return [
-            Procedure("/etcdserverpb.Cluster/MemberList", pb.MemberListRequest, self.member_list, uses_store=False),
-            Procedure(f"{maintenance}/Status", pb.StatusRequest, self.status, uses_store=False),
-            Procedure(f"{maintenance}/Alarm", pb.AlarmRequest, self.alarm, uses_store=False),
-            Procedure(f"{maintenance}/Defragment", pb.DefragmentRequest, self.defragment, uses_store=False),
+            local("/etcdserverpb.Cluster/MemberList", pb.MemberListRequest, self.member_list),
+            local(f"{maintenance}/Status", pb.StatusRequest, self.status),  # It reports the size of the state.
+            status(f"{maintenance}/Alarm", pb.AlarmRequest, self.alarm),
+            status(f"{maintenance}/Defragment", pb.DefragmentRequest, self.defragment),
             Procedure(f"{maintenance}/MoveLeader", pb.MoveLeaderRequest, self.move, writes=True, uses_store=False),
-            Procedure(
-                "/grpc.health.v1.Health/Check", healthpb.HealthCheckRequest, self.check, uses_store=False, public=True
-            ),
+            status("/grpc.health.v1.Health/Check", healthpb.HealthCheckRequest, self.check, public=True),
         ]
 
     async def member_list(self, rpc: Rpc, request: pb.MemberListRequest) -> Response:
@@ -62,7 +64,8 @@ class ClusterService:
         node = self._node
         # The status must be available even if the cluster cannot commit anything.
         with contextlib.suppress(RequestError, DeadlineExceeded):
-            await self._first_revision.catch_up()
+            if node.leader:
+                await self._first_revision.catch_up()
             if node.leader and self._first_revision.is_due:
                 await self._first_revision.create()
         pages, status = node.environment.pages(), node.status()

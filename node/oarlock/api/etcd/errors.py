@@ -96,3 +96,15 @@ def to_stream_status(error: Exception, *, requires_leader: bool) -> RpcError:
     ):
         return own_error(Code.UNAVAILABLE, f"oarlock: {error.message}", error.outcome)
     return to_status(error)
+
+
+def to_retried_status(error: Exception, *, requires_leader: bool) -> RpcError:
+    """Converts an exception to the status of `Authenticate` or `LeaseKeepAlive`.
+
+    If one of these methods fails with any of etcd's own errors, the Go client gives up the watch that it was reopening,
+    or fails `KeepAliveOnce`. A temporary failure therefore never has etcd's text, unless the client requires a leader.
+    """
+    status = to_stream_status(error, requires_leader=requires_leader)
+    if status.code is not Code.UNAVAILABLE or status.message == "etcdserver: no leader":
+        return status
+    return RpcError(status.code, status.message.replace("etcdserver: ", "oarlock: ", 1), status.trailers)

@@ -8,6 +8,7 @@ from __future__ import annotations
 from oarlock.api.etcd.headers import Headers
 from oarlock.api.etcd.messages import etcdserverpb as pb
 from oarlock.api.etcd.request import Procedure, Response, Rpc
+from oarlock.runtime.client_lifecycle import Kind
 from oarlock.service.store import Store
 
 
@@ -17,8 +18,8 @@ class HashService:
 
     def procedures(self) -> list[Procedure]:
         return [
-            Procedure("/etcdserverpb.Maintenance/Hash", pb.HashRequest, self.hash_current),
-            Procedure("/etcdserverpb.Maintenance/HashKV", pb.HashKVRequest, self.hash_revision),
+            Procedure("/etcdserverpb.Maintenance/Hash", pb.HashRequest, self.hash_current, kind=Kind.STALE_READ),
+            Procedure("/etcdserverpb.Maintenance/HashKV", pb.HashKVRequest, self.hash_revision, kind=Kind.STALE_READ),
         ]
 
     async def hash_current(self, rpc: Rpc, _: pb.HashRequest) -> Response:

@@ -31,7 +31,9 @@ from oarlock.api.etcd.request import Procedure, Remainder, Rpc
 from oarlock.kv import MAX_KEY_BYTES, KeyValue
 from oarlock.kv.commands import DeleteRange
 from oarlock.kv.lease_ids import unsigned
+from oarlock.runtime.client_lifecycle import Kind
 from oarlock.service.auth import Caller
+from oarlock.service.errors import ServiceError
 from oarlock.service.memory_budget import MemoryBudget
 from oarlock.service.range_txn_plans import RangeTxnRequest, RangeTxnStep, TxnPlan, plan_transaction
 from oarlock.service.range_txn_results import RangeTxnResult, decode_result
@@ -55,10 +57,12 @@ class KvService:
     def procedures(self) -> list[Procedure]:
         service = "/etcdserverpb.KV"
         return [
-            Procedure(f"{service}/Range", pb.RangeRequest, self.range, prepare=self.prepare_range),
+            Procedure(f"{service}/Range", pb.RangeRequest, self.range, prepare=self.prepare_range, kind=_kind_of_range),
             Procedure(f"{service}/Put", pb.PutRequest, self.put, prepare=self.prepare_put, writes=True),
             Procedure(f"{service}/DeleteRange", pb.DeleteRangeRequest, self.delete_range, writes=True),
-            Procedure(f"{service}/Txn", pb.TxnRequest, self.txn, prepare=self.prepare_txn, writes=True),
+            Procedure(
+                f"{service}/Txn", pb.TxnRequest, self.txn, prepare=self.prepare_txn, writes=True, kind=_kind_of_txn
+            ),
             Procedure(f"{service}/Compact", pb.CompactionRequest, self.compact, writes=True),
         ]
 
@@ -71,7 +75,10 @@ class KvService:
         key = request.key
         if not 0 < len(key) <= MAX_KEY_BYTES or not _reads_one_item(request):
             return None
-        read = self._store.keys.prepare_get(rpc.context, key, max(request.revision, 0) or None).finish
+        try:
+            read = self._store.keys.prepare_get(rpc.context, key, max(request.revision, 0) or None).finish
+        except ServiceError:
+            return None  # `range` reports the missing permission.
         if not request.serializable:
             return PreparedRead(lambda index: self._one_key(read(index)))
         self._node.apply_now()
@@ -105,9 +112,15 @@ class KvService:
 
     async def range(self, rpc: Rpc, request: pb.RangeRequest) -> bytes | None:
         query, reported = query_of(request), self._headers.highest_revision
-        reader, selection, revision = await self._store.range_reads.begin(
-            rpc.context, query, reported, rpc.disconnected
-        )
+        try:
+            reader, selection, revision = await self._store.range_reads.begin(
+                rpc.context, query, reported, rpc.disconnected
+            )
+        except ServiceError as error:
+            # `etcdctl endpoint health` takes the denial of a linearizable read as proof that the cluster has a quorum.
+            if error.code == "forbidden" and not request.serializable:
+                await self._store.consensus.read_barrier()
+            raise
         with reader, Output(rpc, self._kept_memory) as output:
             read = await output.measure(selection, encode_items)
             return await output.send(range_response(self._header(revision), read))
@@ -159,6 +172,15 @@ class KvService:
 
 def _plan(request: pb.TxnRequest, caller: Caller) -> TxnPlan:
     return plan_transaction(transaction_of(request), caller)
+
+
+def _kind_of_range(request: pb.RangeRequest) -> Kind:
+    return Kind.STALE_READ if request.serializable else Kind.CALL
+
+
+def _kind_of_txn(request: pb.TxnRequest) -> Kind:
+    steps = (*request.success, *request.failure)
+    return Kind.STALE_READ if steps and all(step.request_range.serializable for step in steps) else Kind.CALL
 
 
 def _reads_one_item(request: pb.RangeRequest) -> bool:

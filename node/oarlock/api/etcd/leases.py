@@ -31,7 +31,7 @@ class LeaseService:
         return [
             Procedure("/etcdserverpb.Lease/LeaseGrant", pb.LeaseGrantRequest, self.grant, writes=True),
             Procedure("/etcdserverpb.Lease/LeaseRevoke", pb.LeaseRevokeRequest, self.revoke, writes=True),
-            Procedure("/etcdserverpb.Lease/LeaseKeepAlive", pb.LeaseKeepAliveRequest, self.keep_alive),
+            Procedure("/etcdserverpb.Lease/LeaseKeepAlive", pb.LeaseKeepAliveRequest, self.keep_alive, retried=True),
             Procedure("/etcdserverpb.Lease/LeaseTimeToLive", pb.LeaseTimeToLiveRequest, self.time_to_live),
             Procedure("/etcdserverpb.Lease/LeaseLeases", pb.LeaseLeasesRequest, self.list_leases),
         ]

@@ -10,15 +10,16 @@ from collections.abc import Iterator
 from math import inf
 from typing import Final
 
-from oarlock.api.etcd.errors import own_error
+from oarlock.api.etcd.errors import etcd_error, own_error
 from oarlock.api.etcd.headers import Headers
 from oarlock.api.etcd.messages import mvccpb, v3electionpb, v3lockpb
 from oarlock.api.etcd.request import Procedure, Response, Rpc
 from oarlock.api.rpc import Code
 from oarlock.kv.commands import queue_key
 from oarlock.kv.lease_ids import signed, unsigned
+from oarlock.runtime.client_lifecycle import Kind
 from oarlock.runtime.errors import RequestError
-from oarlock.service.errors import ServiceError, invalid_argument
+from oarlock.service.errors import invalid_argument
 from oarlock.service.locks import MAX_NAME_BYTES
 from oarlock.service.store import Store
 from oarlock.service.types import LINEARIZABLE, Contender, LockRequest, LockResult
@@ -45,7 +46,7 @@ class LockService:
             Procedure("/v3electionpb.Election/Proclaim", v3electionpb.ProclaimRequest, self.proclaim, writes=True),
             Procedure("/v3electionpb.Election/Resign", v3electionpb.ResignRequest, self.resign, writes=True),
             Procedure("/v3electionpb.Election/Leader", v3electionpb.LeaderRequest, self.leader),
-            Procedure("/v3electionpb.Election/Observe", v3electionpb.LeaderRequest, self.observe),
+            Procedure("/v3electionpb.Election/Observe", v3electionpb.LeaderRequest, self.observe, kind=Kind.STREAM),
         ]
 
     async def lock(self, rpc: Rpc, request: v3lockpb.LockRequest) -> Response:
@@ -82,7 +83,8 @@ class LockService:
 
     async def observe(self, rpc: Rpc, request: v3electionpb.LeaderRequest) -> None:
         name = _checked(request.name)
-        await self._elections.observe(rpc.context, name, _Observer(self, rpc, name), rpc.disconnected)
+        observer = _Observer(self, rpc, name)
+        await self._elections.observe(rpc.context, name, observer, rpc.disconnected, outlasts_outages=True)
 
     def leader_response(self, name: bytes, leader: Contender) -> bytes:
         """Encodes an election's leader. Call this method right after reading `leader`, with no `await` in between."""
@@ -98,7 +100,8 @@ class LockService:
         return v3electionpb.LeaderResponse(header=self._headers.current(), kv=found).SerializeToString()
 
     async def _acquire(self, rpc: Rpc, name: bytes, value: bytes, lease: int) -> LockResult:
-        request = LockRequest(_checked(name), value, unsigned(lease), 0 if lease else DEFAULT_TTL_MS, wait_seconds=inf)
+        ttl_ms = 0 if lease else DEFAULT_TTL_MS
+        request = LockRequest(_checked(name), value, unsigned(lease), ttl_ms, wait_seconds=inf, outlasts_outages=True)
         with _as_recipe_errors():
             return await self._locks.acquire(rpc.context, request, rpc.disconnected)
 
@@ -131,7 +134,9 @@ class _Observer:
 def _as_recipe_errors() -> Iterator[None]:
     try:
         yield
-    except ServiceError as error:
+    except RequestError as error:
+        if error.code in ("stopping", "removed"):
+            raise etcd_error(Code.UNAVAILABLE, "server stopped", error.outcome) from None
         if error.code in _RECIPE_ERRORS:
             raise own_error(Code.UNKNOWN, _RECIPE_ERRORS[error.code], error.outcome) from None
         raise

@@ -15,8 +15,10 @@ from typing import Any, Final, Protocol, TypeAlias
 
 from google.protobuf.message import DecodeError, Message
 
-from oarlock.api.etcd.errors import own_error, to_status, to_stream_status
+from oarlock.api.etcd.errors import own_error, to_retried_status, to_status, to_stream_status
 from oarlock.api.rpc import Call, Code, RpcError
+from oarlock.runtime.client_lifecycle import Kind
+from oarlock.runtime.errors import RequestError
 from oarlock.runtime.node import Node
 from oarlock.runtime.pins import Pin
 from oarlock.service.auth import ANONYMOUS, check_still_valid
@@ -58,6 +60,8 @@ class Procedure:
     writes: bool = False  # True if a call may change the cluster's state, so that a timeout has an unknown outcome
     uses_store: bool = True  # False if the method works before the store can serve etcd's API
     public: bool = False  # True if the method needs no token
+    kind: Kind | Callable[[Any], Kind] = Kind.CALL  # the column of the lifecycle table, which may depend on the request
+    retried: bool = False  # True if etcd's Go client retries after any `Unavailable` that is not one of etcd's errors
 
 
 class RpcOwner(Protocol):
@@ -89,6 +93,7 @@ class Rpc:
         "_streams",
         "_waiters",
         "call",
+        "closing",
         "context",
         "finish",
         "pin",
@@ -101,6 +106,7 @@ class Rpc:
         self._owner, self.procedure, self.call, self._streams = owner, procedure, call, streams
         self.context = RequestContext()
         self.pin: Pin | None = None  # It is released when the call ends.
+        self.closing: RequestError | None = None  # See `close_soon`.
         self._since = perf_counter()
         self._ended = self._paused = self._requests_ended = False
         self._room_callback: Callable[[], None] | None = None
@@ -127,6 +133,11 @@ class Rpc:
         while not self.call.ended:
             await self._next_event()
 
+    async def until_closing(self) -> None:
+        """Waits until the call has ended, or until `close_soon` is called."""
+        while not self.call.ended and self.closing is None:
+            await self._next_event()
+
     async def room(self) -> None:
         """Waits until more output may be sent. Raises Disconnected if the call has ended."""
         while not self.call.ended:
@@ -140,7 +151,10 @@ class Rpc:
         self._room_callback = callback
 
     async def requests(self) -> AsyncIterator[Any]:
-        """Yields the requests of a stream until the client has sent its last one. Raises Disconnected."""
+        """Yields the requests of a stream until the client has sent its last one.
+
+        Raises Disconnected. After `close_soon`, raises that error instead of waiting for another request.
+        """
         queued = self._queued
         assert queued is not None, "requests() is only for client-streaming methods"
         while not self.call.ended:
@@ -157,6 +171,8 @@ class Rpc:
                 self.call.resume_requests()
             elif self._requests_ended:
                 return
+            elif self.closing is not None:
+                raise self.closing
             else:
                 await self._next_event()
         raise Disconnected
@@ -197,6 +213,11 @@ class Rpc:
 
     # -- the end of the call ----------------------------------------------------------------------------------------
 
+    def close_soon(self, error: RequestError) -> None:
+        """Asks the handler of a stream to finish the requests that it has received, and then to raise `error`."""
+        self.closing = error
+        self._wake()
+
     def respond(self, response: Response | None) -> None:
         """Sends `response`, if there is one, and ends the call successfully.
 
@@ -235,6 +256,8 @@ class Rpc:
         status: RpcError
         if isinstance(error, Disconnected):
             status = own_error(Code.UNAVAILABLE, "oarlock: the client has disconnected", "unknown")
+        elif self.procedure.retried:
+            status = to_retried_status(error, requires_leader=self.requires_leader)
         elif self._streams:
             status = to_stream_status(error, requires_leader=self.requires_leader)
         else:

@@ -22,6 +22,7 @@ from oarlock.api.etcd.snapshot import SnapshotService
 from oarlock.api.etcd.watch import WatchService
 from oarlock.api.http.limits import Limits
 from oarlock.api.rpc import Code
+from oarlock.runtime.client_lifecycle import Kind
 from oarlock.service.consensus import Consensus
 from oarlock.service.first_revision import FirstRevision
 from oarlock.service.store import Store
@@ -74,7 +75,9 @@ def _rejecting(method: MethodDescriptor, machine: str) -> Procedure:
             " call its commands and queries under /v1"
         )
     request_type = message_factory.GetMessageClass(method.input_type)
-    return Procedure(_path(method), request_type, partial(_reject, message), uses_store=False, public=True)
+    return Procedure(
+        _path(method), request_type, partial(_reject, message), uses_store=False, public=True, kind=Kind.STATUS
+    )
 
 
 async def _reject(message: str, rpc: Rpc, request: object) -> NoReturn:

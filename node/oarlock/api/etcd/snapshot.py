@@ -19,6 +19,7 @@ from oarlock.etcd_snapshot.export_process import ExportFailed, RunningExport, Sn
 from oarlock.etcd_snapshot.layout import SHA256_BYTES
 from oarlock.event_logging import log
 from oarlock.raft.types import SnapshotMeta
+from oarlock.runtime.client_lifecycle import Kind
 from oarlock.runtime.errors import RequestError, overloaded
 from oarlock.runtime.node import Node
 from oarlock.service.backups import opened_backup
@@ -35,7 +36,8 @@ class SnapshotService:
 
     def procedures(self) -> list[Procedure]:
         # A backup must work without a quorum, so it does not wait for the store's first revision.
-        return [Procedure("/etcdserverpb.Maintenance/Snapshot", pb.SnapshotRequest, self.snapshot, uses_store=False)]
+        path = "/etcdserverpb.Maintenance/Snapshot"
+        return [Procedure(path, pb.SnapshotRequest, self.snapshot, uses_store=False, kind=Kind.STALE_READ)]
 
     async def snapshot(self, rpc: Rpc, _: pb.SnapshotRequest) -> None:
         rpc.context.caller.check_admin()

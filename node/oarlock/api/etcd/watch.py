@@ -9,6 +9,7 @@ from oarlock.api.etcd.headers import Headers
 from oarlock.api.etcd.messages import etcdserverpb as pb
 from oarlock.api.etcd.request import Procedure, Rpc
 from oarlock.api.etcd.watch_stream import WatchStream
+from oarlock.runtime.client_lifecycle import Kind
 from oarlock.service.store import Store
 
 
@@ -17,7 +18,7 @@ class WatchService:
         self._store, self._headers = store, headers
 
     def procedures(self) -> list[Procedure]:
-        return [Procedure("/etcdserverpb.Watch/Watch", pb.WatchRequest, self.watch)]
+        return [Procedure("/etcdserverpb.Watch/Watch", pb.WatchRequest, self.watch, kind=Kind.STREAM)]
 
     async def watch(self, rpc: Rpc, request: pb.WatchRequest) -> None:
         await WatchStream(rpc, self._store, self._headers).run()

@@ -10,6 +10,7 @@ which knows what has been sent (safety rule 42, watch progress).
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from typing import Final, NamedTuple
 
 from oarlock.api.etcd.errors import to_status
@@ -18,6 +19,7 @@ from oarlock.api.etcd.messages import etcdserverpb as pb
 from oarlock.api.etcd.request import Rpc
 from oarlock.api.etcd.watch_output import WatchOutput
 from oarlock.api.etcd.watch_subscriber import EtcdSubscriber
+from oarlock.kv import history
 from oarlock.kv.key_ranges import NO_END, ONE_KEY
 from oarlock.runtime.errors import RequestError
 from oarlock.service.errors import WatchCompacted
@@ -26,6 +28,10 @@ from oarlock.service.watchers import Watcher, WatchRequest
 
 NO_WATCH_ID: Final = -1  # the ID in a rejection, and in a progress response for all watchers of the stream
 MAX_COMPACTED_IDS: Final = 1024
+NOTIFIED_PER_ITERATION: Final = 256
+RECENT_REVISIONS: Final = 1000  # These revisions are unlikely to be compacted while a client reconnects.
+FINAL_PROGRESS_SECONDS: Final = 5.0  # A client that does not read delays the end of its stream by at most this long.
+RECHECK_SECONDS: Final = 0.1
 
 _REJECTIONS: Final = frozenset({"forbidden", "overloaded"})  # These errors concern only the new watcher.
 
@@ -44,18 +50,23 @@ class WatchStream:
         self._notified: dict[int, _Watch] = {}  # the watches that asked for periodic progress
         self._compacted: dict[int, None] = {}  # As in etcd, these IDs stay in use until the client cancels them.
         self._next_id = 0
-        self._progress_timer: asyncio.TimerHandle | None = None
+        self._periodic_progress: asyncio.Task[None] | None = None
 
     async def run(self) -> None:
         """Serves the stream until it ends. The watches continue after the client has sent its last request."""
         self._rpc.when_room(self.output.on_room)
         requests = asyncio.create_task(self._serve_requests())
         try:
-            await self._rpc.disconnected()
+            await self._rpc.until_closing()
+            if (error := self._rpc.closing) is not None and not self._rpc.call.ended:
+                requests.cancel()
+                with contextlib.suppress(TimeoutError):
+                    await asyncio.wait_for(self._send_final_progress(), FINAL_PROGRESS_SECONDS)
+                self.abort(error)
         finally:
             requests.cancel()
-            if self._progress_timer is not None:
-                self._progress_timer.cancel()
+            if self._periodic_progress is not None:
+                self._periodic_progress.cancel()
             for watch_id in list(self._watches):
                 self._close(watch_id)
 
@@ -75,11 +86,14 @@ class WatchStream:
                     await self._report_progress()
                 await self.output.wait_for_client()
         except Exception as error:
-            self.abort(error)
+            if error is not self._rpc.closing:
+                self.abort(error)
 
     # -- creating and canceling -------------------------------------------------------------------------------------
 
     async def _create(self, request: pb.WatchCreateRequest) -> None:
+        while self._hub.token_recheck.is_pending():  # noqa: ASYNC110
+            await asyncio.sleep(RECHECK_SECONDS)
         await self._consensus.wait_for_revision(self.headers.highest_revision)
         if reason := self._reason_to_reject(request):
             self._respond(NO_WATCH_ID, created=True, canceled=True, reason=reason)
@@ -101,7 +115,7 @@ class WatchStream:
             self._watches[watch_id] = _Watch(watcher, subscriber)
             if request.progress_notify:
                 self._notified[watch_id] = self._watches[watch_id]
-                self._schedule_progress()
+                self._periodic_progress = self._periodic_progress or asyncio.create_task(self._notify_periodically())
         if not request.watch_id:
             self._next_id = watch_id + 1
 
@@ -174,24 +188,47 @@ class WatchStream:
             response = pb.WatchResponse(header=self.headers.of(revision), watch_id=NO_WATCH_ID)
             self.output.send_control(response.SerializeToString())
 
-    def _schedule_progress(self) -> None:
-        if self._progress_timer is None and self._notified:
-            seconds = self.node.settings.watch_progress_seconds
-            self._progress_timer = self.node.loop.call_later(seconds, self._notify_progress)
-
-    def _notify_progress(self) -> None:
+    async def _notify_periodically(self) -> None:
         """Sends the periodic progress notifications.
 
         As in etcd, a watcher gets no notification if it received events during the last progress interval.
         """
-        self._progress_timer = None
-        self._schedule_progress()
-        for watcher, subscriber in self._notified.values():
-            if not subscriber.sent_events and not subscriber.paused:
-                revision = self._hub.common_progress((watcher,))
-                if revision is not None:
-                    subscriber.send_progress(revision)
-            subscriber.sent_events = False
+        while self._notified:
+            await asyncio.sleep(self.node.settings.watch_progress_seconds)
+            idle = [watch for watch in self._notified.values() if not watch.subscriber.sent_events]
+            for watch in self._notified.values():
+                watch.subscriber.sent_events = False
+            await self._notify(idle)
+        self._periodic_progress = None
+
+    async def _send_final_progress(self) -> None:
+        """Lets idle watchers resume on another member, even if their last event has been compacted.
+
+        Some applications expect events in every response. A watcher that did not ask for progress notifications
+        therefore gets one only if its last event is compacted, or so old that it may be compacted soon.
+        """
+        driver = self.node.driver
+        if driver is None or driver.halted:
+            return
+        with driver.environment.reader() as trees:
+            endangered = max(history.compact_revision(trees), self.node.revision - RECENT_REVISIONS)
+        await self._notify(
+            [
+                watch
+                for watch_id, watch in self._watches.items()
+                if watch_id in self._notified or watch.subscriber.delivered < endangered
+            ]
+        )
+
+    async def _notify(self, watches: list[_Watch]) -> None:
+        """Sends a progress notification to each of `watches` that is up to date, as fast as the client reads."""
+        for count, (watcher, subscriber) in enumerate(watches, 1):
+            await self.output.wait_for_client()
+            revision = self._hub.common_progress((watcher,))
+            if revision is not None:
+                subscriber.send_progress(revision)
+            if count % NOTIFIED_PER_ITERATION == 0:
+                await asyncio.sleep(0)
 
 
 def _watch_request(request: pb.WatchCreateRequest) -> WatchRequest:

@@ -60,6 +60,8 @@ class EtcdSubscriber:
         self._with_previous, self._fragment = request.prev_kv, request.fragment
         self.floor = 0  # The events of this revision have no previous versions, even if the sweep has not reached them.
         self.sent_events = False  # The stream resets this flag in each progress interval.
+        # The client would resume after this revision, or after a later one that it has seen in a progress response.
+        self.delivered = (request.start_revision or stream.node.revision) - 1
         self.repeats_revision = self._catching_up = self._closing = False
         self._held: list[bytes] = []
         self._large: FragmentedResponse | SingleResponse | None = None
@@ -85,7 +87,7 @@ class EtcdSubscriber:
         events = encode_batch(batch, self._with_previous and batch.revision != self.floor)
         if not events:
             return None
-        self.sent_events = True
+        self.sent_events, self.delivered = True, batch.revision
         if self._catching_up:
             self._output.make_room_to_hold(len(events))
             self._output.hold(self._flush, len(events))
@@ -130,7 +132,7 @@ class EtcdSubscriber:
         if last:
             self.repeats_revision = not response.end_pass()
             if not self.repeats_revision:
-                self._large, self.sent_events = None, True
+                self._large, self.sent_events, self.delivered = None, True, revision
                 self._output.release(self)
         return size + len(encoded) * EVENT_COST_BYTES + PIECE_COST_BYTES
 

@@ -27,6 +27,7 @@ from oarlock.tls import certificate_name
 
 MAX_WRITE_BYTES: Final = 256 << 10  # A connection writes at most this much in one event loop iteration.
 LINGER_SECONDS: Final = 1.0  # After the last frame, the client has this long to close the connection.
+ACKNOWLEDGMENT_SECONDS: Final = 1.0  # The final GOAWAY frame waits this long for the client to acknowledge the first.
 SHUTDOWN_SECONDS: Final = 1.5  # At shutdown, calls have this long to finish. It is less than the server's grace period.
 
 _NO_METHOD: Final = Method("", False, False, lambda call, request: None)  # Its calls are rejected before they start.
@@ -51,6 +52,7 @@ class GrpcConnection(asyncio.Protocol):
         self._frames = FrameTracker()
         self._incomplete: tuple[int, float] | None = None  # The number of an incomplete unit, and when it was seen.
         self._reading = True
+        self._draining = self._shutting_down = False
         self._closed_at: float | None = None
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -167,23 +169,36 @@ class GrpcConnection(asyncio.Protocol):
         else:
             self._transport.close()
 
-    def shutdown(self) -> None:
-        """Starts a graceful shutdown by sending a GOAWAY frame and then a ping.
+    def drain(self) -> None:
+        """Sends a GOAWAY frame and then a ping. The connection closes when its calls have ended.
 
         When the client acknowledges the ping, it has also seen the GOAWAY frame, so no more requests are in transit.
         """
+        if self._draining:
+            return
+        self._draining = True
         self.session.announce_shutdown()
         self.flush()
         self.session.ping_for_shutdown()
         self.port.soon(self.flush)
-        self.port.loop.call_later(PARTING_SECONDS, self.on_shutdown_acknowledged)
-        self.port.loop.call_later(SHUTDOWN_SECONDS, self._transport.abort)
+        self.port.loop.call_later(ACKNOWLEDGMENT_SECONDS, self.on_shutdown_acknowledged)
 
     def on_shutdown_acknowledged(self) -> None:
         self.session.go_away()
-        for call in list(self._calls.values()):
-            call.end_for_shutdown()
+        if self._shutting_down:
+            for call in list(self._calls.values()):
+                call.end_for_shutdown()
         self.port.soon(self.flush)
+
+    def shutdown(self) -> None:
+        """Drains the connection within the server's short grace period, so streaming calls are not left to finish."""
+        self._shutting_down = True
+        self.drain()
+        self.port.loop.call_later(PARTING_SECONDS, self.on_shutdown_acknowledged)
+        self.port.loop.call_later(SHUTDOWN_SECONDS, self.abort)
+
+    def abort(self) -> None:
+        self._transport.abort()
 
     def evict(self) -> None:
         """Closes an idle connection. The GOAWAY frame tells the client that it may repeat any request in transit."""

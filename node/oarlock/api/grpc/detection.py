@@ -2,32 +2,43 @@
 
 * Until the protocol is known, the connection has the same limits as an HTTP/1.1 connection that has not sent a request.
 * Afterward, the transport calls the selected protocol directly, so the detection adds no cost to a request.
+* A gRPC client sends no calls until it has received the server's settings. A starting member withholds the settings, so
+  a client with several endpoints keeps using the other members.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from typing import cast
+from typing import Final, cast
 
 from oarlock.api.grpc.connection import GrpcConnection
 from oarlock.api.grpc.frames import PREFACE
 from oarlock.api.grpc.port import GrpcPort
 from oarlock.api.http.connection import BoundedProtocol
+from oarlock.runtime.client_gate import ClientGate
+from oarlock.runtime.client_lifecycle import REJECT, SERVE, WAIT, Action, Kind
+
+WAIT_SECONDS: Final = 20.0  # gRPC's libraries give a connection attempt up after this time.
 
 
 class ProtocolDetector(asyncio.Protocol):
     """Handles a new connection until its first bytes show whether it starts with the HTTP/2 connection preface."""
 
-    def __init__(self, make_http: Callable[[], BoundedProtocol], port: GrpcPort) -> None:
-        self._http, self._port = make_http(), port
+    def __init__(self, make_http: Callable[[], BoundedProtocol], port: GrpcPort, gate: ClientGate | None) -> None:
+        self._http, self._port, self._gate = make_http(), port, gate
+        self._waiting: asyncio.Task[None] | None = None
         self._received = b""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
         self._http.connection_made(self._transport)
+        if self._action() is REJECT:
+            self._http.parting = True  # An HTTP client gets one response, and a gRPC client is disconnected.
 
     def connection_lost(self, exc: Exception | None) -> None:
+        if self._waiting is not None:
+            self._waiting.cancel()
         self._http.connection_lost(exc)
 
     def eof_received(self) -> bool:
@@ -42,9 +53,29 @@ class ProtocolDetector(asyncio.Protocol):
             http.data_received(data)
         elif http.ended or http.parting:
             self._transport.close()
-        elif len(data) >= len(PREFACE):
-            connection = GrpcConnection(self._port, http.connections, http.resting)
-            http.hand_over()
-            self._transport.set_protocol(connection)
-            connection.connection_made(self._transport)
-            connection.data_received(data)
+        elif len(data) >= len(PREFACE) and self._waiting is None:
+            if self._gate is not None and self._action() is WAIT:
+                self._transport.pause_reading()
+                self._waiting = self._port.loop.create_task(self._serve_when_ready(self._gate))
+            else:
+                self._serve_grpc()
+
+    def _action(self) -> Action:
+        return SERVE if self._gate is None or self._gate.is_open else self._gate.action(Kind.CONNECTION)
+
+    async def _serve_when_ready(self, gate: ClientGate) -> None:
+        self._http.head_since = None  # The client has sent its preface, so it is not the cause of the delay.
+        await gate.wait(Kind.CONNECTION, WAIT_SECONDS)
+        if self._action() is SERVE and not self._http.parting and not self._transport.is_closing():
+            self._serve_grpc()
+            self._transport.resume_reading()
+        else:
+            self._transport.close()
+
+    def _serve_grpc(self) -> None:
+        http = self._http
+        connection = GrpcConnection(self._port, http.connections, http.resting)
+        http.hand_over()
+        self._transport.set_protocol(connection)
+        connection.connection_made(self._transport)
+        connection.data_received(self._received)

@@ -30,6 +30,7 @@ SILENT_SECONDS: Final = 60.0
 MAX_REASONS: Final = 100
 MAX_READ: Final = 64 * 1024
 GOODBYE_SECONDS: Final = 1.0  # How long to wait for the client to complete a TLS shutdown.
+LAST_HANDSHAKE_SECONDS: Final = 0.5
 AGAIN_SECONDS: Final = 0.2  # How long to pause after the operating system fails to accept a connection.
 
 
@@ -64,7 +65,7 @@ class Acceptor:
         seconds: float,
     ) -> None:
         self._listener, self._door, self._make, self._refused, self._room = listener, door, make, refused, room
-        self._seconds = seconds
+        self._seconds, self._port = seconds, listener.getsockname()[1]
         self._loop = asyncio.get_running_loop()
         self._silent_until: dict[str, float] = {}
         self._at_the_door: dict[asyncio.Task[None], socket.socket] = {}  # The pending connections, oldest first.
@@ -72,15 +73,27 @@ class Acceptor:
         self._certified = CertifiedConnections(door.client_authorities) if door and door.client_authorities else None
         self._listen()
 
+    async def close_listener(self) -> None:
+        """Makes the operating system refuse new connections, and waits briefly for the pending TLS handshakes."""
+        self._accept()  # Closing the listener would reset the connections in its backlog.
+        self._stop_accepting()
+        self._listener.close()
+        if self._at_the_door:
+            await asyncio.wait(self._at_the_door, timeout=LAST_HANDSHAKE_SECONDS)
+
+    def _stop_accepting(self) -> None:
+        if self._listener.fileno() >= 0:
+            self._loop.remove_reader(self._listener.fileno())
+        if self._paused is not None:
+            self._paused.cancel()
+
     def close(self) -> None:
         """Stops accepting connections.
 
         On a TLS port, connections that have not finished the handshake are dropped. On a plaintext port, all
         connections that were already accepted are still served.
         """
-        self._loop.remove_reader(self._listener.fileno())
-        if self._paused is not None:
-            self._paused.cancel()
+        self._stop_accepting()
         if self._certified is not None:
             self._certified.close()
         if self._door is not None:
@@ -166,7 +179,7 @@ class Acceptor:
         self._silent_until = {reason: until for reason, until in self._silent_until.items() if until > now}
         if why not in self._silent_until and len(self._silent_until) < MAX_REASONS:
             self._silent_until[why] = now + SILENT_SECONDS
-            log.warning("handshake_failed", why=why, port=self._listener.getsockname()[1])
+            log.warning("handshake_failed", why=why, port=self._port)
 
     async def _first_byte(self, connection: socket.socket) -> int | None:
         """Returns the client's first byte without consuming it, or None if the client has disconnected."""

@@ -34,7 +34,8 @@ from oarlock.api.http.limits import Limits
 from oarlock.api.http.request_headers import ID_LINE, NO_HEADERS, RequestHeaders, bearer_token, parse_headers
 from oarlock.api.http.request_values import content_length
 from oarlock.api.http.response_writer import SCOPE_KEY, STREAM_KEY, WriteResponse
-from oarlock.runtime.errors import no_leader, stopping
+from oarlock.runtime.client_lifecycle import Kind
+from oarlock.runtime.errors import no_leader
 from oarlock.runtime.node import Node
 from oarlock.service.auth import (
     ANONYMOUS,
@@ -95,6 +96,17 @@ class RawApp:
         """Returns the route of a request. Raises ApiError if no route matches."""
         raise NotImplementedError
 
+    def kind_of(self, scope: Scope) -> Kind:
+        """Returns the column of the lifecycle table that applies to a request."""
+        try:
+            route = self.find(dict(scope))  # `find` may change the scope.
+        except ApiError:
+            return Kind.STATUS  # The error does not depend on the member's state.
+        if route.streams:
+            return Kind.STREAM
+        is_stale = not route.writes and b"consistency=stale" in scope["query_string"].split(b"&")
+        return Kind.STALE_READ if is_stale or scope["path"] == "/v1/permissions" else Kind.CALL
+
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         started, node = perf_counter(), self.node
         head = scope["method"] == "HEAD"
@@ -104,9 +116,9 @@ class RawApp:
         # The writer refers to the scope, so leaving the writer in the scope would create a reference cycle.
         write: WriteResponse | None = scope.pop(SCOPE_KEY, None)
         try:
-            if node.stopping:
-                raise stopping()
             headers = parse_headers(scope)
+            if not node.clients.is_open:
+                node.clients.check(self.kind_of(scope))
             if auth.on:
                 await self.authenticate(headers, scope.get(CERTIFICATE_NAME))
             route, handler, writes, streams = self.find(scope)
@@ -223,8 +235,8 @@ class RawApp:
         """
         request, node = FastRequest(self, write), self.node
         try:
-            if node.stopping:
-                raise stopping()
+            if not node.clients.is_open:
+                node.clients.check(Kind.CALL)
             headers: RequestHeaders | None = scope.get(HEADERS_KEY)
             if headers is None:
                 headers = scope[HEADERS_KEY] = parse_headers(scope)

@@ -350,8 +350,8 @@ class BoundedProtocol(HttpToolsProtocol):
             self.idle_since = self.loop.time()
             self.resting[self] = None
 
-    def shutdown(self) -> None:
-        """Closes the connection after a short delay.
+    def drain(self) -> None:
+        """Closes the connection after its current response, or after a short delay if it is idle.
 
         The delay lets the member serve a request that the client has already sent. If the connection closed
         immediately, the client could not know whether that request took effect.
@@ -360,6 +360,11 @@ class BoundedProtocol(HttpToolsProtocol):
         if self.cycle is not None:
             self.cycle.keep_alive = False
         self.loop.call_later(PARTING_SECONDS, super().shutdown)
+
+    shutdown = drain  # uvicorn uses this name.
+
+    def abort(self) -> None:
+        self.transport.abort()
 
     def pause_writing(self) -> None:
         self.stalled_since = self.loop.time()

@@ -39,4 +39,5 @@ class Limits:
     idle_seconds: float = 3660.0
     inner_idle_seconds: float = 65.0  # The idle timeout of the peer port and the metrics port.
     request_seconds: float = 5.0  # A read or write gets 504 if it takes longer.
+    drain_seconds: float = 8.0  # When the member sends its clients away, their calls have this long to finish.
     admin_seconds: float = 30.0  # A membership change or leadership transfer gets 504 if it takes longer.

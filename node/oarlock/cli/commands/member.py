@@ -15,6 +15,7 @@ from typing import Annotated
 import typer
 
 from oarlock.admin.client import AdminClient, after_change
+from oarlock.admin.draining import drained, wait_for_catch_up
 from oarlock.admin.membership_edits import adding, check_id, member_of, moving, promoting, removing, swapping
 from oarlock.cli.command_base import OutputCommand
 from oarlock.cli.connections import connect_admin, single_endpoint
@@ -272,13 +273,17 @@ def remove(
 ) -> None:
     """Remove a member from the cluster.
 
-    The removed member can never rejoin with the same node ID. Stop the member's process afterward.
+    If the member is running, it first transfers leadership and sends its clients to the other members. The removed
+    member can never rejoin with the same node ID. Stop the member's process afterward.
 
     Example:
 
       oarlock member remove m4-0123456789abcdef --token-file token
     """
-    changed = connect_admin(peer, token_file, timeout).change(removing(node_id))
+    admin, removal = connect_admin(peer, token_file, timeout), removing(node_id)
+    removal(admin.configuration())  # An impossible removal must fail before it disturbs any client.
+    with drained(admin, node_id):
+        changed = admin.change(removal)
     print_note(f"removed {node_id}" if changed else f"{node_id} was already removed")
     print_change("", {"node_id": node_id}, output)
 
@@ -310,7 +315,9 @@ def replace(
     admin.change(adding([new]))
     print_note(f"added {new.id} as a learner; waiting for it to catch up")
     with after_change(f"{new.id} became a learner: run the same command again to continue"):
-        admin.change(swapping(node_id, new), wait_on=("not_caught_up",))
+        wait_for_catch_up(admin, new.id)
+        with drained(admin, node_id):
+            admin.change(swapping(node_id, new), wait_on=("not_caught_up",))
     print_note(f"{new.id} is a voter and has replaced {node_id}")
     print_change(new.id, {"node_id": new.id}, output)
 

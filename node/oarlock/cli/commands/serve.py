@@ -270,6 +270,14 @@ def serve(
             help="Timeout for a read or a write in milliseconds, after which the request fails with status 504.",
         ),
     ] = 5000,
+    drain_timeout_ms: Annotated[
+        int,
+        typer.Option(
+            envvar="OARLOCK_DRAIN_TIMEOUT_MS",
+            min=100,
+            help="Time in milliseconds that requests in progress have to finish when the member stops or is removed.",
+        ),
+    ] = 8000,
     tls_cert: Annotated[
         Path | None,
         typer.Option(
@@ -391,6 +399,7 @@ def serve(
             max_peer_connections=connections.peer,
             max_ops_connections=connections.ops,
             request_seconds=request_timeout_ms / 1000,
+            drain_seconds=drain_timeout_ms / 1000,
             idle_seconds=idle_timeout_ms / 1000,
         )
         import uvloop
@@ -485,6 +494,8 @@ async def _run(
     for task in following:
         task.cancel()
     log.info("member_stopping")
+    await node.prepare_stop()
+    await servers.close_client_port()
     try:
         async with asyncio.timeout(STOP_SECONDS):
             await node.stop()

@@ -47,7 +47,9 @@ async def reset(
             raise RequestError("wrong_node", f"this member is {node.node_id}, not {node_id}", retryable=False)
         if node.stopping:
             raise stopping()
-        return await _begin_anew(node, life, request_id, *_why_unneeded(node, recovered_as))
+        result = await _begin_anew(node, life, request_id, *_why_unneeded(node, recovered_as))
+        node.drain.cancel()  # The drain was requested for the previous node ID.
+        return result
 
 
 def _why_unneeded(node: NodeState, recovered_as: str | None) -> tuple[QuarantineCause, str]:

@@ -94,6 +94,17 @@ class Proposals:
         self.in_flight_bytes += size
         (self.questions if asks else self.queue).append(PendingWrite(command, waiter, grows, now, size, asks))
 
+    def ask_next_leader(self, pending: PendingWrite, now: float) -> bool:
+        """Requeues a local leader-only request that this member could not serve because it lost its leadership.
+
+        Returns False, and queues nothing, if the request has waited too long or the member is stopping.
+        """
+        if self.draining or now - pending.at > self._limits.leaderless_seconds:
+            return False
+        self.in_flight_bytes += pending.size
+        self.questions.append(pending)
+        return True
+
     # -- iterations -------------------------------------------------------------------------------------------------
 
     def flush(self, now: float, wall_ms: Callable[[], int]) -> None:
@@ -366,7 +377,7 @@ class Proposals:
                 self._outputs.resolve(pending.waiter, Result(result.status, result.revision, result.body))
                 continue
             refused = from_wire(result)
-            if (refused.code, refused.outcome) == ("no_leader", "not_applied"):
+            if refused.code in ("no_leader", "stopping") and refused.outcome == "not_applied":
                 self.in_flight_bytes += pending.size
                 unproposed.append(pending)
             else:

@@ -24,13 +24,14 @@ from typing import Any, Final
 
 from oarlock.errors import Error
 from oarlock.runtime.auth_gate import UNKNOWN
-from oarlock.runtime.errors import RequestError, no_leader, stopping
+from oarlock.runtime.client_lifecycle import NO_LEADER_SECONDS, Kind
+from oarlock.runtime.errors import RequestError, no_leader
 from oarlock.service.auth import Caller, check_still_valid, invalidation_error, is_invalidated
 from oarlock.service.errors import RETRY_AFTER_SECONDS, ServiceError
 from oarlock.service.live.evaluator import Evaluator
 from oarlock.service.live.subscriptions import QuerySubscriber, SharedQuery, Subscription
 from oarlock.service.machine_calls import MachineCalls
-from oarlock.service.watch_hub import NO_LEADER_SECONDS, SLOW_SECONDS, TICK_SECONDS
+from oarlock.service.watch_hub import SLOW_SECONDS, TICK_SECONDS
 from oarlock.typed.calls import Call
 
 MAX_SUBSCRIPTIONS: Final = 10_000
@@ -76,8 +77,8 @@ class LiveQueryHub:
         time of this call. To get a linearizable first result, wait for a read barrier before calling this method.
         """
         node = self._node
-        if node.stopping:
-            raise stopping()
+        if (error := node.clients.rejection(Kind.STREAM)) is not None:
+            raise error
         caller.check_call(call.name)
         check_still_valid(node, caller)
         if len(self._subscriptions) >= MAX_SUBSCRIPTIONS:
@@ -225,8 +226,8 @@ class LiveQueryHub:
 
     def _check_member(self, now: float) -> None:
         """Raises RequestError if this member can no longer keep its results up to date."""
-        if self._node.stopping:
-            raise stopping()
+        if (error := self._node.clients.rejection(Kind.STREAM)) is not None:
+            raise error
         self._node.active_driver()
         if now - self._leader_seen_at > NO_LEADER_SECONDS:
             raise no_leader("this member has no leader, so its results may be out of date; use another member")

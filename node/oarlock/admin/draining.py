@@ -1,0 +1,74 @@
+"""Moves the clients and the leadership away from a member before the member is removed.
+
+Every step is best effort, because a member that is down, damaged or of an older release must still be removable.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import time
+from collections.abc import Iterator
+from typing import Final
+
+from oarlock.admin.client import SEARCH_SECONDS, AdminClient
+from oarlock.errors import CallError
+from oarlock.wire.admin_models import Drain, DrainResponse, StatusResponse, TransferResponse
+
+DRAIN_SECONDS: Final = 10.0  # The removal waits at most this long for the member's clients to leave.
+TTL_SECONDS: Final = 60.0  # If this process is killed, the member accepts clients again after this time.
+RECENT_CONTACT_SECONDS: Final = 1.0
+
+
+@contextlib.contextmanager
+def drained(admin: AdminClient, node_id: str) -> Iterator[None]:
+    """Drains the member, and cancels the drain if the block fails. Raises CallError if there is no leader."""
+    leader_url, leader = admin.leader()
+    url = leader_url if leader.node_id == node_id else dict(leader.peer_urls()).get(node_id)
+    status = admin.try_status(url, SEARCH_SECONDS) if url is not None else None
+    if url is None or status is None or status.node_id != node_id or status.drain is None:
+        yield
+        return
+    try:
+        with contextlib.suppress(CallError):
+            if leader.node_id == node_id and (target := _successor(leader)) is not None:
+                admin.post(url, "/admin/transfer", {"target": target}, TransferResponse, what="the leadership transfer")
+        with contextlib.suppress(CallError):
+            _request_drain(admin, url, node_id, TTL_SECONDS)
+            deadline = time.monotonic() + min(DRAIN_SECONDS, (admin.deadline - time.monotonic()) / 2)
+            while admin.status(url).drain is not Drain.DRAINED and time.monotonic() < deadline:
+                admin.pause()
+        yield
+    except BaseException:
+        with contextlib.suppress(CallError):
+            _request_drain(admin, url, node_id, 0)
+        raise
+
+
+def wait_for_catch_up(admin: AdminClient, node_id: str) -> None:
+    """Waits until the member has every entry that was committed at the previous poll. Raises CallError."""
+    wanted = None
+    while True:
+        _, leader = admin.leader()
+        peer = leader.peers.get(node_id)
+        if leader.node_id == node_id or (peer is not None and peer.match_index >= (wanted or leader.commit_index)):
+            return
+        wanted = leader.commit_index
+        if not admin.pause():
+            raise CallError(f"timed out waiting for {node_id} to catch up with the leader", reason="not_caught_up")
+
+
+def _request_drain(admin: AdminClient, url: str, node_id: str, ttl_seconds: float) -> None:
+    admin.post(url, "/admin/drain", {"node_id": node_id, "ttl_seconds": ttl_seconds}, DrainResponse, what="the drain")
+
+
+def _successor(leader: StatusResponse) -> str | None:
+    """Returns the most up-to-date of the other voters that respond to the leader."""
+    voters = {member.id for member in leader.configuration.voters} if leader.configuration else set()
+    candidates = [
+        (peer.match_index, node_id)
+        for node_id, peer in leader.peers.items()
+        if node_id in voters - {leader.node_id}
+        and peer.contact_age_seconds is not None
+        and peer.contact_age_seconds < RECENT_CONTACT_SECONDS
+    ]
+    return max(candidates)[1] if candidates else None

@@ -1,0 +1,78 @@
+"""Applies a member's phase to the connections of its client port (safety rule 43, client lifecycle).
+
+* When the member stops accepting gRPC connections, it also asks the clients of all open connections to leave. It does
+  so before any stream ends, so that a client reopens the stream on another member.
+* A connection that is still open after the drain timeout is closed.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Set
+from typing import Final, Protocol
+
+from oarlock.event_logging import log
+from oarlock.runtime.client_lifecycle import REJECT, Kind
+from oarlock.runtime.node import Node
+
+POLL_SECONDS: Final = 0.01
+
+
+class Drainable(Protocol):
+    """An HTTP/1.1 or HTTP/2 connection."""
+
+    def drain(self) -> None:
+        """Asks the client to send no more requests. The connection closes when its requests have ended."""
+
+    def abort(self) -> None: ...
+
+
+class ClientConnections:
+    """`connections` is the port's set of open connections, which the connections themselves keep up to date."""
+
+    def __init__(self, node: Node, connections: Set[Drainable], timeout_seconds: float) -> None:
+        self._node, self._connections, self._timeout_seconds = node, connections, timeout_seconds
+        self._draining: asyncio.Task[None] | None = None
+        node.clients.on_change.append(self._follow_phase)
+
+    async def drain_permanently(self) -> None:
+        """Sends all clients away, and waits until they have left. The port must not accept connections any more."""
+        self._cancel()  # An earlier drain does not cover the HTTP connections that were opened after it started.
+        self._node.drain.start_permanently()
+        await (self._draining or self._start())
+
+    def close(self) -> None:
+        self._node.clients.on_change.remove(self._follow_phase)
+        self._cancel()
+
+    def _follow_phase(self) -> None:
+        if self._node.clients.action(Kind.CONNECTION) is not REJECT:
+            self._cancel()
+        elif self._draining is None:
+            self._start()
+        elif self._draining.done():
+            self._node.drain.finish()
+
+    def _start(self) -> asyncio.Task[None]:
+        leaving = set(self._connections)
+        for connection in leaving:
+            connection.drain()
+        self._draining = self._node.loop.create_task(self._wait_until_closed(leaving))
+        return self._draining
+
+    def _cancel(self) -> None:
+        if self._draining is not None:
+            self._draining.cancel()
+            self._draining = None
+
+    async def _wait_until_closed(self, leaving: set[Drainable]) -> None:
+        loop = self._node.loop
+        deadline = loop.time() + self._timeout_seconds
+        while (leaving := leaving & self._connections) and loop.time() < deadline:  # noqa: ASYNC110
+            await asyncio.sleep(POLL_SECONDS)
+        if leaving:
+            effect = "their requests fail; raise --drain-timeout-ms if requests need more time"
+            log.warning("drain_timed_out", connections=len(leaving), effect=effect)
+        for connection in leaving:
+            connection.abort()
+        self._node.drain.finish()

@@ -1,0 +1,151 @@
+"""Determines a member's phase, and admits client requests as the table in `client_lifecycle.py` prescribes.
+
+* A request that the gate rejects has not been proposed, so its outcome is `not_applied`.
+* All waiting requests share one timer that checks the phase.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Callable
+from typing import Final
+
+from oarlock.raft.state import Role
+from oarlock.runtime.auth_gate import UNKNOWN
+from oarlock.runtime.client_lifecycle import (
+    ACTIONS,
+    DISCOVERY_SECONDS,
+    ELECTION_TIMEOUTS,
+    REJECT,
+    SERVE,
+    WAIT,
+    Action,
+    Kind,
+    Phase,
+)
+from oarlock.runtime.driver import Driver
+from oarlock.runtime.errors import RequestError, no_leader, stopping
+from oarlock.runtime.node_state import NodeState
+from oarlock.runtime.status import LAG_ENTRIES
+
+POLL_SECONDS: Final = 0.01
+
+
+class ClientGate:
+    """While `is_open` is True, every request is served, so frequent requests need not call any method."""
+
+    def __init__(self, node: NodeState) -> None:
+        self.is_open = False
+        self.on_change: list[Callable[[], None]] = []  # These callbacks run when the phase may have changed.
+        self._node = node
+        self._joined_since: float | None = None  # The start time of the driver that has caught up with its leader.
+        self._waiting: dict[Kind, dict[asyncio.Future[None], None]] = {kind: {} for kind in Kind}
+        self._poll: asyncio.TimerHandle | None = None
+
+    def refresh(self) -> None:
+        """Call this method after any change that can end the phase SERVING."""
+        self.is_open = False
+        for callback in self.on_change:
+            callback()
+
+    def phase(self) -> Phase:
+        phase = self._current_phase()
+        self.is_open = phase is Phase.SERVING
+        return phase
+
+    def action(self, kind: Kind) -> Action:
+        return ACTIONS[self.phase()][kind]
+
+    async def wait(self, kind: Kind, seconds: float) -> None:
+        """Waits for at most `seconds` while requests of this kind have to wait. Call `check` afterward."""
+        if self.action(kind) is not WAIT:
+            return
+        loop = self._node.loop
+        released: asyncio.Future[None] = loop.create_future()
+        self._waiting[kind][released] = None
+        self._poll = self._poll or loop.call_later(POLL_SECONDS, self._release)
+        try:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(seconds):
+                    await released
+        finally:
+            del self._waiting[kind][released]
+
+    def check(self, kind: Kind) -> None:
+        """Raises RequestError unless a request of this kind is served now."""
+        phase = self.phase()
+        if ACTIONS[phase][kind] is not SERVE:
+            raise self._error(phase, kind)
+
+    def rejection(self, kind: Kind) -> RequestError | None:
+        """Returns the error with which an open request of this kind must end, or None if it may continue."""
+        phase = self.phase()
+        return self._error(phase, kind) if ACTIONS[phase][kind] is REJECT else None
+
+    def _release(self) -> None:
+        self._node.apply_now()
+        actions = ACTIONS[self.phase()]
+        for kind, waiting in self._waiting.items():
+            if actions[kind] is not WAIT:
+                for released in waiting:
+                    if not released.done():
+                        released.set_result(None)
+        self._poll = self._node.loop.call_later(POLL_SECONDS, self._release) if any(self._waiting.values()) else None
+
+    def _current_phase(self) -> Phase:
+        node = self._node
+        if node.stopping:
+            return Phase.STOPPED
+        if node.participation.removed:
+            return Phase.REMOVED
+        driver = node.driver
+        if driver is None or node.participation.disabled is not None or driver.halted or _is_replaying(driver):
+            if node.drain.has_started:
+                return Phase.STOPPED
+            return Phase.LOADING if node.participation.disabled is None else Phase.INACTIVE
+        if node.drain.has_started:
+            return Phase.DRAINING
+        if node.cluster_id is None:
+            return Phase.INACTIVE
+        if not driver.core.leader:
+            return self._phase_without_leader(driver)
+        if self._joined_since != driver.since:
+            if node.auth.state is UNKNOWN or _is_catching_up(driver):
+                return Phase.JOINING
+            self._joined_since = driver.since
+        return Phase.SERVING
+
+    def _phase_without_leader(self, driver: Driver) -> Phase:
+        seconds = driver.leaderless_seconds
+        if seconds is None:
+            return Phase.JOINING if driver.now() - driver.since < DISCOVERY_SECONDS else Phase.ALONE
+        is_brief = seconds <= ELECTION_TIMEOUTS * self._node.settings.election_timeout_seconds
+        return Phase.ELECTING if is_brief else Phase.NO_LEADER
+
+    def _error(self, phase: Phase, kind: Kind) -> RequestError:
+        if phase in (Phase.DRAINING, Phase.STOPPED):
+            return stopping()
+        try:
+            self._node.active_driver()
+        except RequestError as error:
+            return error
+        # etcd's Go client gives a watch or a lease up after `no leader`, so a starting member does not send that error.
+        if phase in (Phase.ELECTING, Phase.NO_LEADER) or (phase is Phase.ALONE and kind is not Kind.REQUIRE_LEADER):
+            return no_leader()
+        why = "this member has not caught up with a leader since it started; use another member, or try again shortly"
+        return RequestError("not_ready", why, retry_after_seconds=1.0)
+
+
+def _is_replaying(driver: Driver) -> bool:
+    """A member that lacks the disk space to apply an entry does not count, because it must still accept deletes."""
+    return driver.environment.applied.index < driver.replay_target and not driver.applying_blocked
+
+
+def _is_catching_up(driver: Driver) -> bool:
+    core = driver.core
+    if core.role is Role.LEADER or driver.applying_blocked or driver.disk_full:
+        return False
+    if core.known_commit is None or core.awaited_snapshot is not None:
+        return True
+    return core.known_commit - driver.environment.applied.index > LAG_ENTRIES
