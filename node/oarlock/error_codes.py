@@ -120,7 +120,7 @@ CLIENT_ERRORS: Final = (
     ErrorCode(503, "idle", "The member does not belong to a cluster yet."),
     ErrorCode(503, "awaiting_members", "A new cluster rejects writes until `min_voters` members have joined."),
     ErrorCode(503, "superseded", "The write was not applied, because another leader replaced its log entry."),
-    ErrorCode(503, "stopping", "The member is stopping."),
+    ErrorCode(503, "stopping", "The member is stopping, or is sending its clients to other members."),
     ErrorCode(503, "removed", "The member was removed from the cluster."),
     ErrorCode(503, "corrupt", "The member's data is damaged or has diverged."),
     ErrorCode(

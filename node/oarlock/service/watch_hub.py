@@ -155,9 +155,11 @@ class WatchHub:
         no watcher has a start revision above R + 1. A client can therefore resume all of the watchers at R + 1 (safety
         rule 42, watch progress).
         """
+        if self.token_recheck.is_pending():
+            return None
         reached = self._live.position
         if watchers and all(one.state is WatcherState.LIVE and one.position <= reached for one in watchers):
-            return None if self.token_recheck.is_pending() else reached
+            return reached
         return None
 
     async def wait_for_live_feed(self) -> None:

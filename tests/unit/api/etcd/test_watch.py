@@ -297,6 +297,39 @@ async def test_periodic_progress_goes_only_to_watchers_that_asked_for_it(member,
     assert set(progress(call.responses[3:])) == {(2, 1)}
 
 
+async def test_periodic_progress_reaches_every_watcher_of_a_slow_client(member, call):
+    member.node.settings = dataclasses.replace(member.node.settings, watch_progress_seconds=0.01)
+    count = watch_stream.NOTIFIED_PER_ITERATION + 10
+    for _ in range(count):
+        call.request(create_request={"key": b"a", "progress_notify": True})
+    await until(member.node, lambda: member.node.metrics.watchers == count)
+    call.read(0)
+    await call.take()
+    notified = set()
+    for _ in range(20):
+        call.read(1000)
+        await asyncio.sleep(0.02)
+        notified.update(watch_id for watch_id, _ in progress(await call.take()))
+    assert notified == set(range(count))
+
+
+@pytest.mark.parametrize("is_revoked", [False, True])
+async def test_events_wait_until_the_token_is_checked_again(member, open_call, monkeypatch, is_revoked):
+    token = (await member.peer.post("/admin/access", json={"enabled": True})).json()["token"]
+    call = open_call(token=token)
+    call.request(create_request={"key": b"a"})
+    await until(member.node, lambda: call.responses)
+    await call.take()
+    with monkeypatch.context() as patch:
+        patch.setattr("oarlock.service.auth.ALONE_SECONDS", -1)
+        await write(member, encode_put(b"a", b"1"))
+        assert (await call.take(), call.ended) == ([], False)
+        if is_revoked:  # The new administrator token replaces the old token.
+            await member.peer.post("/admin/access", json={"enabled": True})
+    await until(member.node, lambda: call.responses or call.ended)
+    assert (keys(await call.take()), call.ended) == ([] if is_revoked else [[b"a"]], is_revoked)
+
+
 async def test_slow_watcher_is_not_cut_off(member, call, monkeypatch):
     monkeypatch.setattr(watch_hub, "SLOW_SECONDS", 0.0)
     await call.exchange(create_request={"key": b"a"})
