@@ -36,6 +36,14 @@ def is_low(free_bytes: int, spare_bytes: int, needed_bytes: int, bound_bytes: in
     return not (enough(free_bytes + spare_bytes, bound_bytes) and enough(free_bytes, needed_bytes))
 
 
+def ballast_fits(free_bytes: int, ballast_bytes: int, segment_bytes: int, copy_bytes: int) -> bool:
+    """Returns whether a new ballast would leave enough space for a log segment and for a snapshot of `copy_bytes`.
+
+    A member that is low on space needs its ballast most, but it also needs those two files to free any space.
+    """
+    return free_bytes >= ballast_bytes + segment_bytes + copy_bytes + SLACK_BYTES
+
+
 def state_budget(free_bytes: int, own_bytes: int, bound_bytes: int) -> int:
     """Returns this member's state budget: the largest state size that still leaves disk space for a long history.
 

@@ -15,7 +15,7 @@ from oarlock.machine.command import MEMBER, Result
 from oarlock.raft.state import Role
 from oarlock.raft.types import NOBODY
 from oarlock.runtime.admin import cluster_operations, restore
-from oarlock.runtime.disk_space import is_low, state_budget
+from oarlock.runtime.disk_space import ballast_fits, is_low, state_budget
 from oarlock.runtime.driver import Driver
 from oarlock.runtime.errors import RequestError
 from oarlock.runtime.node_state import DiskUsage, NodeState, ReportedProblems
@@ -130,8 +130,15 @@ async def _keep_space(node: NodeState, driver: Driver) -> None:
     # Even a delete needs some free space before it releases any. The same is true of removing compacted revisions.
     if driver.applying_blocked or driver.maintenance_blocked:
         await asyncio.to_thread(node.directory.ballast.release)
-    elif not driver.replica.reports.low_on_space:
+    elif not driver.replica.reports.low_on_space or _can_spare_ballast(driver, node.disk.free_bytes):
         await asyncio.to_thread(node.directory.ballast.reserve, node.settings.ballast_bytes)
+
+
+def _can_spare_ballast(driver: Driver, free_bytes: int) -> bool:
+    if driver.disk_full or driver.core.awaited_snapshot is not None:  # The log or the download needs the space.
+        return False
+    settings = driver.settings
+    return ballast_fits(free_bytes, settings.ballast_bytes, settings.segment_bytes, driver.environment.pages().copy)
 
 
 async def _keep_log_short(disk: DiskUsage, driver: Driver) -> None:

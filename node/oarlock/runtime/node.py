@@ -261,8 +261,9 @@ class Node(NodeState):
                     return driver
 
     async def _recovered(self) -> StartupState:
+        settings = self.settings
         return await asyncio.to_thread(
-            recover, self.directory, self.machine, self.settings.segment_bytes, self.host.nonce
+            recover, self.directory, self.machine, settings.segment_bytes, self.host.nonce, settings.ballast_bytes
         )
 
     def announce(self) -> None:

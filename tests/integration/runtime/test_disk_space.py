@@ -12,7 +12,7 @@ from pathlib import Path
 from time import monotonic
 
 import pytest
-from tests.integration.runtime.test_node import PATIENCE, founded, never, settings, until
+from tests.integration.runtime.test_node import PATIENCE, founded, never, running, settings, until
 
 from oarlock.kv import KvMachine, compaction, encode_put
 from oarlock.kv.metadata import REVISIONS
@@ -137,6 +137,24 @@ async def test_idle_cluster_writes_one_entry_to_expire_its_history(tmp_path: Pat
         for _ in range(20):
             await m.keep_house(1000)
         assert m.last_index == before + 1
+
+
+async def test_ballast_exists_before_the_first_write(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Rule 5: another program may fill the disk before the first round of housekeeping."""
+    monkeypatch.setattr("oarlock.runtime.node.HOUSEKEEPING_SECONDS", 3600)
+    async with running(tmp_path, dataclasses.replace(settings(tmp_path), ballast_bytes=4096)) as node:
+        await until(node, "Idle")
+        assert node.directory.ballast.held_bytes() == 4096
+
+
+async def test_member_that_is_low_on_space_reserves_its_ballast_as_soon_as_it_fits(tmp_path: Path) -> None:
+    disk = SmallDisk(tmp_path, 10 * MB)
+    async with store(tmp_path, files=disk) as m:
+        await m.keep_house()
+        assert (m.low, m.node.directory.ballast.held_bytes()) == (True, 0)
+        disk.capacity_bytes = 20 * MB
+        await m.keep_house()
+        assert (m.low, m.node.directory.ballast.held_bytes()) == (True, m.node.settings.ballast_bytes)
 
 
 async def test_ballast_is_released_for_a_sweep_that_runs_out_of_space(

@@ -533,7 +533,7 @@ async def test_identity_file_is_not_rewritten_if_its_notes_are_unchanged(tmp_pat
     async with running(tmp_path, told) as node:
         await founded(node)
     files = FullUntilReleased(tmp_path, "create", "identity.tmp")
-    async with running(tmp_path, told, Host(files=files)) as node:
+    async with running(tmp_path, dataclasses.replace(told, ballast_bytes=0), Host(files=files)) as node:
         await until(node, "Participating")
         await node.record_notes("pod-1", None)
         assert files.done == 0

@@ -25,6 +25,7 @@ from oarlock.machine.errors import StateOutOfSpace, out_of_space
 from oarlock.machine.interface import StateMachine
 from oarlock.machine.map_size import map_bytes
 from oarlock.raft.types import NOBODY, Entry, HardState, SnapshotMeta
+from oarlock.runtime.disk_space import ballast_fits
 from oarlock.runtime.startup import replay_check, restore_staging
 from oarlock.storage import errors as storage_errors
 from oarlock.storage.directory import DataDirectory
@@ -103,9 +104,13 @@ def open_log(directory: DataDirectory, segment_bytes: int, new_nonce: Callable[[
 
 
 def recover(
-    directory: DataDirectory, machine: StateMachine, segment_bytes: int, new_nonce: Callable[[], bytes] = random_nonce
+    directory: DataDirectory,
+    machine: StateMachine,
+    segment_bytes: int,
+    new_nonce: Callable[[], bytes] = random_nonce,
+    ballast_bytes: int = 0,
 ) -> StartupState:
-    """Opens the log, the snapshots and the state.
+    """Opens the log, the snapshots and the state, and reserves the ballast before the member accepts any write.
 
     Raises Corrupt if the log is damaged or missing, or if every snapshot is damaged. Raises OutOfSpace, StateOutOfSpace
     or OSError for failures that do not indicate damaged data.
@@ -130,6 +135,9 @@ def recover(
             # The snapshot was published, but the process exited before its marker was durable. Without the marker, the
             # next append would leave a gap in the log, or follow entries that conflict with the snapshot.
             wal.append([Frame(hard_state, (), snapshot)])
+        with contextlib.suppress(OSError):  # Housekeeping tries again, and reports the failure.
+            if ballast_fits(directory.free_bytes(), ballast_bytes, segment_bytes, environment.pages().copy):
+                directory.ballast.reserve(ballast_bytes)
         unless_whole.pop_all()
     return StartupState(wal, store, snapshot, hard_state, entries, environment, log.cut_bytes, reused)
 
