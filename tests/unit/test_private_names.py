@@ -42,7 +42,7 @@ ATTRIBUTES = {
     RequestResponseCycle: "body chunked_encoding default_headers disconnected expected_content_length flow keep_alive "
     "message_event more_body on_response response_complete response_started scope transport waiting_for_100_continue",
     FlowControl: "read_paused resume_reading write_paused",
-    ServerState: "connections default_headers total_requests",
+    ServerState: "connections default_headers tasks total_requests",
     uvicorn.Server: "config lifespan server_state servers should_exit started",
     uvicorn.Config: "app http_protocol_class",
 }

@@ -153,10 +153,19 @@ class Calls:
         def attempt(wait: Wait | None) -> Awaitable[Result]:
             return self._submit(node, command, wait, _Timer(max(self._life.timeout, command.until - timer.now())))
 
+        async def sleep(woken: asyncio.Future[None], deadline: float) -> bool:
+            if command.until - timer.now() <= self._life.timeout:  # The wait is no longer than any other call may take.
+                return await _sleep(woken, deadline)
+            try:
+                with self._life.until_draining(lambda: woken.done() or woken.set_result(None)):
+                    return await _sleep(woken, deadline)
+            except Error as error:
+                raise command.final(error) from None
+
         while True:
             try:
                 self._node_with_leader()
-                return (await self._service().repeat(attempt, command.until - timer.now(), _sleep))[0]
+                return (await self._service().repeat(attempt, command.until - timer.now(), sleep))[0]
             except RequestError as error:  # The member is stopping, or has reached its limit on waiters.
                 raise command.final(public_error(error)) from None
             except Error as error:

@@ -11,7 +11,7 @@ import contextlib
 import copy
 import random
 import threading
-from collections.abc import Sequence
+from collections.abc import Callable, Iterator, Sequence
 
 from oarlock.api.http.asgi import Receive, Scope, Send
 from oarlock.api.http.counters import HttpCounts
@@ -48,6 +48,8 @@ class Lifecycle:
         self.machine, self.settings, self.timeout = machine, settings, timeout
         self.node: Node | None = None
         self.joined = False
+        self.draining = False  # The host server is shutting down, and waits for the application's requests.
+        self._on_drain: set[Callable[[], object]] = set()
         self._over = threading.Event()
         self._discovery = Discovery(join, self._over, bootstrap=bootstrap)
         self._app: PeerApp | None = None
@@ -71,7 +73,7 @@ class Lifecycle:
         self._tasks = [asyncio.create_task(self._find_cluster(node))]
         if server is not None:
             server.look_for_uvicorn()
-            self._tasks.append(asyncio.create_task(self._stop_with(server)))
+            self._tasks.append(asyncio.create_task(self._stop_with(node, server)))
 
     async def _open(self) -> Node:
         host = Host(settled=lambda: None, rng=random.SystemRandom())
@@ -105,9 +107,29 @@ class Lifecycle:
         if self.node is not None:
             await self.node.stop()
 
-    async def _stop_with(self, server: HostServer) -> None:
+    async def _stop_with(self, node: Node, server: HostServer) -> None:
         await server.shutting_down()
+        self.draining = True
+        for wake in list(self._on_drain):
+            wake()
+        await node.prepare_stop()  # The process may be killed before a long request has ended.
+        await server.drained()
         await self.stop()
+
+    @contextlib.contextmanager
+    def until_draining(self, wake: Callable[[], object]) -> Iterator[None]:
+        """Encloses a wait that may never end. Raises Error if the host server is shutting down.
+
+        If the shutdown begins during the wait, `wake` is called. Otherwise, a request of the application could wait for
+        the member to stop, while the member waits for that request to end.
+        """
+        if self.draining:
+            raise stopped()
+        self._on_drain.add(wake)
+        try:
+            yield
+        finally:
+            self._on_drain.discard(wake)
 
     async def _find_cluster(self, node: Node) -> None:
         try:
@@ -167,8 +189,10 @@ class Lifecycle:
                 raise copy.copy(self._start_error)
             if self.node is not None or self._over.is_set():
                 node = self._check_enabled()
-                if self.joined and node.ready:
+                if self.joined and (node.ready or self.draining):  # A draining node is not ready, but still works.
                     return
+                if self.draining:
+                    raise stopped()
                 obstacle = self._discovery.obstacle or node.participation.stale
                 if not obstacle:
                     unobstructed_at = now()

@@ -107,7 +107,7 @@ class _Reader:
                 self.close()
                 if self._reported is None or not (is_temporary(error) or isinstance(error, VersionNotActive)):
                     raise
-                if self._life.working().stopping:
+                if self._life.working().stopping or self._life.draining:
                     raise stopped() from None
                 await asyncio.sleep(RETRY_SECONDS)
                 continue
@@ -125,7 +125,10 @@ class _Reader:
                 if self._error is not None:
                     raise self._error
                 self._arrived.clear()
-                await self._arrived.wait()
+                # The first result arrives promptly, but a change may never come.
+                is_first = self._reported is None
+                with contextlib.nullcontext() if is_first else self._life.until_draining(self._arrived.set):
+                    await self._arrived.wait()
         except QueryFailed as error:
             raise MachineError(f"the query {self._call.name} raised {describe(error.cause)}") from error.cause
         except RequestError as error:

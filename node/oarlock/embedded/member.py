@@ -193,11 +193,11 @@ class Member(Generic[M]):
         """
         if scope["type"] != "http":
             return
-        self._server.received(scope)
         path, root = scope["path"], scope.get("root_path", "")
         if root and path.startswith(root):
             path = path[len(root) :] or "/"
-        await self._life.serve({**scope, "path": path, "raw_path": path.encode(), "root_path": ""}, receive, send)
+        with self._server.serving(scope):
+            await self._life.serve({**scope, "path": path, "raw_path": path.encode(), "root_path": ""}, receive, send)
 
     # -- commands and reads -------------------------------------------------------------------------------------------
 
@@ -307,7 +307,7 @@ class Member(Generic[M]):
         """Yields member events. The first events describe the current status, and each later event describes a change.
 
         Events are computed by comparing successive statuses, so changes in quick succession may be merged. The
-        iteration ends when the member stops.
+        iteration ends when the member stops, or when the application's server begins to shut down.
         """
         seen = None
         while True:
@@ -316,7 +316,7 @@ class Member(Generic[M]):
             for event in changes(seen, now):
                 yield event
             seen = now
-            if node.stopping:
+            if node.stopping or self._life.draining:
                 return
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(POLL_SECONDS):

@@ -222,8 +222,11 @@ async def test_stopped_member_releases_its_directory_and_threads(tmp_path: pathl
         member().once(5)  # type: ignore[arg-type]
 
 
-async def test_member_stops_if_its_server_closes_right_after_startup(tmp_path: pathlib.Path) -> None:
+async def test_member_stops_if_its_server_closes_right_after_startup(
+    tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """It may have been told to terminate before the member ever looked whether its port is open."""
+    monkeypatch.setattr("oarlock.embedded.host_server.DRAIN_SECONDS", 0.1)
     url = f"http://127.0.0.1:{free_ports(1)[0]}"  # closed
     member = Member(Bank, name="b", data_dir=tmp_path / "b", url=url)
 
