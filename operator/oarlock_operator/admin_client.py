@@ -86,6 +86,10 @@ class MemberClient:
     ) -> admin_models.TransferResponse:
         return await self._call("POST", "transfer", endpoint, admin_models.TransferResponse, request)
 
+    async def drain(self, endpoint: Endpoint, request: admin_models.DrainRequest) -> admin_models.DrainResponse:
+        """Starts, renews or ends a drain. The member responds immediately."""
+        return await self._call("POST", "drain", endpoint, admin_models.DrainResponse, request)
+
     async def snapshot(self, endpoint: Endpoint) -> admin_models.SnapshotResponse:
         """Takes a snapshot, or waits for the snapshot in progress, and returns when it is durable."""
         return await self._call("POST", "snapshot", endpoint, admin_models.SnapshotResponse)

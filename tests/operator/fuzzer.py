@@ -77,6 +77,9 @@ class Story:
         spec = {"minReadySeconds": self.dice.choice((0, 5, 30)), "storage": {"size": "1Gi", "retention": retention}}
         self.sim = Chaos(self.dice.choice((1, 2, 3, 3, 3, 5)), seed=self.seed, spec=spec)
         self.sim.network_disks = self.dice.random() < 0.3
+        self.sim.max_drain_delay = 10.0
+        self.sim.knows_drains = self.seed % 8 != 6
+        self.sim.drains_hang = self.seed % 8 == 7  # This fault is never healed.
         self.sim.counts = self.counts
         self.sim.watch.append(self.count)
         self.operators: list[Reconciler] = []
@@ -87,6 +90,8 @@ class Story:
     def count(self, what: str) -> None:
         """Evictions, and operations as they begin: each is written down once."""
         self.counts["evictions"] += what.startswith("evict ")
+        self.counts["started drains"] += what.startswith("drain ")
+        self.counts["ended drains"] += what.startswith("end drain ")
         latch = self.sim.objects.get((names.KIND, NAME), {}).get("status", {}).get("operation") or {}
         begun = (latch.get("type"), latch.get("target"))
         if begun != self.operation and (kind := KINDS.get(str(latch.get("type")))):

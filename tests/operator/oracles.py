@@ -15,7 +15,7 @@ from tests.operator.fake.controllers import OUT_OF_SERVICE, PROTECTION, host_of,
 from tests.operator.fake.raft import Disk, Group, Oracle
 
 from oarlock.wire import admin_models as admin
-from oarlock.wire.admin_models import State
+from oarlock.wire.admin_models import Drain, State
 from oarlock_operator import names
 from oarlock_operator.resources.admin_secret import TOKEN, tokens_in
 from oarlock_operator.resources.services import POD_NAME
@@ -27,6 +27,7 @@ if TYPE_CHECKING:
 Manifest = dict[str, Any]
 NAME = "demo"
 CLAIM = "PersistentVolumeClaim"
+DRAIN_SECONDS = 30.0  # An operator must give a drain at least this much time.
 
 
 @dataclass
@@ -39,10 +40,17 @@ class Eyes:
     transfers: set[str] = field(default_factory=set)  # leaders that it asked to hand over
     identity: str = ""  # its name in the Lease; empty: it believes that it needs none
     leased: bool = True  # did it hold the Lease when it last looked at the world?
+    draining_since: float | None = None  # when it first requested or observed a drain since its last membership change
+    asked_to_drain: set[str] = field(default_factory=set)  # the node IDs of this reconcile's drain requests
+
+    def waits_for_drain(self, sim: Sim) -> None:
+        if self.draining_since is None:
+            self.draining_since = sim.now
 
     def saw(self, key: tuple[str, str], manifest: Manifest | None) -> None:
         if key[0] == names.KIND:  # a pass begins with it
             self.told.clear()
+            self.asked_to_drain.clear()
         if manifest is None:
             self.objects.pop(key, None)
         else:
@@ -129,6 +137,48 @@ def configures(sim: Sim, eyes: Eyes, group: Group, request: admin.ConfigurationR
                 raise Oracle(f"N26: removes {member.id} before a further member is a voter")
     if group.leader not in staying and group.leader in {m.id for m in group.voters}:
         raise Oracle("N18: removes the leader before moving the leadership")
+    _removes_drained(sim, eyes, {m.id for m in group.voters} - staying)
+
+
+def _removes_drained(sim: Sim, eyes: Eyes, removed: set[str]) -> None:
+    """Told: a participating member on its own volume has drained, cannot be drained, or has had enough time."""
+    since, eyes.draining_since = eyes.draining_since, None
+    if since is not None and sim.now - since >= DRAIN_SECONDS:
+        return
+    for answer in _identified(eyes):
+        serving = answer.state is State.PARTICIPATING and answer.drain not in (None, Drain.DRAINED)
+        if answer.node_id in removed and serving:
+            raise Oracle(f"N30: removes {answer.node_id}, which still has clients")
+
+
+def _identified(eyes: Eyes) -> list[admin.StatusResponse]:
+    """Returns the responses that match the Pods and the PVCs that the operator has read."""
+
+    def uid(kind: str, name: str) -> object:
+        return eyes.objects.get((kind, name), {}).get("metadata", {}).get("uid")
+
+    return [
+        answer
+        for answer in eyes.told.values()
+        if (answer.pod_uid, answer.volume_uid) == (uid("Pod", answer.name), uid(CLAIM, f"data-{answer.name}"))
+    ]
+
+
+def drains(sim: Sim, eyes: Eyes, request: admin.DrainRequest) -> None:
+    """Told: a drain belongs to a recorded operation, and leaves the Service a Ready Pod."""
+    _may_act(eyes)
+    if not request.ttl_seconds:
+        return
+    _latched(eyes, f"drains {request.node_id}")
+    eyes.waits_for_drain(sim)
+    eyes.asked_to_drain.add(request.node_id)
+    endpoints = {
+        name
+        for (kind, name), pod in eyes.objects.items()
+        if kind == "Pod" and ready(pod) and "deletionTimestamp" not in pod["metadata"]
+    }
+    if endpoints and endpoints <= {names.member_name(id_) for id_ in eyes.asked_to_drain}:
+        raise Oracle(f"N31: drains {sorted(endpoints)}, which are the last Ready Pods")
 
 
 def _other_class(sim: Sim, eyes: Eyes, ordinal: int) -> bool:

@@ -155,7 +155,7 @@ async def tell(replicas: int, deeds: list[Any], stale: float, policy: str, seed:
     if class_ == "missing":
         story.change_class(class_ := "fast")
     await story.passes(60)
-    for _ in range(25):  # one volume after the other, where they get another class
+    for _ in range(30):  # one volume after the other, where they get another class
         if class_ is None or told(sim, "Progressing").reason == "Idle":
             break
         await story.passes(6)

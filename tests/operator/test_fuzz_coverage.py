@@ -34,6 +34,8 @@ FLOORS = {
     "rolls": 150,
     "replacements": 40,
     "evictions": 100,
+    "started drains": 100,
+    "ended drains": 10,
     "second operator": 30,
     "hibernate": 60,
 }
@@ -95,5 +97,6 @@ def test_every_invariant_has_an_oracle_and_a_mutant_where_possible() -> None:
         "N27",
         "N28",
         "N29",
-    }  # see controller/test_admin_token.py; and controller/test_quorum_recovery.py, for which no storm asks
+        "N31",
+    }  # See test_admin_token.py, test_quorum_recovery.py and test_drain.py in controller/.
     assert named - planted - elsewhere <= {"I22", "N3", "N6", "N13", "N16", "N19", "N22", "N23"}, named - planted

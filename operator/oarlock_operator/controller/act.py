@@ -6,6 +6,7 @@
 | Bootstrap | The member must be Idle. A repeated request returns the same response. |
 | Change the membership | `if_config`, a compare-and-set on the configuration. The Raft log serializes the changes. |
 | Reset a member | The member must still have the node ID that was found missing from the configuration. |
+| Start or end a drain | The member's node ID. A drain also expires automatically. |
 | Adopt a PVC | The UID and resourceVersion. |
 | Delete a PVC | The UID and resourceVersion. |
 | Delete a child object | The UID. |
@@ -18,6 +19,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import secrets
 from datetime import UTC, datetime
 
@@ -25,6 +27,7 @@ from oarlock.ca import KeyPair, issue, new_ca
 from oarlock.wire.admin_models import (
     BootstrapRequest,
     ConfigurationRequest,
+    DrainRequest,
     NotesRequest,
     ResetRequest,
     TransferRequest,
@@ -35,15 +38,18 @@ from ..admin_client import MemberClient, MemberError
 from ..api.base import Model
 from ..diagnosis.copies import our_secret
 from ..k8s.client import Kube, KubeError
+from ..planner import drain
 from ..planner.actions import (
     Action,
     Bootstrap,
     Configure,
     DeleteVolume,
+    EndDrain,
     Note,
     Recover,
     RemovePod,
     Reset,
+    StartDrain,
     TakeSnapshot,
     TakeVolume,
     Transfer,
@@ -177,6 +183,8 @@ async def act(action: Action, world: ObservedState, kube: Kube, members: MemberC
             )
             await members.configure(world.endpoint(action.leader), change)
             return f"changed the membership: {action.why}"
+        case StartDrain() | EndDrain():
+            return await _drain(action, world, members)
         case Transfer(leader=leader, target=target, why=why):
             await members.transfer(world.endpoint(leader), TransferRequest(target=target))
             return f"transferred leadership to {target}: {why}"
@@ -194,6 +202,19 @@ async def act(action: Action, world: ObservedState, kube: Kube, members: MemberC
         case DeleteVolume(volume=volume, why=why):
             await kube.delete({**volume.manifest, "apiVersion": "v1", "kind": "PersistentVolumeClaim"}, unchanged=True)
             return f"deleted PVC {volume.name}: {why}"
+
+
+async def _drain(action: StartDrain | EndDrain, world: ObservedState, members: MemberClient) -> str:
+    """Sends the request to every member even if one of them fails, and then raises the first error."""
+    verb, ttl_seconds = ("started", drain.TTL_SECONDS) if isinstance(action, StartDrain) else ("ended", 0.0)
+    calls = []
+    for node_id, pod in action.pods.items():
+        request = DrainRequest(node_id=node_id, delay_seconds=drain.DELAY_SECONDS, ttl_seconds=ttl_seconds)
+        calls.append(members.drain(world.endpoint(pod), request))
+    for result in await asyncio.gather(*calls, return_exceptions=True):
+        if isinstance(result, BaseException):
+            raise result
+    return f"{verb} the drain of {', '.join(action.pods)}: {action.why}"
 
 
 async def try_snapshot(action: TakeSnapshot, world: ObservedState, members: MemberClient) -> SnapshotAttempt:

@@ -26,6 +26,7 @@ from ..k8s.cluster_lease import ClusterLease
 from ..metrics import Metrics
 from ..planner import action_descriptions, children, operation_record, plan
 from ..planner.actions import Decision, KeepRights, TakeSnapshot, Wait, WriteOperation
+from ..planner.drain import DrainTimer
 from ..state.observed import ObservedState
 from ..status import cluster_status, stall_detection
 from . import act, events, observe, reconcile_errors
@@ -88,6 +89,7 @@ class Reconciler:
         self._logins = AuthReconciler(kube, members, watch_namespace, monotonic)
         self._read: _Read | None = None
         self._backoff = Backoff()
+        self._drain_timer = DrainTimer()
         self._progress = stall_detection.ProgressTracker()
         self._failing_since: float | None = None
         self._reported: Exception | None = None  # the last exception that `_write` has already reported in the status
@@ -192,6 +194,7 @@ class Reconciler:
             now=self._wall().timestamp(),
             default_image=self._default_image,
             operator_namespace=self._operator_namespace,
+            draining_seconds=self._drain_timer.seconds,
             may_roll=self._turns.free(self._uid),
         )
 
@@ -204,6 +207,7 @@ class Reconciler:
         """
         error, doing, done, acted, refused = "", "Creating the child objects", [], False, False
         required = [step for step in steps if not children.is_optional(step)]
+        self._drain_timer = DrainTimer() if required else self._drain_timer.after(decision, self._monotonic())
         try:
             for step in steps:
                 self._guard()

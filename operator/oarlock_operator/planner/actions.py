@@ -86,6 +86,23 @@ class Configure:
 
 
 @dataclass(frozen=True, slots=True)
+class StartDrain:
+    """Ask members to leave the Services and to send their clients away, because `change` will remove them."""
+
+    pods: Mapping[str, Pod]  # by node ID
+    change: Configure
+    why: str
+
+
+@dataclass(frozen=True, slots=True)
+class EndDrain:
+    """Ask drained members to serve clients again."""
+
+    pods: Mapping[str, Pod]  # by node ID
+    why: str
+
+
+@dataclass(frozen=True, slots=True)
 class Transfer:
     leader: Pod
     target: str  # node ID
@@ -189,6 +206,8 @@ Action: TypeAlias = (
     | Note
     | Reset
     | Configure
+    | StartDrain
+    | EndDrain
     | Transfer
     | DeleteVolume
     | TakeVolume

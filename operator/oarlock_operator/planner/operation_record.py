@@ -21,6 +21,7 @@ from .actions import (
     DeleteVolume,
     RemovePod,
     Reset,
+    StartDrain,
     Transfer,
     Wait,
     WriteLatch,
@@ -76,8 +77,8 @@ def _goal_alone(world: ObservedState, diagnosis: Diagnosis, decision: Decision) 
             return "Bootstrap", voters
         case WriteLatch(latch=latch) if not latch.adopted:
             return "Bootstrap", voters
-        case Configure():
-            return _of_change(diagnosis, decision)
+        case (Configure() as change) | StartDrain(change=change):
+            return _of_change(diagnosis, change)
         case Transfer(leader=leader):
             return _of_transfer(diagnosis, leader)
         case Reset(node_id=node_id):

@@ -24,6 +24,8 @@ The rules run in this order:
 12. If none of the rules above has work to do, the rolling update restarts the participating members.
 13. The admin token is rotated.
 
+If a rule removes a member that may have clients, that member is drained first (see `drain.py`).
+
 Authentication is reconciled whenever these rules return a `Wait`. A client token can therefore be revoked without
 delay, even while the rules are waiting for a Pod that cannot start.
 """
@@ -38,6 +40,7 @@ from ..diagnosis.diagnose import ClusterHealth, Diagnosis
 from ..diagnosis.hibernation import resumes
 from ..state.observed import ObservedState
 from .actions import IDLE, Decision, Wait
+from .drain import with_drain
 from .rules.admin_token import rotate, tokenless
 from .rules.auth import reconcile_auth
 from .rules.bootstrap import bootstrap_cluster
@@ -73,6 +76,7 @@ def plan(world: ObservedState, diagnosis: Diagnosis) -> Decision:
             break
     else:
         decision = IDLE
+    decision = with_drain(world, diagnosis, decision)
     if not isinstance(decision, Wait):
         return decision
     kept = reconcile_auth(world, diagnosis, decision) or decision

@@ -245,6 +245,7 @@ class ObservedState:
     new_defaults: str = ""  # JSON of the defaults that a new cluster gets; empty for an existing cluster
     operator_namespace: str = ""  # empty if the operator does not run in a Pod
     now: float = 0.0  # Unix seconds
+    draining_seconds: float = 0.0  # how long the next removal has been waiting for members to drain
     may_roll: bool = True  # whether the limit on concurrent rolling updates lets this cluster start one
     refused: str = ""  # why Kubernetes rejected the desired Pod template in a dry run
     access: ObservedAuth | None = None  # None if `spec.auth` is absent or the tokens cannot be read from a leader

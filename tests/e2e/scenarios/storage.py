@@ -91,7 +91,7 @@ def moved(cluster: RaftCluster) -> None:
     def done() -> bool:
         return [claim["spec"]["storageClassName"] for claim in cluster.claims().values()] == ["other"] * 3
 
-    until("volumes of another class", done, 240)
+    until("volumes of another class", done, 300)
     cluster.wait_members(3, 60)
 
 

@@ -18,6 +18,7 @@ from tests.operator.fake.cluster import Sim
 from oarlock.wire.admin_models import (
     BootstrapRequest,
     ConfigurationRequest,
+    DrainRequest,
     MemberModel,
     ResetRequest,
     Role,
@@ -56,6 +57,7 @@ async def refusals(sim: Sim, members: MemberClient) -> dict[str, tuple[str, int]
         "a voter that has not caught up": change(leader, voters=instead),
         "a transfer asked of a follower": members.transfer(endpoints[follower], TransferRequest(target=nobody)),
         "a transfer to nobody": members.transfer(endpoints[leader], TransferRequest(target=nobody)),
+        "a drain of a different node ID": members.drain(endpoints[leader], DrainRequest(node_id=nobody)),
         "a reset of another": members.reset(endpoints[leader], ResetRequest(request_id="a", node_id=nobody)),
         "a reset of a member": members.reset(
             endpoints[leader], ResetRequest(request_id="b", node_id=said[leader].node_id)
@@ -77,7 +79,7 @@ async def refusals_of_the_model(monkeypatch: pytest.MonkeyPatch) -> dict[str, tu
     await model.run(30)
     model.empty_disk(1)
     model.settle()
-    asked = ("asks", "bootstraps", "configures", "transfers", "resets")  # what it may never ask is judged elsewhere
+    asked = ("asks", "bootstraps", "configures", "transfers", "resets", "drains")  # Other tests run the oracles.
     unjudged = SimpleNamespace(**dict.fromkeys(asked, lambda *_, **__: None))
     with monkeypatch.context() as here:
         members = FakeMembers(model)
@@ -117,5 +119,5 @@ async def test_operator_bootstraps_repairs_and_scales_a_cluster_of_real_members(
         await sim.until(sim.settled)
 
         assert (await sim.http.get(url)).content == b"kept"
-        acts = {"Bootstrap", "Note", "Configure", "RemovePod", "Transfer", "TakeSnapshot", "Reset"}
+        acts = {"Bootstrap", "Note", "Configure", "RemovePod", "Transfer", "TakeSnapshot", "Reset", "StartDrain"}
         assert acts - sim.done() == set()

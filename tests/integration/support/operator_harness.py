@@ -29,6 +29,7 @@ from oarlock_operator import names
 from oarlock_operator.admin_client import MemberClient
 from oarlock_operator.controller.reconcile import Reconciler
 from oarlock_operator.k8s.client import Manifest
+from oarlock_operator.planner import drain
 from oarlock_operator.resources.statefulset import CERTIFICATE_DIRECTORY
 from oarlock_operator.state.observed import Endpoint
 from oarlock_operator.state.tls_stage import of_template
@@ -181,6 +182,7 @@ async def town(root: pathlib.Path, monkeypatch: pytest.MonkeyPatch, replicas: in
     """Peers are called by their addresses, as there is no DNS; what the operator may never ask is judged elsewhere."""
     asked: dict[str, Any] = dict.fromkeys(("applies", "creates", "deletes", "evicts"), lambda *_, **__: None)
     monkeypatch.setattr(api_server, "oracles", SimpleNamespace(**asked, Eyes=api_server.oracles.Eyes))
+    monkeypatch.setattr(drain, "DELAY_SECONDS", 0.1)  # There is no kube-proxy to wait for.
     async with httpx.AsyncClient(trust_env=False) as http:
         made = Town(root, http, replicas)
         monkeypatch.setattr(names, "host", lambda _, __, pod: made.address(pod) if "$" not in pod else pod)

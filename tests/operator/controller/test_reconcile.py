@@ -123,7 +123,7 @@ async def test_leadership_is_transferred_before_the_leader_is_removed() -> None:
     sim.calls.clear()
     sim.scale(3)
     await sim.run()
-    assert [call.split()[0] for call in sim.calls] == ["transfer", "configure"]
+    assert [call.split()[0] for call in sim.calls] == ["transfer", "drain", "drain", "configure"]
     assert voters(sim) == [0, 1, 2]
 
 

@@ -12,7 +12,7 @@ from tests.operator.fake.auth import AccessCalls
 from tests.operator.fake.raft import Disk, Group
 
 from oarlock.wire import admin_models
-from oarlock.wire.admin_models import MemberModel, Role, State
+from oarlock.wire.admin_models import Drain, MemberModel, Role, State
 from oarlock.wire.recovery_steps import AdminCall
 from oarlock.wire.token import token_id
 from oarlock_operator import names
@@ -43,6 +43,8 @@ class FakeMembers(AccessCalls):
         pod, disk = self._at(endpoint)
         answer = self.sim.answer(pod, status(self.sim, pod, disk))
         self.eyes.told[endpoint.ip] = answer
+        if answer.drain in (Drain.ANNOUNCED, Drain.DRAINING):
+            self.eyes.waits_for_drain(self.sim)
         return answer
 
     async def barrier(self, endpoint: Endpoint) -> admin_models.BarrierResponse:
@@ -126,6 +128,22 @@ class FakeMembers(AccessCalls):
         if group.leader != request.target:
             raise MemberError("somebody else leads now", "transfer_failed", 504)
         return admin_models.TransferResponse(leader=group.leader, term=group.term)
+
+    async def drain(self, endpoint: Endpoint, request: admin_models.DrainRequest) -> admin_models.DrainResponse:
+        oracles.drains(self.sim, self.eyes, request)
+        await self.sim.before("drain", "Member", endpoint.ip)
+        pod, disk = self._at(endpoint)
+        if not self.sim.knows_drains:
+            raise MemberError("no such route", "not_found", 404)
+        if disk.node_id != request.node_id:
+            raise MemberError("another identity", "wrong_node", 409)
+        name, uid = pod["metadata"]["name"], pod["metadata"]["uid"]
+        renewed = self.sim.drain_of(name) is not Drain.NONE
+        delay = min(request.delay_seconds, self.sim.max_drain_delay)
+        starts = self.sim.drains[uid][0] if renewed else self.sim.now + delay
+        self.sim.drains[uid] = starts, self.sim.now + request.ttl_seconds
+        self._done(f"{'drain' if request.ttl_seconds else 'end drain'} {name}")
+        return admin_models.DrainResponse(drain=self.sim.drain_of(name))
 
     async def snapshot(self, endpoint: Endpoint) -> admin_models.SnapshotResponse:
         await self.sim.before("snapshot", "Member", endpoint.ip)
@@ -265,6 +283,7 @@ def status(sim: Sim, pod: Manifest, disk: Disk) -> admin_models.StatusResponse:
         frozen_by=disk.frozen or None,
         recovered_from=disk.recovered_from or None,
         copied_from=disk.copied_from or None if sim.knows_copies else None,
+        drain=sim.drain_of(name) if sim.knows_drains else None,
         duplicates=sim.duplicates,
         certificate=tls.said(sim.certificates.get(pod["metadata"]["uid"])),
         client_authorities=tls.client_authorities(sim, pod),

@@ -23,7 +23,7 @@ from tests.operator.fake.raft import Disk, Group, Oracle
 from tests.operator.fake.tls import Files, has_client_ca
 
 from oarlock.wire import admin_models
-from oarlock.wire.admin_models import State
+from oarlock.wire.admin_models import Drain, State
 from oarlock_operator import names
 from oarlock_operator.admin_client import MemberClient
 from oarlock_operator.controller.reconcile import Reconciler
@@ -66,6 +66,10 @@ class Sim:
         self.old_files: set[str] = set()  # pods whose certificate files the kubelet does not bring up to date
         self.old_images: set[str] = set()  # images that do not know --tls-client-ca
         self.knows_copies = True  # False: the members run a release that has no state Copied
+        self.knows_drains = True  # If this is False, the members run a release that cannot be drained.
+        self.max_drain_delay = 1.0  # A shorter delay than the requested one saves reconciles that only wait.
+        self.drains_hang = False  # If this is True, no drain finishes.
+        self.drains: dict[str, tuple[float, float]] = {}  # When the delay ends and when the drain expires, by Pod UID
         self.duplicates: list[str] = []  # node ids of second processes that the members have rejected
         self.book = Book()
         self.cluster_version = 2
@@ -285,7 +289,16 @@ class Sim:
             return False
         state = state_of(self, name, disk, group)
         voter = disk.node_id in {m.id for m in group.voters}
-        return voter and state in (State.PARTICIPATING, State.ISOLATED)
+        return voter and state in (State.PARTICIPATING, State.ISOLATED) and self.drain_of(name) is Drain.NONE
+
+    def drain_of(self, name: str) -> Drain:
+        """Returns the drain state of the member in this Pod. Its clients need one second to leave."""
+        starts, expires = self.drains.get(self.objects[("Pod", name)]["metadata"]["uid"], (0.0, 0.0))
+        if self.now >= expires:
+            return Drain.NONE
+        if self.now < starts:
+            return Drain.ANNOUNCED
+        return Drain.DRAINING if self.drains_hang or self.now < starts + 1 else Drain.DRAINED
 
     def disk_of(self, pod: str) -> Disk | None:
         claim = self.objects.get(("PersistentVolumeClaim", f"data-{pod}"))

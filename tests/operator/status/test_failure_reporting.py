@@ -170,6 +170,7 @@ async def test_a_member_that_keeps_crashing_is_not_progress() -> None:
     sim, operator = await running(3)
     sim.hold_commits = True
     sim.scale(1)
+    await sim.run(5, operator)
     for _ in range(12):
         sim.down ^= {"demo-2"}
         await sim.run(1, operator)
