@@ -10,6 +10,7 @@ Rules of this module:
   with keys of its own, and ends with a judgement of it: nothing lost, nothing doubled, no stale read, one leader a
   term.
 * Within 60 seconds after a disturbance has ended, Available is True for good and writes are acknowledged.
+* During a planned operation, clients of the Service see no failed call, ended watch or lost lock.
 * What was seen is printed, whatever becomes of it.
 """
 
@@ -26,6 +27,7 @@ from tests.e2e import operators
 from tests.e2e.logs import LogKeeper, elected_by_logs
 from tests.e2e.operators import Killed
 from tests.e2e.raftcluster import RaftCluster
+from tests.e2e.service_clients import undisturbed_clients
 from tests.e2e.status_history import Watch
 from tests.support.load.generator import Load
 from tests.support.load.history_checker import Outcome, Write, judge_leaders
@@ -99,6 +101,18 @@ class Trial:
             load.record()
         finally:
             disturbed.tell()
+
+    @contextlib.asynccontextmanager
+    async def planned(
+        self, name: str, goal: Callable[[], object], *, kill: str | None = None
+    ) -> AsyncIterator[Disturbed]:
+        """Works like `disturbance`, for an operation that etcd's Go client and the Python client must not notice."""
+        async with (
+            undisturbed_clients(self.cluster, f"{self._scenario}/{self._count}/") as clients,
+            self.disturbance(name, goal, kill=kill) as disturbed,
+        ):
+            clients.note(name)
+            yield disturbed
 
     @contextlib.asynccontextmanager
     async def _killing(self, disturbed: Disturbed, kill: str | None, after: float) -> AsyncIterator[None]:

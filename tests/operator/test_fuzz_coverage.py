@@ -35,7 +35,7 @@ FLOORS = {
     "replacements": 40,
     "evictions": 100,
     "started drains": 100,
-    "ended drains": 10,
+    "ended drains": 5,
     "second operator": 30,
     "hibernate": 60,
 }

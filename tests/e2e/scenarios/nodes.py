@@ -35,7 +35,7 @@ async def test_draining_each_node_needs_no_operator_action(found: Found, logs: L
     kube = cluster.kube
     async with trial(cluster, logs, cluster.name) as tried:
         for node in ("kt-0", "kt-1", "kt-2"):
-            async with tried.disturbance(f"kubectl drain {node}", lambda: cluster.wait_members(3, 120)) as drained:
+            async with tried.planned(f"kubectl drain {node}", lambda: cluster.wait_members(3, 120)) as drained:
                 how = ("--ignore-daemonsets", "--delete-emptydir-data", "--force", "--timeout=120s")
                 await asyncio.to_thread(kube.kubectl, "drain", node, *how)
                 pods = await asyncio.to_thread(cluster.pods)

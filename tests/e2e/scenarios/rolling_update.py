@@ -39,7 +39,7 @@ async def test_update_to_a_new_version_rolls_through_all_members_under_load(
     kill = "RollingUpdate" if killing else None
     async with trial(cluster, logs, cluster.name) as tried:
         goal = lambda: rolled(cluster, newer["node"])  # noqa: E731
-        async with tried.disturbance(f"rolling update to {NEXT}", goal, kill=kill) as update:
+        async with tried.planned(f"rolling update to {NEXT}", goal, kill=kill) as update:
             await asyncio.to_thread(cluster.change, image=newer["node"])
         status = cluster.get()["status"]
         assert status["version"] == NEXT
@@ -47,7 +47,7 @@ async def test_update_to_a_new_version_rolls_through_all_members_under_load(
         assert {m["nodeID"] for m in status["members"]} == {m["nodeID"] for m in before}, "a roll replaces nobody"
         if not killing:
             assert update.slowest_write <= ELECTION_TIMEOUT_SECONDS, "a clean roll made a write wait for an election"
-            async with tried.disturbance("rolling update of the resources", goal) as update:
+            async with tried.planned("rolling update of the resources", goal) as update:
                 await asyncio.to_thread(cluster.change, resources={"requests": {"memory": "96Mi"}})
                 await asyncio.to_thread(until, "a rolling update", lambda: rolling(cluster), 30)
             assert update.slowest_write <= ELECTION_TIMEOUT_SECONDS

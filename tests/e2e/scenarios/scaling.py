@@ -23,7 +23,7 @@ async def scale(cluster: RaftCluster, logs: LogKeeper, *, killing: bool) -> None
                 cluster.wait_members(replicas, 120)
 
             name = f"kubectl scale --replicas={replicas}"
-            async with tried.disturbance(name, goal, kill=kind if killing else None):
+            async with tried.planned(name, goal, kill=kind if killing else None):
                 await asyncio.to_thread(cluster.scale, replicas)
 
 

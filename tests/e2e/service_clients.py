@@ -1,0 +1,29 @@
+"""Runs the workloads of tests/etcd/restarts through a RaftCluster's Service."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import AsyncIterator
+
+from tests.e2e.raftcluster import RaftCluster
+from tests.etcd.restarts import workloads
+from tools.kube import network
+
+PAUSE_SECONDS = 0.1  # The workloads share the host with Kubernetes and with the load generator.
+
+
+@contextlib.asynccontextmanager
+async def undisturbed_clients(cluster: RaftCluster, prefix: str) -> AsyncIterator[workloads.Workloads]:
+    """Fails if a client sees a failed call, an ended watch or a lost lock during the block.
+
+    Like a Pod, each client resolves the Service's name with the cluster's DNS server. It gets its own resolv.conf in a
+    private mount namespace, and an empty environment so that it uses no proxy.
+    """
+    resolver = cluster.kube.state / "clients.resolv.conf"
+    resolver.write_text(f"nameserver {network.parse(cluster.kube.ip_families)[0].node(0)}\n")
+    script = 'mount --bind "$0" /etc/resolv.conf && exec env -i "$@"'
+    wrapper = ("unshare", "--mount", "--propagation=private", "sh", "-c", script, str(resolver))
+    endpoint = f"http://{cluster.name}.{cluster.namespace}.svc.cluster.local:2379"
+    settings = workloads.Settings([endpoint], f"clients/{prefix}", pause_seconds=PAUSE_SECONDS)
+    async with workloads.undisturbed(settings, wrapper=wrapper) as clients:
+        yield clients
