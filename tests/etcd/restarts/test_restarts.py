@@ -45,16 +45,18 @@ async def gateway(cluster: Cluster, path: str, token: str = "", **request: objec
 
 
 @pytest.mark.parametrize(
-    ("tls", "authentication"),
+    ("tls", "authentication", "restarts"),
     [
-        pytest.param(False, False, id="plaintext"),
-        pytest.param(True, True, id="tls-authentication"),
-        pytest.param(True, False, id="tls-anonymous", marks=pytest.mark.exhaustive),
-        pytest.param(False, True, id="authentication-only", marks=pytest.mark.exhaustive),
+        pytest.param(False, False, 4, id="plaintext"),
+        pytest.param(True, True, 4, id="tls-authentication"),
+        pytest.param(False, False, 20, id="long-plaintext", marks=pytest.mark.long),
+        pytest.param(True, True, 20, id="long-tls-authentication", marks=pytest.mark.long),
+        pytest.param(True, False, 20, id="long-tls", marks=pytest.mark.long),
+        pytest.param(False, True, 20, id="long-authentication", marks=pytest.mark.long),
     ],
 )
 async def test_clients_do_not_notice_graceful_restarts(
-    tmp_path: Path, everything: bool, tls: bool, authentication: bool
+    tmp_path: Path, tls: bool, authentication: bool, restarts: int
 ) -> None:
     """Every second restart is the leader's. The others stop the follower that has been running longest.
 
@@ -69,7 +71,7 @@ async def test_clients_do_not_notice_graceful_restarts(
         oldest_first = list(NAMES)
         async with workloads.undisturbed(settings) as clients:
             revision = 0
-            for number in range(20 if everything else 4):
+            for number in range(restarts):
                 if revision:
                     await gateway(cluster, "kv/compaction", token, revision=revision)
                 revision = (await gateway(cluster, "kv/range", token, key="AA=="))["header"]["revision"]
