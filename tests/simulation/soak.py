@@ -1,7 +1,7 @@
 """Tells new stories for hours (`make test-long PART=soak HOURS=N`).
 
 Rule of this module: no seed is told twice, by any soak; what fails is shrunk and kept in kept.json, which every later
-`make test` tells again.
+the simulation tier runs again.
 """
 
 from __future__ import annotations

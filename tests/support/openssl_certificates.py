@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+import functools
+import shutil
 import subprocess
 from pathlib import Path
+
+import pytest
 
 from oarlock.tls import TlsFiles
 
@@ -11,7 +15,15 @@ NEW_KEY = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes"
 NAMES = "subjectAltName = IP:127.0.0.1, DNS:m1.example"
 
 
+@functools.cache
+def _is_installed() -> bool:
+    """The `openssl` of macOS is LibreSSL, which has different options and defaults."""
+    return bool(shutil.which("openssl")) and subprocess.check_output(["openssl", "version"]).startswith(b"OpenSSL")
+
+
 def openssl(directory: Path, arguments: str) -> bytes:
+    if not _is_installed():
+        pytest.skip("needs OpenSSL's `openssl` command")
     done = subprocess.run(["openssl", *arguments.split()], cwd=directory, capture_output=True, check=False)
     assert done.returncode == 0, done.stderr
     return done.stdout

@@ -19,9 +19,11 @@ LINES = [b"%04d\n" % n for n in range(1000)]
 @pytest.fixture
 def pipe():
     """A small one, full: (its reading end, its writing end)."""
+    if not hasattr(fcntl, "F_SETPIPE_SZ"):
+        pytest.skip("only Linux can set the size of a pipe")
     ends = os.pipe()
-    fcntl.fcntl(ends[1], fcntl.F_SETPIPE_SZ, 4096)
-    os.write(ends[1], b"-" * 4095 + b"\n")
+    size = fcntl.fcntl(ends[1], fcntl.F_SETPIPE_SZ, 4096)  # The kernel rounds the size up to one page.
+    os.write(ends[1], b"-" * (size - 1) + b"\n")
     yield ends
     for end in ends:
         os.close(end)
@@ -56,6 +58,7 @@ def test_a_slow_reader_loses_nothing(pipe):
     assert writer.dropped_lines == 0
 
 
+@pytest.mark.skipif(not os.path.exists("/dev/full"), reason="needs /dev/full")
 def test_failed_writes_are_counted_and_the_next_line_is_still_tried():
     reader, end = os.pipe()
     os.close(reader)

@@ -197,6 +197,7 @@ def test_keepalive_leaves_out_options_that_are_missing_or_rejected(monkeypatch: 
     assert [value for _, _, value in system.keepalive_options(60, 15, 4)] == [1, 60]
 
 
+@pytest.mark.skipif(sys.platform != "linux", reason="macOS is simulated only on Linux")
 def test_simulated_macos_lacks_linux_calls_and_still_gets_keepalive_and_enough_files() -> None:
     program = """
 import os, pytest, socket

@@ -1,8 +1,8 @@
 """Real nginx and HAProxy in front of members, configured to be as awkward as common installations are.
 
 Both compress every response that they may, serve the cluster below a path prefix, and close silent connections early.
-nginx also buffers responses and normalizes paths. Tests that use this module must be marked `slow`, because plain
-`make test` installs no Debian packages.
+nginx also buffers responses and normalizes paths. Tests that use this module must be marked `slow`, because they
+need more than the virtual environment.
 """
 
 from __future__ import annotations

@@ -182,7 +182,11 @@ def test_named_pipe_without_a_reader_is_reported(
     assert "without a reader" in result.stderr
 
 
-@pytest.mark.parametrize("name", ["-", "/proc/self/fd/1"])  # no /dev/stdout: a faulty command run as root replaces it
+NEEDS_PROC = pytest.mark.skipif(not os.path.exists("/proc/self"), reason="needs /proc")
+
+
+# The test avoids /dev/stdout, because a faulty command that runs as root would replace it.
+@pytest.mark.parametrize("name", ["-", pytest.param("/proc/self/fd/1", marks=NEEDS_PROC)])
 def test_stdout_contains_only_the_snapshot(
     name: str, members: Members, capfdbinary: pytest.CaptureFixture[bytes]
 ) -> None:
@@ -200,7 +204,7 @@ def test_stdout_contains_only_the_snapshot(
         ("file/backup", FAILED, "Not a directory"),
         ("absent/", USAGE, "is not a file name"),
         ("loop", FAILED, "Too many levels of symbolic links"),
-        ("/proc/self/backup", FAILED, "a file cannot be created in"),
+        pytest.param("/proc/self/backup", FAILED, "a file cannot be created in", marks=NEEDS_PROC),
     ],
 )
 def test_unwritable_target_is_rejected_before_any_request(

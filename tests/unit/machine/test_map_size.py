@@ -2,10 +2,15 @@
 
 from __future__ import annotations
 
+import platform
 import subprocess
 import sys
 
 import pytest
+
+pytestmark = pytest.mark.skipif(
+    (platform.system(), platform.machine()) != ("Linux", "x86_64"), reason="needs the address space of linux/amd64"
+)
 
 GIB = 1 << 30
 
