@@ -14,6 +14,8 @@ from tools.ci.host_capabilities import CannotRun
 from tools.ci.run import Result
 from tools.ci.tiers import NotPrepared, Tier
 
+pytestmark = pytest.mark.slow  # One test runs at the lowest priority, and takes minutes on a busy host.
+
 
 @pytest.fixture(autouse=True)
 def logs(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> pathlib.Path:
