@@ -137,6 +137,15 @@ spec:
                       The RaftBackup's status.location shows that directory. The members'
                       volumes must be empty.
                     properties:
+                      bumpRevision:
+                        description: Exact amount by which the revision is raised.
+                          It must exceed the number of writes since the backup. By
+                          default, the amount depends on the time, so that two restores
+                          issue different revisions.
+                        format: int64
+                        maximum: 9007199254740991
+                        minimum: 1
+                        type: integer
                       file:
                         default: ""
                         description: Name of a snapshot file in the specified directory.
@@ -167,6 +176,15 @@ spec:
                           By default, all keys are restored.
                         maxLength: 1536
                         type: string
+                      minRevision:
+                        description: Highest revision that clients may have seen.
+                          The revision jump starts from this number if the backup
+                          has a lower revision. Set it if the cluster was restored
+                          or recovered after the backup was taken.
+                        format: int64
+                        maximum: 9007199254740991
+                        minimum: 1
+                        type: integer
                       persistentVolumeClaim:
                         description: A directory on a PersistentVolumeClaim.
                         properties:
@@ -253,6 +271,10 @@ spec:
                     - message: exactly one of persistentVolumeClaim and s3 must be
                         set
                       rule: has(self.persistentVolumeClaim) != has(self.s3)
+                    - message: keepRevision cannot be combined with bumpRevision or
+                        minRevision
+                      rule: '!(has(self.keepRevision) && self.keepRevision && (has(self.bumpRevision)
+                        || has(self.minRevision)))'
                 type: object
               commandTimeoutSeconds:
                 description: Number of seconds after which the leader aborts a running
@@ -496,6 +518,29 @@ spec:
                         description: Minimum amount of compute resources required.
                         maxProperties: 16
                         type: object
+                    type: object
+                  scratch:
+                    description: Temporary space for restoring a backup, and for checking
+                      a new backup that is stored in S3. By default, the Job uses
+                      the free space on the Node's disk. A new backup that does not
+                      fit is kept, and is reported as Unchecked.
+                    properties:
+                      size:
+                        anyOf:
+                        - type: integer
+                        - type: string
+                        description: Size of the scratch space. It must exceed the
+                          size of a backup.
+                        pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
+                        x-kubernetes-int-or-string: true
+                      storageClassName:
+                        description: If set, the scratch space is an ephemeral volume
+                          of this StorageClass. Otherwise, it is on the Node's disk.
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                    required:
+                    - size
                     type: object
                   securityContext:
                     description: Security context of the Job's Pod. If set, it completely
@@ -1088,6 +1133,12 @@ spec:
                 required:
                 - reason
                 type: object
+              knownRevision:
+                description: Highest revision that the operator has observed, rounded
+                  up to the next million. A quorum recovery and `kubectl raft restore`
+                  continue above it.
+                format: int64
+                type: integer
               lastBackup:
                 description: The newest successful backup of this cluster's data.
                 properties:
@@ -1313,7 +1364,7 @@ spec:
                     default: 0
                     description: Revision of the new cluster after the restore. Unless
                       keepRevision is set, it is higher than every revision of the
-                      original cluster.
+                      cluster that was backed up.
                     format: int64
                     type: integer
                 required:
@@ -1660,7 +1711,7 @@ spec:
       jsonPath: .spec.cluster.name
       name: Cluster
       type: string
-    - description: Whether the backup is stored and verified
+    - description: Whether the backup is stored
       jsonPath: .status.conditions[?(@.type=="Succeeded")].status
       name: Succeeded
       type: string
@@ -1924,6 +1975,29 @@ spec:
                         maxProperties: 16
                         type: object
                     type: object
+                  scratch:
+                    description: Temporary space for restoring a backup, and for checking
+                      a new backup that is stored in S3. By default, the Job uses
+                      the free space on the Node's disk. A new backup that does not
+                      fit is kept, and is reported as Unchecked.
+                    properties:
+                      size:
+                        anyOf:
+                        - type: integer
+                        - type: string
+                        description: Size of the scratch space. It must exceed the
+                          size of a backup.
+                        pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
+                        x-kubernetes-int-or-string: true
+                      storageClassName:
+                        description: If set, the scratch space is an ephemeral volume
+                          of this StorageClass. Otherwise, it is on the Node's disk.
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                    required:
+                    - size
+                    type: object
                   securityContext:
                     description: Security context of the Job's Pod. If set, it completely
                       replaces the default. Set it to {} for no security context.
@@ -1974,14 +2048,15 @@ spec:
                 type: string
               conditions:
                 description: Conditions of the backup. The condition Succeeded is
-                  True when the backup is stored and has been verified by reading
-                  it back. The condition Removed is present while the stored backup
-                  is being deleted together with the RaftBackup. If Removed is False,
-                  its message explains what prevents the deletion. The condition Stalled
-                  is present while one of the backup's Jobs cannot run. The condition
-                  Owned is False if the stored backup belongs to a RaftBackup in another
-                  namespace or Kubernetes cluster. In that case, this RaftBackup never
-                  deletes the stored backup.
+                  True when the backup is stored. Its reason is then Verified, or
+                  Unchecked if the checks of a restore could not run. The condition
+                  Removed is present while the stored backup is being deleted together
+                  with the RaftBackup. If Removed is False, its message explains what
+                  prevents the deletion. The condition Stalled is present while one
+                  of the backup's Jobs cannot run. The condition Owned is False if
+                  the stored backup belongs to a RaftBackup in another namespace or
+                  Kubernetes cluster. In that case, this RaftBackup never deletes
+                  the stored backup.
                 items:
                   properties:
                     lastTransitionTime:
@@ -2386,6 +2461,29 @@ spec:
                         maxProperties: 16
                         type: object
                     type: object
+                  scratch:
+                    description: Temporary space for restoring a backup, and for checking
+                      a new backup that is stored in S3. By default, the Job uses
+                      the free space on the Node's disk. A new backup that does not
+                      fit is kept, and is reported as Unchecked.
+                    properties:
+                      size:
+                        anyOf:
+                        - type: integer
+                        - type: string
+                        description: Size of the scratch space. It must exceed the
+                          size of a backup.
+                        pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
+                        x-kubernetes-int-or-string: true
+                      storageClassName:
+                        description: If set, the scratch space is an ephemeral volume
+                          of this StorageClass. Otherwise, it is on the Node's disk.
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                    required:
+                    - size
+                    type: object
                   securityContext:
                     description: Security context of the Job's Pod. If set, it completely
                       replaces the default. Set it to {} for no security context.
@@ -2403,7 +2501,8 @@ spec:
                 default: {}
                 description: Retention policy for this schedule's backups. An expired
                   RaftBackup is deleted together with its stored backup. The newest
-                  successful backup is always kept.
+                  verified backup is always kept, and an unchecked backup never displaces
+                  a verified backup.
                 properties:
                   keepLast:
                     description: Number of successful backups to keep. Older backups

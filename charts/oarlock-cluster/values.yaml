@@ -74,7 +74,7 @@ finalBackup: ""
 # Where the final backup is stored, as in spec.finalBackupDestination of a RaftCluster.
 finalBackupDestination: {}
 
-# Compute resources and Pod settings for the backup and restore Jobs, as in spec.job of a RaftCluster.
+# Resources, scratch space and Pod settings for the backup and restore Jobs, as in spec.job of a RaftCluster.
 job: {}
 
 tls:

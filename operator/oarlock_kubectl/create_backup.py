@@ -135,6 +135,8 @@ def wait(
             if one["type"] != "Succeeded":
                 continue
             if one["status"] == "True":
+                if one.get("reason") == "Unchecked":
+                    print_note(f"warning: the RaftBackup {name} is unchecked. {one['message']}")
                 return {key: status.get(key) for key in ("location", "sizeBytes", "sha256")}
             if one["status"] == "False":
                 raise CommandError(

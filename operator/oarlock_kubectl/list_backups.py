@@ -78,7 +78,8 @@ def _described(source: str, entry: CatalogEntry) -> dict[str, Any]:
 
 
 def _row(source: str, entry: CatalogEntry) -> tuple[object, ...]:
-    taken, last = entry.taken, (entry.state, store_options.below(source, entry.directory))
+    unchecked = entry.state == "Complete" and entry.taken is not None and entry.taken.unchecked
+    taken, last = entry.taken, ("Unchecked" if unchecked else entry.state, store_options.below(source, entry.directory))
     if taken is None:
         return ("-", "-", "-", "-", "-", *last)
     return (taken.taken_at, origin(taken), taken.cluster_id, taken.revision, f"{taken.size_bytes / 2**20:.1f}Mi", *last)

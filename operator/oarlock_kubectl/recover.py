@@ -11,7 +11,7 @@ interrupted and run again. The command removes the annotation when the recovery 
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Annotated
 
 import typer
@@ -19,6 +19,8 @@ import typer
 from oarlock.cli.inputs import stdin_is_terminal
 from oarlock.cli.options import OutputOption
 from oarlock.cli.output import UNKNOWN, USAGE, CommandError, Output, print_change, print_note
+from oarlock.cli.revision_options import BumpRevisionOption, MinRevisionOption
+from oarlock.revision_jump import DEFAULT_JUMP, RevisionJump
 from oarlock.stdio import printable
 from oarlock_kubectl.kubectl import CLUSTERS, Kubectl, Manifest
 from oarlock_kubectl.observe import find
@@ -44,6 +46,8 @@ def recover(
             "--cancel", help="Cancel a requested recovery. This is possible until the new cluster is created."
         ),
     ] = False,
+    bump_revision: BumpRevisionOption = None,
+    min_revision: MinRevisionOption = None,
     timeout: TimeoutOption = 600.0,
     namespace: NamespaceOption = None,
     context: ContextOption = None,
@@ -62,6 +66,9 @@ def recover(
 
       kubectl raft recover three --cancel
     """
+    jump = RevisionJump(bump_revision or 0, min_revision or 0)
+    if cancelling and jump != DEFAULT_JUMP:
+        raise CommandError("--bump-revision and --min-revision cannot be combined with --cancel", USAGE)
     kubectl = connect(namespace, context, kubeconfig)
     cluster = find(kubectl, name)
     follow = RecoveryTracker(
@@ -70,12 +77,14 @@ def recover(
     if cancelling:
         _cancel(follow, cluster, output)
     else:
-        _request(follow, cluster, _unneeded, output, ask=not yes)
+        _request(follow, cluster, _unneeded, output, jump, ask=not yes)
 
 
 def detach(
     name: NameArgument = None,
     yes: YesOption = False,
+    bump_revision: BumpRevisionOption = None,
+    min_revision: MinRevisionOption = None,
     timeout: TimeoutOption = 600.0,
     namespace: NamespaceOption = None,
     context: ContextOption = None,
@@ -97,27 +106,48 @@ def detach(
     follow = RecoveryTracker(kubectl, meta["name"], meta["uid"], time.monotonic() + timeout)
     if not names.is_paused(meta.get("annotations")):
         follow.until(_is_identified)
-    _request(follow, find(kubectl, meta["name"]), _not_a_copy, output, ask=not yes)
+    jump = RevisionJump(bump_revision or 0, min_revision or 0)
+    _request(follow, find(kubectl, meta["name"]), _not_a_copy, output, jump, ask=not yes)
 
 
 def _request(
-    follow: RecoveryTracker, cluster: Manifest, refusal: Callable[[Manifest], str], output: Output, *, ask: bool
+    follow: RecoveryTracker,
+    cluster: Manifest,
+    refusal: Callable[[Manifest], str],
+    output: Output,
+    jump: RevisionJump,
+    *,
+    ask: bool,
 ) -> None:
     """Requests a recovery unless one is in progress, and waits until it finishes. Raises CommandError."""
     latch = _status(cluster).recovery
+    if jump != DEFAULT_JUMP and _status(cluster).known_revision is None:
+        why = "the operator does not support --bump-revision and --min-revision: upgrade the operator and its CRDs"
+        raise CommandError(why, USAGE)
     if latch is None or latch.outcome:
         if why := _paused(cluster) or refusal(cluster):
             raise CommandError(why, reason="not_needed")
+        preset = cluster["metadata"].get("annotations") or {}
+        options = {name: preset[name] for name in names.JUMP_ANNOTATIONS if name in preset and latch is None}
         _confirm(cluster, ask=ask)
         follow.annotate(None)  # An earlier request may still be set, and the operator runs each request only once.
         follow.until(lambda status: status.recovery is None)
-        follow.annotate(follow.uid)
+        follow.annotate(follow.uid, options | _jump_annotations(jump))
+    elif not _jump_annotations(jump).items() <= (cluster["metadata"].get("annotations") or {}).items():
+        why = (
+            "a recovery with different revision options is in progress: omit the options, or cancel the recovery first"
+        )
+        raise CommandError(why, USAGE)
     done = follow.until(lambda status: status.recovery is not None and bool(status.recovery.outcome))
     follow.annotate(None)
     assert done.recovery is not None, "the wait ends only when the recovery has an outcome"
     if done.recovery.outcome != "Recovered":
         print_note("enough members came back to form a quorum, so no recovery was needed and no data was lost")
     print_change(done.cluster_id, _told(done.recovery, done.cluster_id), output)
+
+
+def _jump_annotations(jump: RevisionJump) -> dict[str, str]:
+    return {name: str(value) for name, value in zip(names.JUMP_ANNOTATIONS, jump, strict=True) if value}
 
 
 class RecoveryTracker:
@@ -127,10 +157,11 @@ class RecoveryTracker:
         self.name, self.uid = name, uid
         self._kubectl, self._end, self._said = kubectl, end, ""
 
-    def annotate(self, value: str | None) -> None:
-        """Sets the recovery annotation, or removes it if `value` is None. Raises CommandError."""
-        asked = f"{names.RECOVER_ANNOTATION}-" if value is None else f"{names.RECOVER_ANNOTATION}={value}"
-        self._kubectl.change("annotate", f"{CLUSTERS}/{self.name}", asked, "--overwrite")
+    def annotate(self, value: str | None, options: Mapping[str, str] | None = None) -> None:
+        """Sets the recovery annotation and its `options`, or removes them if `value` is None. Raises CommandError."""
+        wanted = {names.RECOVER_ANNOTATION: value, **dict.fromkeys(names.JUMP_ANNOTATIONS), **(options or {})}
+        changes = [f"{name}-" if text is None else f"{name}={text}" for name, text in wanted.items()]
+        self._kubectl.change("annotate", f"{CLUSTERS}/{self.name}", *changes, "--overwrite")
 
     def until(self, reached: Callable[[Status], bool]) -> Status:
         """Waits until the status satisfies `reached`, and prints the operator's progress. Raises CommandError."""
@@ -171,7 +202,8 @@ def _confirm(cluster: Manifest, *, ask: bool) -> None:
         print_note(printable(_condition(status, "Degraded")))
         print_note(
             "the data on the newest readable volume will be kept, and the data on the other volumes will be "
-            "quarantined (moved to a separate directory). Revision numbers will jump ahead"
+            "quarantined (moved to a separate directory). Revision numbers will jump ahead. If these volumes predate "
+            "an earlier restore or recovery of the cluster, give --min-revision"
         )
         question = f"Turn {name} into a new cluster with this data? This cannot be undone"
     else:

@@ -159,7 +159,7 @@ def backup_definition() -> dict[str, Any]:
     ]
     columns = [
         ("Cluster", "string", ".spec.cluster.name", "Name of the RaftCluster"),
-        ("Succeeded", "string", _condition("Succeeded", "status"), "Whether the backup is stored and verified"),
+        ("Succeeded", "string", _condition("Succeeded", "status"), "Whether the backup is stored"),
         ("Reason", "string", _condition("Succeeded", "reason"), "Reason of the Succeeded condition"),
         ("Bytes", "integer", ".status.transferredBytes", "Number of bytes transferred so far"),
         ("Taken", "date", ".status.startTime", "Time when the backup started"),

@@ -59,6 +59,8 @@ REPLACE_ANNOTATION = f"{GROUP}/replace"
 """On a RaftCluster: a comma-separated list of node IDs. The user declares that these members have lost their disks."""
 RECOVER_ANNOTATION = f"{GROUP}/recover"
 """On a RaftCluster: the user sets it to the RaftCluster's UID to request a quorum recovery."""
+JUMP_ANNOTATIONS = (f"{GROUP}/recover-bump-revision", f"{GROUP}/recover-min-revision")
+"""On a RaftCluster: the size of a quorum recovery's revision jump, and the revision that the recovery must exceed."""
 ORIGIN_ANNOTATION = f"{GROUP}/origin"
 """On the Secrets with the admin token, the CA and the certificate: the scope (`NAMESPACE/NAME`) of the cluster that the
 Secret was created for."""

@@ -148,7 +148,7 @@ async def test_copy_of_a_released_cluster_is_detached_without_affecting_the_orig
             assert (len(done["voters"]), done["cluster_id"] != original["cluster_id"]) == (3, True)
             await staging.participating(*NAMES)
             written = await staging.http.put(f"{staging.members['db-1'].client_url}/v1/kv/copy/new", content=b"1")
-            assert written.json()["revision"] > 1 << 40
+            assert written.json()["revision"] > 2**31
             await writes.more()
         for name in NAMES:
             in_prod = await keys_of(prod, name)

@@ -121,7 +121,7 @@ def test_a_copy_is_thawed_recovered_and_reset(released: bool) -> None:
         cluster.until(lambda: status(first).ready)
         assert (status(first).copied_from, done.cluster_id != lost) == (None, True)
         assert cluster.call(first, "GET", "/v1/kv/before").status == 200
-        assert cluster.on(first, lambda node: node.propose(encode_put(b"after", b"1"))).revision > 1 << 40
+        assert cluster.on(first, lambda node: node.propose(encode_put(b"after", b"1"))).revision > 2**31
 
         start(cluster, second)
         cluster.on(second, lambda node: node.freeze("r", lost))

@@ -27,7 +27,7 @@ spec:
     - name: Succeeded
       type: string
       jsonPath: .status.conditions[?(@.type=="Succeeded")].status
-      description: Whether the backup is stored and verified
+      description: Whether the backup is stored
     - name: Reason
       type: string
       jsonPath: .status.conditions[?(@.type=="Succeeded")].reason
@@ -198,6 +198,27 @@ spec:
                     description: Compute resources of the Job's container. By default, the container requests 200m CPU and
                       128Mi memory, and is limited to 500m CPU and 384Mi memory. If this field is set, it replaces all of
                       these defaults. Set this field to {} to let a LimitRange supply the values.
+                  scratch:
+                    properties:
+                      size:
+                        anyOf:
+                        - type: integer
+                        - type: string
+                        description: Size of the scratch space. It must exceed the size of a backup.
+                        pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
+                        x-kubernetes-int-or-string: true
+                      storageClassName:
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                        description: If set, the scratch space is an ephemeral volume of this StorageClass. Otherwise, it
+                          is on the Node's disk.
+                    required:
+                    - size
+                    type: object
+                    description: Temporary space for restoring a backup, and for checking a new backup that is stored in S3.
+                      By default, the Job uses the free space on the Node's disk. A new backup that does not fit is kept,
+                      and is reported as Unchecked.
                   labels:
                     additionalProperties:
                       type: string
@@ -315,12 +336,12 @@ spec:
                 minimum: 0
                 type: integer
               conditions:
-                description: Conditions of the backup. The condition Succeeded is True when the backup is stored and has been
-                  verified by reading it back. The condition Removed is present while the stored backup is being deleted together
-                  with the RaftBackup. If Removed is False, its message explains what prevents the deletion. The condition
-                  Stalled is present while one of the backup's Jobs cannot run. The condition Owned is False if the stored
-                  backup belongs to a RaftBackup in another namespace or Kubernetes cluster. In that case, this RaftBackup
-                  never deletes the stored backup.
+                description: Conditions of the backup. The condition Succeeded is True when the backup is stored. Its reason
+                  is then Verified, or Unchecked if the checks of a restore could not run. The condition Removed is present
+                  while the stored backup is being deleted together with the RaftBackup. If Removed is False, its message
+                  explains what prevents the deletion. The condition Stalled is present while one of the backup's Jobs cannot
+                  run. The condition Owned is False if the stored backup belongs to a RaftBackup in another namespace or Kubernetes
+                  cluster. In that case, this RaftBackup never deletes the stored backup.
                 items:
                   properties:
                     type:

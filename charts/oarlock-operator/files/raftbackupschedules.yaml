@@ -198,6 +198,27 @@ spec:
                     description: Compute resources of the Job's container. By default, the container requests 200m CPU and
                       128Mi memory, and is limited to 500m CPU and 384Mi memory. If this field is set, it replaces all of
                       these defaults. Set this field to {} to let a LimitRange supply the values.
+                  scratch:
+                    properties:
+                      size:
+                        anyOf:
+                        - type: integer
+                        - type: string
+                        description: Size of the scratch space. It must exceed the size of a backup.
+                        pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
+                        x-kubernetes-int-or-string: true
+                      storageClassName:
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                        description: If set, the scratch space is an ephemeral volume of this StorageClass. Otherwise, it
+                          is on the Node's disk.
+                    required:
+                    - size
+                    type: object
+                    description: Temporary space for restoring a backup, and for checking a new backup that is stored in S3.
+                      By default, the Job uses the free space on the Node's disk. A new backup that does not fit is kept,
+                      and is reported as Unchecked.
                   labels:
                     additionalProperties:
                       type: string
@@ -319,7 +340,8 @@ spec:
                 format: int64
               retention:
                 description: Retention policy for this schedule's backups. An expired RaftBackup is deleted together with
-                  its stored backup. The newest successful backup is always kept.
+                  its stored backup. The newest verified backup is always kept, and an unchecked backup never displaces a
+                  verified backup.
                 properties:
                   keepLast:
                     maximum: 10000

@@ -623,6 +623,21 @@ spec:
                           only if all writers were stopped before the backup was taken, and the old cluster is never used
                           again.
                         type: boolean
+                      bumpRevision:
+                        maximum: 9007199254740991
+                        minimum: 1
+                        type: integer
+                        description: Exact amount by which the revision is raised. It must exceed the number of writes since
+                          the backup. By default, the amount depends on the time, so that two restores issue different revisions.
+                        format: int64
+                      minRevision:
+                        maximum: 9007199254740991
+                        minimum: 1
+                        type: integer
+                        description: Highest revision that clients may have seen. The revision jump starts from this number
+                          if the backup has a lower revision. Set it if the cluster was restored or recovered after the backup
+                          was taken.
+                        format: int64
                       serviceAccountName:
                         maxLength: 253
                         minLength: 1
@@ -633,6 +648,8 @@ spec:
                     x-kubernetes-validations:
                     - message: exactly one of persistentVolumeClaim and s3 must be set
                       rule: has(self.persistentVolumeClaim) != has(self.s3)
+                    - message: keepRevision cannot be combined with bumpRevision or minRevision
+                      rule: '!(has(self.keepRevision) && self.keepRevision && (has(self.bumpRevision) || has(self.minRevision)))'
                 type: object
               job:
                 properties:
@@ -662,6 +679,27 @@ spec:
                     description: Compute resources of the Job's container. By default, the container requests 200m CPU and
                       128Mi memory, and is limited to 500m CPU and 384Mi memory. If this field is set, it replaces all of
                       these defaults. Set this field to {} to let a LimitRange supply the values.
+                  scratch:
+                    properties:
+                      size:
+                        anyOf:
+                        - type: integer
+                        - type: string
+                        description: Size of the scratch space. It must exceed the size of a backup.
+                        pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
+                        x-kubernetes-int-or-string: true
+                      storageClassName:
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                        description: If set, the scratch space is an ephemeral volume of this StorageClass. Otherwise, it
+                          is on the Node's disk.
+                    required:
+                    - size
+                    type: object
+                    description: Temporary space for restoring a backup, and for checking a new backup that is stored in S3.
+                      By default, the Job uses the free space on the Node's disk. A new backup that does not fit is kept,
+                      and is reported as Unchecked.
                   labels:
                     additionalProperties:
                       type: string
@@ -872,6 +910,11 @@ spec:
                 description: Raft term of the leader.
                 format: int64
                 type: integer
+              knownRevision:
+                type: integer
+                description: Highest revision that the operator has observed, rounded up to the next million. A quorum recovery
+                  and `kubectl raft restore` continue above it.
+                format: int64
               bootstrap:
                 properties:
                   seed:
@@ -968,7 +1011,7 @@ spec:
                   revision:
                     default: 0
                     description: Revision of the new cluster after the restore. Unless keepRevision is set, it is higher than
-                      every revision of the original cluster.
+                      every revision of the cluster that was backed up.
                     format: int64
                     type: integer
                   contentHash:

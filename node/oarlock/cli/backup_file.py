@@ -15,6 +15,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO, NamedTuple
 
+from oarlock.cli.backup_check import inspect_backup
 from oarlock.cli.download_target import ended_by_exceptions
 from oarlock.cli.inputs import read_up_to, stdin, stdin_is_terminal
 from oarlock.cli.output import USAGE, CommandError, print_note
@@ -78,17 +79,11 @@ def _as_backup(name: str, path: Path, prefix: str) -> Iterator[tuple[Path, EtcdS
 
 
 def _inspect(name: str, path: Path, prefix: str) -> StateReport:
-    from oarlock.kv import KvMachine
     from oarlock.machine.errors import CannotApply, CannotRestore, StateOutOfSpace, WrongState
-    from oarlock.machine.interface import Inspector
-    from oarlock.machine.verify import FOREIGN, inspect_any
-    from oarlock.typed.restore import AnyMachine
-
-    def machine_of(name: str) -> Inspector:
-        return KvMachine() if name == KvMachine.name else AnyMachine(name)
+    from oarlock.machine.verify import FOREIGN
 
     try:
-        return inspect_any(path, machine_of, prefix.encode())
+        return inspect_backup(path, prefix.encode())
     except (WrongState, CannotApply, CannotRestore) as e:
         raise CommandError(f"{name}: {e}{ETCD_HINT if str(e) == FOREIGN else ''}", reason="bad_backup") from None
     except StateOutOfSpace as e:

@@ -30,6 +30,8 @@ POLL_SECONDS = 0.1
 def open_target(name: str) -> Iterator[BinaryIO]:
     """Yields a stream for writing to `name` (`-` for stdout). A file is replaced only if the block succeeds.
 
+    If the stream writes a file that can be read back, its `name` is that file's path. Otherwise, it is a number.
+
     Raises CommandError. Any OSError in the block is reported as a failure to write to `name`, so the block must not
     raise OSError for other reasons.
     """
@@ -112,7 +114,7 @@ def _replacing(path: Path, before: os.stat_result | None) -> Iterator[BinaryIO]:
                 f"a file cannot be created in {path.parent}: {e.strerror}", reason="file_error"
             ) from None
         try:
-            with open(descriptor, "wb") as out:
+            with open(partial, "wb", opener=lambda *_: descriptor) as out:
                 yield out
                 out.flush()
                 if before is not None:

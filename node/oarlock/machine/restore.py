@@ -12,7 +12,7 @@ Invariants:
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 from oarlock.machine.applied_metadata import StatePosition, read_position, write_placed, write_position
 from oarlock.machine.apply import OwnTrees
@@ -23,12 +23,7 @@ from oarlock.machine.idempotency import LIFETIME_MS
 from oarlock.machine.interface import StateMachine, Trees
 from oarlock.machine.verify import inspect
 from oarlock.raft.types import Configuration, PlacedConfiguration
-
-LEAP: Final = 1 << 40  # more revisions than a cluster can have created since its backup
-# More revisions than a cluster can create in one second. The first revision of a new cluster is at least the Unix time
-# multiplied by this number. As a result, two clusters never share a revision if they are restored from the same backup.
-A_SECOND: Final = 1 << 20
-MOST: Final = 1 << 53  # JSON numbers are exact below this value.
+from oarlock.revision_jump import DEFAULT_JUMP, MAX_REVISION, RevisionJump, first_revision
 
 
 class RestoredState(NamedTuple):
@@ -54,12 +49,13 @@ def restore(
     keep_tokens: bool = False,
     prefix: bytes = b"",
     keep_revision: bool = False,
+    jump: RevisionJump = DEFAULT_JUMP,
 ) -> RestoredState:
     """Converts the closed file at `path`, in place, into the initial state of a new cluster with `configuration`.
 
     The file is not synced. `wall_seconds` is the current Unix time. With a `prefix`, only the keys that start with it
     are restored. If authentication was enabled, it stays enabled, but all tokens are revoked unless `keep_tokens` is
-    set. Normally the revision jumps far ahead of the backup's revision. With `keep_revision`, the revision stays the
+    set. Normally the revision jumps ahead, as `jump` specifies. With `keep_revision`, the revision stays the
     same, and the history stays readable.
 
     Idempotency records are normally kept, because the restored state includes the writes that they record. Without the
@@ -76,9 +72,10 @@ def restore(
         raise CannotRestore(f"no key in the backup begins with {prefix.decode(errors='backslashreplace')!r}")
 
     def later(number: int) -> int:
-        first = number if keep_revision else max(number + LEAP, int(wall_seconds * A_SECOND))
-        if first >= MOST:
-            why = "either this host's clock is wrong, or the revision numbers are exhausted"
+        jumped = first_revision(number, jump, written_seconds=before.written_ms / 1000, now_seconds=wall_seconds)
+        first = number if keep_revision else jumped
+        if first > MAX_REVISION:
+            why = "check this host's clock, and choose a smaller revision bump or minimum revision"
             raise CannotRestore(f"the new cluster would start at revision {first}, which is too large; {why}")
         return first
 

@@ -19,7 +19,7 @@ from typing import NamedTuple
 
 import lmdb
 import msgspec
-from lmdb.verify import VerifyError, verify
+from lmdb.verify import VerifyError
 
 from oarlock.machine import applied_metadata
 from oarlock.machine.applied_metadata import EXPIRY, RECORDS, STATE
@@ -27,6 +27,7 @@ from oarlock.machine.auth import AuthState, read_auth_state
 from oarlock.machine.errors import NewerState, StateDamaged, WrongState, wanting_room
 from oarlock.machine.idempotency import scan_records
 from oarlock.machine.interface import ContentSummary, Inspector, StateSummary, Tree, Trees
+from oarlock.machine.page_check import page_problems
 from oarlock.raft.types import PlacedConfiguration
 
 # LMDB cannot open a file twice in one process, and several callers may read the newest snapshot concurrently.
@@ -138,6 +139,8 @@ def _opened(path: Path) -> Iterator[lmdb.Environment]:
         ):
             yield env
     except (lmdb.Error, msgspec.MsgspecError, struct.error, ValueError, LookupError) as error:
+        if isinstance(error, lmdb.Error) and (code := getattr(error, "code", 0)) > 0:
+            raise OSError(code, os.strerror(code)) from error  # For example, the file system does not support mmap.
         raise StateDamaged(f"{type(error).__name__}: {error}") from error
 
 
@@ -147,7 +150,7 @@ def _check_pages(path: Path) -> None:
     if unpack is not None:
         raise WrongState(f"the file is compressed; decompress it with `{unpack}` first")
     try:
-        problems: list[str] = verify(path)  # type: ignore[no-untyped-call]
+        problems = page_problems(path)
     except VerifyError:
         raise WrongState(FOREIGN) from None
     if problems:

@@ -25,6 +25,7 @@ from oarlock.peers.messages import PeerMessage
 from oarlock.peers.options import PeerOptions
 from oarlock.peers.transport import Transport
 from oarlock.raft.types import NOBODY, Member, NodeId, SnapshotMeta
+from oarlock.revision_jump import DEFAULT_JUMP, RevisionJump
 from oarlock.runtime import copy_detection, peer_admission
 from oarlock.runtime.admin import cluster_operations, force_new_cluster
 from oarlock.runtime.admin.freeze import FreezeResult, freeze, frozen_by, start_frozen, unfreeze
@@ -434,8 +435,12 @@ class Node(NodeState):
     async def unfreeze(self, request_id: str) -> None:
         await self._to_the_end(unfreeze(self, self, request_id))
 
-    async def recover_cluster(self, request_id: str, cluster_id: str, min_voters: int) -> force_new_cluster.NewCluster:
-        return await self._to_the_end(force_new_cluster.recover_cluster(self, self, request_id, cluster_id, min_voters))
+    async def recover_cluster(
+        self, request_id: str, cluster_id: str, min_voters: int, jump: RevisionJump = DEFAULT_JUMP
+    ) -> force_new_cluster.NewCluster:
+        return await self._to_the_end(
+            force_new_cluster.recover_cluster(self, self, request_id, cluster_id, min_voters, jump)
+        )
 
     def _to_the_end(self, work: Coroutine[Any, Any, T]) -> asyncio.Future[T]:
         """Runs `work` to completion, even if the caller is canceled."""

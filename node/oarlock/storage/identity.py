@@ -48,6 +48,7 @@ class RestoreRecord(Struct, frozen=True, omit_defaults=True):
     keys: int
     content_hash: str
     keep_revision: bool = False  # Earlier releases ignore this field.
+    jump: tuple[int, int] = (0, 0)  # The requested revision bump and minimum. Earlier releases ignore this field.
 
 
 class BootstrapRecord(Struct, frozen=True):

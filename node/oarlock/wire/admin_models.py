@@ -8,11 +8,12 @@ the responses of a newer member.
 from __future__ import annotations
 
 from enum import StrEnum
-from typing import Annotated
+from typing import Annotated, Self
 
-from pydantic import BaseModel, ConfigDict, Field
+from pydantic import BaseModel, ConfigDict, Field, model_validator
 
 from oarlock.cluster_scope import may_follow
+from oarlock.revision_jump import DEFAULT_JUMP, MAX_REVISION, RevisionJump
 
 
 class State(StrEnum):
@@ -81,20 +82,38 @@ class BackupResponse(_Answer):
     size_bytes: int
 
 
-class RestoreModel(_Request):
+class _JumpRequest(_Request):
+    """The options of a revision jump. Releases up to 0.3.0 reject these fields, so omit them unless they are set."""
+
+    bump_revision: Annotated[int, Field(ge=1, le=MAX_REVISION)] | None = None
+    min_revision: Annotated[int, Field(ge=1, le=MAX_REVISION)] | None = None
+
+    @property
+    def jump(self) -> RevisionJump:
+        return RevisionJump(self.bump_revision or 0, self.min_revision or 0)
+
+
+class RestoreModel(_JumpRequest):
     """The backup from which a new cluster is restored.
 
     `digest` is the hexadecimal SHA-256 of a backup that was uploaded to this member. If `prefix` is set, only keys with
     that prefix are restored. If `keep_tokens` is true, the client tokens in the backup remain valid. Otherwise all of
     those tokens are invalidated. If authentication was enabled in the backup, it stays enabled. By default, a restore
     raises the revision by a large amount and compacts the history. If `keep_revision` is true, the cluster continues at
-    the backup's revision, and the history stays readable.
+    the backup's revision, and the history stays readable. `bump_revision` sets the size of the jump. The jump starts
+    from `min_revision` if the backup's revision is lower.
     """
 
     digest: Annotated[str, Field(pattern=r"^[0-9a-f]{64}$")]
     prefix: Annotated[str, Field(max_length=1536)] = ""
     keep_tokens: bool = False
     keep_revision: bool = False
+
+    @model_validator(mode="after")
+    def _check_jump(self) -> Self:
+        if self.keep_revision and self.jump != DEFAULT_JUMP:
+            raise ValueError("keep_revision cannot be combined with bump_revision or min_revision")
+        return self
 
 
 class BootstrapRequest(_Request):
@@ -176,7 +195,7 @@ class ResetRequest(_Request):
     recovered_as: Annotated[str, Field(max_length=256)] | None = None
 
 
-class RecoverRequest(BootstrapRequest):
+class RecoverRequest(BootstrapRequest, _JumpRequest):
     """A request to create a new cluster from a frozen member's data. `request_id` must match the freeze request."""
 
 
@@ -240,6 +259,7 @@ class FrozenResponse(_Answer):
     configurations: list[ConfigurationModel]  # The configurations that may be active, as far as this member knows.
     failure: str | None = None  # The reason why the log cannot be read.
     outdated: bool = False  # Whether the log is unreadable only because it requires a newer version.
+    revision_options: bool = False  # Whether the member accepts `bump_revision` and `min_revision`.
 
 
 class PeerModel(_Answer):
@@ -372,6 +392,7 @@ class StatusResponse(_Answer):
     # The node IDs of recently rejected peers. Each was a second process with a member's node ID, or in another scope.
     duplicates: list[str] = []
     activity: ActivityModel | None = None  # None if the member has not read its log, or runs an older version.
+    revision_options: bool = False  # Whether the member accepts `bump_revision` and `min_revision`.
     drain: Drain | None = None  # None if the member runs an older version, which cannot be drained.
 
     def peer_urls(self) -> list[tuple[str, str]]:

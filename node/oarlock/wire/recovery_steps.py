@@ -23,6 +23,7 @@ from typing import NamedTuple, TypeAlias, TypeVar
 from pydantic import BaseModel
 
 from oarlock.cluster_scope import may_follow
+from oarlock.revision_jump import DEFAULT_JUMP, RevisionJump
 from oarlock.wire.admin_models import (
     BarrierResponse,
     FreezeRequest,
@@ -129,15 +130,29 @@ def confirmed_leader(found: Mapping[str, StatusResponse | AdminFailure]) -> Reco
 
 
 def recover(
-    request_id: str, cluster_id: str, everybody: StepResults, min_voters: int = 1
+    request_id: str,
+    cluster_id: str,
+    everybody: StepResults,
+    min_voters: int = 1,
+    *,
+    jump: RevisionJump = DEFAULT_JUMP,
+    known_revision: int = 0,
 ) -> RecoverySteps[RecoverResponse | AdminFailure]:
     """Sends the recovery decision to every frozen member, and then creates the new cluster on the chosen member.
 
     This step is irreversible, so call it only after `decide_recovery` has allowed it. If the response to
     `/admin/recover` is lost, the chosen member's status shows whether the recovery succeeded.
+
+    `jump` holds the user's options, and `known_revision` is the highest revision that the caller has observed. A member
+    of release 0.3.0 or earlier accepts neither, but its fixed jump exceeds every revision of its own cluster.
     """
     survivor = everybody.judge(()).survivor
     assert survivor is not None, "the recovery decision must have chosen a survivor"
+    if survivor.revision_options:
+        jump = jump._replace(minimum=max(jump.minimum, known_revision))
+    elif jump != DEFAULT_JUMP:
+        why = "its release supports no revision bump or minimum revision; upgrade the member, or omit these options"
+        return AdminFailure("too_old", why)
     body = FreezeRequest(request_id=request_id, cluster_id=cluster_id, survivor=survivor.node_id)
     for url in everybody.frozen:
         said = yield AdminCall(url, "/admin/freeze", body, FrozenResponse)
@@ -147,7 +162,13 @@ def recover(
             return AdminFailure("contested", f"{url}: another recovery has frozen this member in the meantime")
     url = next(url for url, one in everybody.frozen.items() if one is survivor)
     name = cluster_id.partition("+")[0]
-    recovery = RecoverRequest(request_id=request_id, cluster_id=name, min_voters=min_voters)
+    recovery = RecoverRequest(
+        request_id=request_id,
+        cluster_id=name,
+        min_voters=min_voters,
+        bump_revision=jump.bump or None,
+        min_revision=jump.minimum or None,
+    )
     said = yield AdminCall(url, "/admin/recover", recovery, RecoverResponse)
     return said if isinstance(said, RecoverResponse) else _refusal(said)
 

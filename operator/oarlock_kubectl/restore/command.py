@@ -24,6 +24,8 @@ import typer
 from oarlock.cli.inputs import argument_text, stdin_is_terminal
 from oarlock.cli.options import OutputOption
 from oarlock.cli.output import UNKNOWN, USAGE, CommandError, Output, print_change, print_note, print_result
+from oarlock.cli.revision_options import BumpRevisionOption, MinRevisionOption, revision_notes
+from oarlock.revision_jump import DEFAULT_JUMP, RevisionJump
 from oarlock.stdio import printable
 from oarlock_kubectl import store_options
 from oarlock_kubectl.create_backup import order, wait
@@ -31,7 +33,7 @@ from oarlock_kubectl.kubectl import BACKUPS, CLUSTERS, Kubectl, Manifest, missin
 from oarlock_kubectl.listing_pod import ListingPod
 from oarlock_kubectl.options import ContextOption, KubeconfigOption, NamespaceOption, connect, object_name
 from oarlock_kubectl.recover import RecoveryTracker
-from oarlock_kubectl.restore import cleanup
+from oarlock_kubectl.restore import cleanup, revisions
 from oarlock_kubectl.restore.source import VerifiedBackup, from_location, from_record, from_store, try_manifest
 from oarlock_kubectl.restore.spec import manifest
 from oarlock_kubectl.store_options import located
@@ -76,6 +78,8 @@ def restore(
     keep_tokens: Annotated[
         bool, typer.Option("--keep-tokens", help="Let the new cluster accept the client tokens in the backup.")
     ] = False,
+    bump_revision: BumpRevisionOption = None,
+    min_revision: MinRevisionOption = None,
     dry_run: Annotated[
         bool, typer.Option("--dry-run", help="Print the RaftCluster manifest instead of creating the cluster.")
     ] = False,
@@ -127,7 +131,8 @@ def restore(
         place, backup = from_record(lister, source)
     wanted = {**place, **identity, "keyPrefix": prefix, "keepTokens": keep_tokens}
     old = _read(kubectl, CLUSTERS, name)
-    if old and begins(old[0], wanted) and not dry_run:
+    jump = RevisionJump(bump_revision or 0, min_revision or 0)
+    if old and begins(old[0], wanted, jump) and not dry_run:
         _follow(kubectl, old[0], end, output)
         return
     backup = backup or from_location(lister, source, place)
@@ -135,7 +140,12 @@ def restore(
     if not like and backup is not None and taken is None:
         like = _read(kubectl, CLUSTERS, backup.cluster)
         taken = None if like else try_manifest(lister, wanted)
+    wanted |= revisions.fields(jump, name, old, backup)
     made, notes = manifest(name, wanted, like[0] if like else None, taken)
+    if "minRevision" in wanted:
+        notes.append(f"the new cluster will start above revision {wanted['minRevision']}")
+    if backup is not None and backup.unchecked:
+        notes.append("warning: this backup is unchecked, so it may not be restorable. Try it under a new name first")
     part = f"the keys with the prefix {prefix} in " if prefix else ""
     for line in (f"{name} will be restored from {part}{source if backup is None else backup.about}", *notes):
         print_note(line)
@@ -159,10 +169,18 @@ def _follow(kubectl: Kubectl, cluster: Manifest, end: float, output: Output) -> 
     told = done.restore
     if told is not None and told.reason == "RestoreFailed":
         raise CommandError(told.message, reason="restore_failed")
+    if revisions.requested(cluster) != DEFAULT_JUMP and done.known_revision is None:
+        text = (
+            f"{name} was restored, but the operator is too old to apply bumpRevision and minRevision. Upgrade the "
+            "operator, and restore again before clients connect"
+        )
+        raise CommandError(text, UNKNOWN, reason="restore_failed")
     cleanup.clean_up(kubectl, name, uid)
     result = told.model_dump(include={"location", "keys", "revision"}) if told is not None else {}
     if told is not None and told.reason == "Restored":
         print_note(f"{name} is available, with {told.keys} keys restored from the backup")
+        for note in revision_notes(told.revision):
+            print_note(note)
     else:  # The number of keys is unknown.
         result |= {"keys": None, "revision": None}
         print_note(f"{name} is available. {told.message if told is not None else ''}")
@@ -172,11 +190,14 @@ def _follow(kubectl: Kubectl, cluster: Manifest, end: float, output: Output) -> 
 # -- inspecting the RaftCluster (pure) ---------------------------------------------------------------------------------
 
 
-def begins(cluster: Manifest, wanted: Mapping[str, Any]) -> bool:
+def begins(cluster: Manifest, wanted: Mapping[str, Any], jump: RevisionJump = DEFAULT_JUMP) -> bool:
     """Returns True if the cluster is still waiting to bootstrap from this backup.
 
     This is the case if an earlier `kubectl raft restore` created the RaftCluster and was then interrupted.
     """
+    pending = revisions.requested(cluster)
+    if pending.bump != jump.bump or pending.minimum < jump.minimum:
+        return False
     there = (cluster["spec"].get("bootstrap") or {}).get("restore") or {}
     founded = ((cluster.get("status") or {}).get("bootstrap") or {}).get("clusterID")
     return not founded and "deletionTimestamp" not in cluster["metadata"] and _covers(there, wanted)
@@ -346,7 +367,7 @@ def _confirm(name: str, old: tuple[Manifest, ...], claims: list[str], *, ask: bo
     if claims:
         print_note(f"these PersistentVolumeClaims will be deleted with their data: {', '.join(claims)}")
     print_note(
-        "the backup that you chose was intact when it was taken. To verify that it is still intact, first restore it "
+        "the backup that you chose was complete when it was taken. To verify that it is intact, first restore it "
         f"under a different name, such as {name}-copy"
     )
     if not ask:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 from oarlock.cli.output import CommandError, print_note
@@ -28,6 +28,9 @@ class VerifiedBackup:
     taking: Manifest  # the RaftBackup spec fields for storing a new backup in the same destination
     check: Callable[[], None]  # raises CommandError if the backup has since been deleted or replaced
     taken: BackupManifest | None = None  # the manifest, if it was read
+    revision: int = 0
+    unchecked: bool = False  # whether the checks of a restore could not run when the backup was taken
+    known_revision: int = 0  # the highest revision in the listed backups of the same cluster
 
 
 def from_record(lister: ListingPod, name: str) -> tuple[dict[str, Any], VerifiedBackup]:
@@ -49,7 +52,15 @@ def from_record(lister: ListingPod, name: str) -> tuple[dict[str, Any], Verified
 
     size = status.get("sizeBytes", 0) / 2**20
     about = f"{name}, taken at {status.get('startTime', 'an unknown time')}, {size:.1f} MiB"
-    return place, VerifiedBackup(about, backup["spec"]["cluster"]["name"], taking(backup["spec"]), check)
+    unchecked = any(one.get("reason") == "Unchecked" for one in status["conditions"])
+    return place, VerifiedBackup(
+        about,
+        backup["spec"]["cluster"]["name"],
+        taking(backup["spec"]),
+        check,
+        revision=status.get("revision", 0),
+        unchecked=unchecked,
+    )
 
 
 def from_location(lister: ListingPod, location: str, place: Manifest) -> VerifiedBackup | None:
@@ -74,7 +85,10 @@ def from_store(
         print_note(f"warning: {warning}")
     location = store_options.below(location, choice.directory)
     place = {**store, **store_options.at(store, store_options.directory_of(location))}
-    return place, _verified(lister, location, place, choice.taken)
+    known = max(
+        one.taken.revision for one in listing.entries if one.taken and origin(one.taken) == origin(choice.taken)
+    )
+    return place, replace(_verified(lister, location, place, choice.taken), known_revision=known)
 
 
 def try_manifest(lister: ListingPod, place: Manifest) -> BackupManifest | None:
@@ -146,5 +160,11 @@ def _verified(lister: ListingPod, location: str, place: Mapping[str, Any], taken
         f"{taken.size_bytes / 2**20:.1f} MiB"
     )
     return VerifiedBackup(
-        about, taken.cluster, taking({**place, "destination": store_options.at(place, root)}), check, taken
+        about,
+        taken.cluster,
+        taking({**place, "destination": store_options.at(place, root)}),
+        check,
+        taken,
+        taken.revision,
+        bool(taken.unchecked),
     )

@@ -82,8 +82,9 @@ class BackupStatus(Model):
         tuple[BackupCondition, ...],
         Field(
             max_length=16,
-            description="Conditions of the backup. The condition Succeeded is True when the backup is stored and has "
-            "been verified by reading it back. The condition Removed is present while the stored backup is being "
+            description="Conditions of the backup. The condition Succeeded is True when the backup is stored. Its "
+            "reason is then Verified, or Unchecked if the checks of a restore could not run. "
+            "The condition Removed is present while the stored backup is being "
             "deleted together with the RaftBackup. If Removed is False, its message explains what prevents the "
             "deletion. The condition Stalled is present while one of the backup's Jobs cannot run. The condition "
             "Owned is False if the stored backup belongs to a RaftBackup in another namespace or Kubernetes cluster. "
@@ -187,7 +188,8 @@ class ScheduleSpec(BackupOptions):
     retention: BackupRetention = Field(
         default=BackupRetention(),
         description="Retention policy for this schedule's backups. An expired RaftBackup is deleted together with its "
-        "stored backup. The newest successful backup is always kept.",
+        "stored backup. The newest verified backup is always kept, and an unchecked backup never displaces a "
+        "verified backup.",
     )
 
 

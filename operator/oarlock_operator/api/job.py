@@ -19,6 +19,19 @@ class JobResources(Model):
     ] = None
 
 
+class JobScratch(Model):
+    size: Annotated[Quantity, Field(description="Size of the scratch space. It must exceed the size of a backup.")]
+    storage_class_name: Annotated[
+        str | None,
+        Field(
+            min_length=1,
+            max_length=253,
+            description="If set, the scratch space is an ephemeral volume of this StorageClass. Otherwise, it is on "
+            "the Node's disk.",
+        ),
+    ] = None
+
+
 class JobSettings(Model):
     resources: Annotated[
         JobResources | None,
@@ -26,6 +39,14 @@ class JobSettings(Model):
             description="Compute resources of the Job's container. By default, the container requests 200m CPU and "
             "128Mi memory, and is limited to 500m CPU and 384Mi memory. If this field is set, it replaces all of these "
             "defaults. Set this field to {} to let a LimitRange supply the values."
+        ),
+    ] = None
+    scratch: Annotated[
+        JobScratch | None,
+        Field(
+            description="Temporary space for restoring a backup, and for checking a new backup that is stored in S3. "
+            "By default, the Job uses the free space on the Node's disk. A new backup that does not fit is kept, and "
+            "is reported as Unchecked."
         ),
     ] = None
     labels: Annotated[

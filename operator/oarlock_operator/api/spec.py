@@ -11,6 +11,8 @@ from typing import Annotated, Any, Literal
 
 from pydantic import Field, WithJsonSchema
 
+from oarlock.revision_jump import MAX_REVISION
+
 from .base import QUANTITY as QUANTITY
 from .base import Model, Quantity
 from .destination import ONE_PLACE, Destination
@@ -250,6 +252,26 @@ class Restore(Destination):
         "cluster starts at a much higher revision than the backup has. Keeping the revision is safe only if all "
         "writers were stopped before the backup was taken, and the old cluster is never used again.",
     )
+    bump_revision: Annotated[
+        int | None,
+        Field(
+            ge=1,
+            le=MAX_REVISION,
+            description="Exact amount by which the revision is raised. It must exceed the number of writes since the "
+            "backup. By default, the amount depends on the time, so that two restores issue different revisions.",
+            json_schema_extra={"format": "int64"},
+        ),
+    ] = None
+    min_revision: Annotated[
+        int | None,
+        Field(
+            ge=1,
+            le=MAX_REVISION,
+            description="Highest revision that clients may have seen. The revision jump starts from this number if the "
+            "backup has a lower revision. Set it if the cluster was restored or recovered after the backup was taken.",
+            json_schema_extra={"format": "int64"},
+        ),
+    ] = None
     service_account_name: Annotated[
         str | None,
         Field(
@@ -275,6 +297,18 @@ class FinalDestination(Destination):
     ] = None
 
 
+_RESTORE_RULES: Any = {
+    "x-kubernetes-validations": [
+        *ONE_PLACE["x-kubernetes-validations"],
+        {
+            "rule": "!(has(self.keepRevision) && self.keepRevision "
+            "&& (has(self.bumpRevision) || has(self.minRevision)))",
+            "message": "keepRevision cannot be combined with bumpRevision or minRevision",
+        },
+    ]
+}
+
+
 class Bootstrap(Model):
     """The initial data of a cluster. These settings are ignored after the cluster has been bootstrapped."""
 
@@ -284,7 +318,7 @@ class Bootstrap(Model):
             description="The stored backup to restore into the new cluster. The path or prefix must name the directory "
             "of a single backup. The RaftBackup's status.location shows that directory. The members' volumes must be "
             "empty.",
-            json_schema_extra=ONE_PLACE,
+            json_schema_extra=_RESTORE_RULES,
         ),
     ] = None
 

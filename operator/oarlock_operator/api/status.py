@@ -129,7 +129,7 @@ class RestoreStatus(Model):
         int,
         Field(
             description="Revision of the new cluster after the restore. Unless keepRevision is set, it is higher than "
-            "every revision of the original cluster.",
+            "every revision of the cluster that was backed up.",
             json_schema_extra={"format": "int64"},
         ),
     ] = 0
@@ -286,6 +286,14 @@ class Status(Model):
         default="", description="Name of the leader's Pod. It is empty if the operator has found no leader."
     )
     term: Annotated[int, Field(description="Raft term of the leader.", json_schema_extra={"format": "int64"})] = 0
+    known_revision: Annotated[
+        int | None,
+        Field(
+            description="Highest revision that the operator has observed, rounded up to the next million. A quorum "
+            "recovery and `kubectl raft restore` continue above it.",
+            json_schema_extra={"format": "int64"},
+        ),
+    ] = None
     bootstrap: Annotated[BootstrapStatus | None, Field(description="Record of how the cluster was bootstrapped.")] = (
         None
     )

@@ -5,7 +5,7 @@
   resumed, so that the backup can be taken.
 * The spec may ask for the PVCs to be deleted with the RaftCluster. In that case, the operator waits until the backup
   exists, and only then makes the RaftCluster the owner of the PVCs. After that, it removes the finalizer.
-* If the final backup can no longer be taken, the PVCs are kept regardless of the spec.
+* If the final backup can no longer be taken, or is unchecked, the PVCs are kept regardless of the spec.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ class OwnClaim:
 class LetGo:
     """Remove the finalizer that keeps the RaftCluster until its final backup exists.
 
-    `warning` is set if a user may be expecting a final backup, but none was taken. The operator posts
+    `warning` is set if a user may be expecting a verified final backup, but none was taken. The operator posts
     the warning as an Event.
     """
 
@@ -86,6 +86,9 @@ def step(view: ObservedBackups, cluster: Cluster, now: datetime) -> FinalStep | 
     if not wanted or _verified(made) or _empty(cluster, ending):
         as_asked = cluster.with_spec(final_backup="None")
         return _give_up(made) or next(_owners(view, as_asked, names.FINAL_MANAGER), None) or LetGo(cluster)
+    if any(one.unchecked for one in made):
+        kept = "The final backup is stored but could not be checked, so the cluster's PVCs and their data are kept."
+        return next(_owners(view, cluster, names.MANAGER), None) or LetGo(cluster, kept)
     if not ending.pods:
         stay = "The cluster's Pods were deleted before its final backup was taken, so its PVCs and their data are kept."
         return _give_up(made) or next(_owners(view, cluster, names.MANAGER), None) or LetGo(cluster, stay)
@@ -106,6 +109,8 @@ def status(view: ObservedBackups, cluster: Cluster) -> FinalBackupStatus | None:
     if last is None:
         return FinalBackupStatus(reason="Waiting", message="The final backup is about to start.")
     said = last.message("Succeeded") or "The backup is about to start."
+    if last.unchecked:
+        return FinalBackupStatus(reason="Unchecked", message=f"RaftBackup {last.name}: {said}", name=last.name)
     if last.succeeded:
         return FinalBackupStatus(reason="Verified", message=f"RaftBackup {last.name}: {said}", name=last.name)
     if last.succeeded is False:
@@ -133,7 +138,7 @@ def _made(view: ObservedBackups, cluster: Cluster) -> list[Backup]:
 
 
 def _verified(made: list[Backup]) -> bool:
-    return any(one.succeeded for one in made)
+    return any(one.verified for one in made)
 
 
 def _empty(cluster: Cluster, ending: DeletingCluster) -> bool:

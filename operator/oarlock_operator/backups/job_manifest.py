@@ -17,11 +17,11 @@ import hashlib
 import json
 from typing import Any
 
-from .. import names
+from .. import names, quantities
 from ..api.job import JobSettings
 from ..resources.admin_secret import TOKEN
 from ..state.observed import Cluster
-from .job_protocol import NAMESPACE_VARIABLE, ORDER_VARIABLE, SECRETS, JobOrder
+from .job_protocol import EPHEMERAL_VARIABLE, NAMESPACE_VARIABLE, ORDER_VARIABLE, SCRATCH_VARIABLE, SECRETS, JobOrder
 from .observed_state import Backup, ObservedBackups
 from .store_mounts import of_store
 
@@ -56,7 +56,7 @@ def job(view: ObservedBackups, backup: Backup, order: JobOrder, image: str) -> d
     }
     for meta in (made["metadata"], made["spec"]["template"]["metadata"]):
         meta["labels"] = {**meta["labels"], names.BACKUP_LABEL: backup.name}
-    _settle(made, _asked(inherited(view, backup)) | _asked(spec.job))
+    _settle(made, order, _asked(inherited(view, backup)) | _asked(spec.job))
     return made
 
 
@@ -69,7 +69,7 @@ def restore_job(cluster: Cluster, order: JobOrder, image: str, account: str | No
         "ownerReferences": [names.owner(cluster.name, cluster.uid)],
     }
     made["spec"] |= {"backoffLimit": 3, "activeDeadlineSeconds": RESTORE_SECONDS}
-    _settle(made, _asked(_cluster_settings(cluster)))
+    _settle(made, order, _asked(_cluster_settings(cluster)))
     return made
 
 
@@ -101,7 +101,7 @@ def _asked(settings: JobSettings | None) -> dict[str, Any]:
     return settings.model_dump(mode="json", by_alias=True, exclude_none=True) if settings is not None else {}
 
 
-def _settle(made: dict[str, Any], asked: dict[str, Any]) -> None:
+def _settle(made: dict[str, Any], order: JobOrder, asked: dict[str, Any]) -> None:
     """Applies the Job settings to the manifest in place, and records their hash.
 
     The operator uses the hash to detect that the settings have changed. After such a change, the operator replaces a
@@ -117,10 +117,35 @@ def _settle(made: dict[str, Any], asked: dict[str, Any]) -> None:
     spec["securityContext"] = asked.get("securityContext", spec["securityContext"])
     container["securityContext"] = asked.get("containerSecurityContext", container["securityContext"])
     container["resources"] = asked.get("resources", container["resources"])
+    if order.action == "restore" or (order.action == "take" and order.destination.s3 is not None):
+        _provide_scratch(spec, asked.get("scratch", {}))
     ours = {one["name"] for one in container["env"]}
     container["env"] += [one for one in asked.get("env", ()) if one["name"] not in ours]
     digest = hashlib.sha256(json.dumps(asked, sort_keys=True).encode()).hexdigest()[:16]
     made["metadata"]["annotations"] = {names.JOB_ANNOTATION: digest}
+
+
+def _provide_scratch(pod: dict[str, Any], scratch: dict[str, Any]) -> None:
+    """Sets the volume of the Pod's temporary directory, and passes the size of that volume to the program.
+
+    The program must know the limits of an emptyDir in advance. A write beyond them succeeds, and the kubelet then
+    evicts the Pod.
+    """
+    (container,) = pod["containers"]
+    source: dict[str, Any] = {"emptyDir": {"sizeLimit": scratch["size"]} if scratch else {}}
+    if "storageClassName" in scratch:
+        claim = {
+            "accessModes": ["ReadWriteOnce"],
+            "storageClassName": scratch["storageClassName"],
+            "resources": {"requests": {"storage": scratch["size"]}},
+        }
+        source = {"ephemeral": {"volumeClaimTemplate": {"spec": claim}}}
+    else:  # This reference also reveals a limit that comes from a LimitRange.
+        limit = {"resourceFieldRef": {"resource": "limits.ephemeral-storage"}}
+        container["env"].append({"name": EPHEMERAL_VARIABLE, "valueFrom": limit})
+    pod["volumes"] = [{"name": "tmp", **source} if one["name"] == "tmp" else one for one in pod["volumes"]]
+    if scratch:
+        container["env"].append({"name": SCRATCH_VARIABLE, "value": str(int(quantities.quantity(scratch["size"])))})
 
 
 def _job(order: JobOrder, image: str, account: str | None) -> dict[str, Any]:

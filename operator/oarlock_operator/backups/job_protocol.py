@@ -13,6 +13,8 @@ from ..api.destination import Destination
 
 ORDER_VARIABLE = "OARLOCK_BACKUP"
 NAMESPACE_VARIABLE = "OARLOCK_POD_NAMESPACE"
+SCRATCH_VARIABLE = "OARLOCK_SCRATCH_BYTES"  # the configured size of the temporary directory, if any
+EPHEMERAL_VARIABLE = "OARLOCK_EPHEMERAL_BYTES"  # the storage limit, if that directory is on the Node's disk
 SECRETS = "/run/oarlock"  # contains the cluster's admin token and CA certificate
 CLAIM = "/backups"  # the mount path of the PVC
 S3_SECRET = "/run/s3"
@@ -51,6 +53,8 @@ class BootstrapParameters(_Value):
     key_prefix: str = ""
     keep_tokens: bool = False
     keep_revision: bool = False
+    bump_revision: int = 0
+    min_revision: int = 0
     file: str = ""  # the name of a snapshot that has no manifest, such as one of etcd
 
 
@@ -104,6 +108,7 @@ class JobOrder(_Value):
     directory: str = ""  # this backup's own directory, relative to the destination
     members: tuple[MemberAddress, ...] = ()  # for `restore`, only the seed member
     beginning: BootstrapParameters | None = None
+    known_revision: int = 0  # for `restore`: the highest revision in a RaftBackup of a cluster with this name
     # Backup tools also restore Jobs. The next two fields guard against such a restored Job. It must not act on the
     # original namespace, and it must not store a new cluster's data as an old backup.
     namespace: str = ""
@@ -139,6 +144,8 @@ class BackupManifest(_Value):
     owner: BackupOwner | None = None  # read it through `owned_by`
     spec: dict[str, Any] | None = None  # see recorded_spec.py; earlier releases recorded none
     access_rights: bool | None = None  # whether clients needed a token
+    unchecked: str = ""  # why the checks of a restore could not run; earlier releases checked only the checksum
+    damaged_sources: tuple[str, ...] = ()  # the members whose snapshots failed those checks
 
     @property
     def owned_by(self) -> BackupOwner | None:

@@ -67,6 +67,15 @@ class Backup:
         found = next((one.status for one in self.status.conditions if one.type == "Succeeded"), "Unknown")
         return {"True": True, "False": False}.get(found)
 
+    @property
+    def unchecked(self) -> bool:
+        """Whether the backup is stored, although the checks of a restore could not run."""
+        return any(one.type == "Succeeded" and one.reason == "Unchecked" for one in self.status.conditions)
+
+    @property
+    def verified(self) -> bool:
+        return self.succeeded is True and not self.unchecked
+
     def message(self, condition: str) -> str:
         """Returns the message of the named condition, such as Succeeded, or an empty string if it is absent."""
         return next((one.message for one in self.status.conditions if one.type == condition), "")

@@ -368,7 +368,8 @@ def _made(backup: Backup) -> ScheduledBackup:
     return ScheduledBackup(
         backup.name,
         backup.at or moment(backup.status.start_time) or backup.created,
-        verified=backup.succeeded is True,
+        verified=backup.verified,
+        unchecked=backup.unchecked,
         failed=backup.succeeded is False,
         cluster_id=backup.status.cluster_id,
     )

@@ -129,6 +129,9 @@ def _order(view: ObservedBackups, cluster: Cluster) -> JobOrder | None:
         namespace=cluster.namespace,
         destination=Destination(persistent_volume_claim=wanted.restore.persistent_volume_claim, s3=wanted.restore.s3),
         members=(MemberAddress(host=host, tls=stage is not TlsStage.PLAIN),),
+        known_revision=max(
+            (one.status.revision for one in view.backups if one.spec.cluster.name == cluster.name), default=0
+        ),
         beginning=BootstrapParameters(
             node_id=latch.node_id,
             request_id=latch.request_id,
@@ -137,6 +140,8 @@ def _order(view: ObservedBackups, cluster: Cluster) -> JobOrder | None:
             key_prefix=wanted.restore.key_prefix,
             keep_tokens=wanted.restore.keep_tokens,
             keep_revision=wanted.restore.keep_revision,
+            bump_revision=wanted.restore.bump_revision or 0,
+            min_revision=wanted.restore.min_revision or 0,
             file=wanted.restore.file,
         ),
     )

@@ -7,6 +7,7 @@
 * The newest verified backup of each cluster ID is never deleted. This matters if a cluster loses its data and is
   replaced by an empty cluster of the same name. The new cluster's backups must not cause the last backup of the lost
   data to expire.
+* An unchecked backup never causes a verified backup to expire.
 
 All times are timezone-aware.
 """
@@ -45,10 +46,11 @@ class ScheduledBackup:
     verified: bool = False
     failed: bool = False
     cluster_id: str = ""  # the cluster that was backed up
+    unchecked: bool = False
 
     @property
     def under_way(self) -> bool:
-        return not (self.verified or self.failed)
+        return not (self.verified or self.unchecked or self.failed)
 
 
 def expression(schedule: str, *, both_days: bool = False) -> str:
@@ -113,16 +115,23 @@ def missed(spec: ScheduleSpec, since: datetime, now: datetime, *, both_days: boo
 def expired(made: Sequence[ScheduledBackup], retention: BackupRetention, now: datetime) -> list[ScheduledBackup]:
     """Returns the backups to delete.
 
-    These are the verified backups that exceed the retention limits, and all failed backups except the newest few.
+    These are the stored backups that exceed the retention limits, and all failed backups except the newest few. A
+    verified backup competes only with other verified backups, whereas an unchecked backup competes with both kinds.
     """
-    verified = sorted((one for one in made if one.verified), key=lambda one: one.at, reverse=True)
-    most = len(verified) if retention.keep_last is None else retention.keep_last
-    oldest = math.inf if retention.max_age_seconds is None else retention.max_age_seconds
-    newest = {one.cluster_id: one for one in reversed(verified)}
-    goes = [
-        one
-        for place, one in enumerate(verified)
-        if one is not newest[one.cluster_id] and (place >= most or (now - one.at).total_seconds() > oldest)
-    ]
+    stored = sorted((one for one in made if one.verified or one.unchecked), key=lambda one: one.at, reverse=True)
+    goes = _beyond_limits([one for one in stored if one.verified], retention, now)
+    goes += [one for one in _beyond_limits(stored, retention, now) if one.unchecked]
     failed = sorted((one for one in made if one.failed), key=lambda one: one.at, reverse=True)
     return [*goes, *failed[FAILED_KEPT:]]
+
+
+def _beyond_limits(backups: list[ScheduledBackup], retention: BackupRetention, now: datetime) -> list[ScheduledBackup]:
+    """Returns the backups that exceed a limit, except the newest of each cluster. `backups` is sorted newest first."""
+    most = len(backups) if retention.keep_last is None else retention.keep_last
+    oldest = math.inf if retention.max_age_seconds is None else retention.max_age_seconds
+    newest = {one.cluster_id: one for one in reversed(backups)}
+    return [
+        one
+        for place, one in enumerate(backups)
+        if one is not newest[one.cluster_id] and (place >= most or (now - one.at).total_seconds() > oldest)
+    ]

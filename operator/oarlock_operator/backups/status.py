@@ -15,6 +15,7 @@ from ..state.observed import Cluster
 from ..status.cluster_status import condition
 from ..status.conditions import ConditionValue
 from . import ownership
+from .job_protocol import BackupManifest
 from .job_stalls import stall
 from .observed_state import Backup, Job, Manifest, ObservedBackups, Schedule, job_of, moment, stamp, unavailable
 from .plan import Create, interrupted, kept_until, made_by, possible, removes, silent, taken_by
@@ -91,7 +92,7 @@ def _result(
 
 
 def _taken(view: ObservedBackups, backup: Backup) -> ConditionValue:
-    """Returns the Succeeded condition of a new backup. It is True once the backup is stored and verified."""
+    """Returns the Succeeded condition of a new backup. It is True once the backup is stored."""
     say, name = partial(ConditionValue, "Succeeded"), backup.spec.cluster.name
     job, cluster = job_of(view, backup, "take"), view.clusters.get(name)
     if job is None or job.deleting or interrupted(view, backup, job):
@@ -106,11 +107,22 @@ def _taken(view: ObservedBackups, backup: Backup) -> ConditionValue:
         return _unfinished(view, backup, "take", "Starting", "")
     last = job.outcome
     if job.ended == "Complete" and last is not None and last.taken is not None:
-        return say(True, "Verified", f"The backup is stored at {last.location}, and was verified by reading it back.")
+        return _stored(last.location, last.taken)
     if job.ended == "Failed":
         reason, why = _failure(job)
         return say(False, reason, f"The backup failed: {why}. Fix the cause, and then create a new RaftBackup.")
     return _unfinished(view, backup, "take", "Running", "is taking the backup")
+
+
+def _stored(location: str, taken: BackupManifest, note: str = "") -> ConditionValue:
+    """Returns the Succeeded condition of a stored backup. `note` is appended to the message."""
+    say = partial(ConditionValue, "Succeeded")
+    if taken.damaged_sources:
+        note += f" Replace these members, whose snapshots were damaged: {', '.join(taken.damaged_sources)}."
+    if taken.unchecked:
+        why = f"Its checksum is correct, but the checks of a restore could not run: {taken.unchecked}."
+        return say(True, "Unchecked", f"The backup is stored at {location}. {why}{note}")
+    return say(True, "Verified", f"The backup is stored at {location}, and was verified by reading it back.{note}")
 
 
 def _found(view: ObservedBackups, backup: Backup) -> ConditionValue:
@@ -123,13 +135,11 @@ def _found(view: ObservedBackups, backup: Backup) -> ConditionValue:
     if not possible(backup):
         return say(None, "ClusterNotFound", f"{backup.spec.cluster.name!r} is not a valid RaftCluster name.")
     if last is not None and last.taken is not None and backup.record is not None:
-        return say(
-            True,
-            "Verified",
-            f"The backup is stored at {last.location}. An earlier RaftBackup with the same name took it at "
-            f"{last.taken.taken_at} and verified it. Therefore, no new backup was taken. For a new backup, use a "
-            "different name.",
+        earlier = (
+            f" An earlier RaftBackup with the same name took it at {last.taken.taken_at}. Therefore, no new backup was "
+            "taken. For a new backup, use a different name."
         )
+        return _stored(last.location, last.taken, earlier)
     if last is not None and last.not_found:
         return say(
             False,
@@ -269,6 +279,9 @@ def _ready(view: ObservedBackups, schedule: Schedule, now: datetime) -> Conditio
         waiting = [f" RaftBackup {one.name}: {one.message('Succeeded')}" for one in mine if one.succeeded is None]
         why = f"A backup was due at {stamp(due)}, and none has succeeded since.{''.join(waiting[-1:])}"
         return say(False, "BackupStalled", why)
+    if last is not None and last.unchecked:
+        why = f"The latest RaftBackup, {last.name}, is unchecked. {last.message('Succeeded')}"
+        return say(True, "BackupUnchecked", why)
     legacy = ""
     if schedule.expression != expression(schedule.spec.schedule):
         legacy = (

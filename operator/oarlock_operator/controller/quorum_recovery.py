@@ -10,10 +10,13 @@ Invariants:
 from __future__ import annotations
 
 import asyncio
+import re
 import secrets
+from collections.abc import Mapping
 from typing import TypeVar
 from urllib.parse import urlsplit
 
+from oarlock.revision_jump import MAX_REVISION, RevisionJump
 from oarlock.wire.admin_models import FreezeRequest, FrozenResponse, ResetRequest, StatusResponse
 from oarlock.wire.recovery_decision import RecoveryDecision, members_of
 from oarlock.wire.recovery_steps import (
@@ -31,6 +34,7 @@ from oarlock.wire.recovery_steps import (
 from .. import names
 from ..admin_client import MemberClient, MemberError
 from ..diagnosis.disk_loss import permanently_gone
+from ..diagnosis.known_revision import known_revision
 from ..k8s.client import Kube
 from ..planner.actions import Recover, Reset, Wait, Wake
 from ..state.observed import ObservedState, Pod
@@ -99,11 +103,23 @@ async def recover_cluster(action: Recover, world: ObservedState, kube: Kube, mem
         raise ActionDeferred(
             Wait("RecoveryBlocked", "The recovery request was removed, so the operator will unfreeze the members.")
         )
-    done = await drive(recover(request_id, lost, everybody), world, members)
+    jump = _requested_jump(meta["annotations"])
+    steps = recover(request_id, lost, everybody, jump=jump, known_revision=known_revision(world))
+    done = await drive(steps, world, members)
     if isinstance(done, AdminFailure):
         why = f"The recovery from {judgement.survivor.node_id} has not succeeded yet: {done.why}."
         raise ActionDeferred(Wait("RecoveryBlocked", f"{why} The operator retries. {_way_back(world)}"))
     return f"{judgement.survivor.node_id} kept its data and is now {done.node_id} in cluster {done.cluster_id}"
+
+
+def _requested_jump(annotations: Mapping[str, str]) -> RevisionJump:
+    """Returns the options in the RaftCluster's annotations. Raises ActionDeferred if a value is invalid."""
+    for name in names.JUMP_ANNOTATIONS:
+        value = annotations.get(name)
+        if value is not None and not (re.fullmatch("[0-9]{1,16}", value) and 1 <= int(value) <= MAX_REVISION):
+            why = f"The annotation {name} must be an integer from 1 to {MAX_REVISION}. Correct it or remove it."
+            raise ActionDeferred(Wait("RecoveryBlocked", why))
+    return RevisionJump(*(int(annotations.get(name, 0)) for name in names.JUMP_ANNOTATIONS))
 
 
 async def wake(action: Wake, world: ObservedState, members: MemberClient) -> str:

@@ -20,6 +20,7 @@ from .. import names
 from ..api.status import CatchUp, Condition, MemberStatus, Status, TlsStatus
 from ..diagnosis import snapshots
 from ..diagnosis.diagnose import ClusterHealth, Diagnosis
+from ..diagnosis.known_revision import known_revision
 from ..planner import certificates, pod_templates
 from ..planner.actions import Decision
 from ..resources.admin_secret import request_of
@@ -72,6 +73,7 @@ def status(
         cluster_id=diagnosis.cluster_id,
         leader=leader.pod.name if leader is not None else "",
         term=leading.term if leading is not None else cluster.status.term,
+        known_revision=known_revision(world),
         snapshot_now=snapshots.carried_out(world, diagnosis),
         rotate_token=request_of(world.children.get(f"Secret/{names.admin_secret(cluster.name)}")),
         tls=_tls(world),

@@ -75,6 +75,7 @@ async def test_backups_under_load_survive_operator_crashes_and_can_be_restored(
         command = f"kubectl raft restore {cluster.name} --from one --yes -n {cluster.namespace}"
         await asyncio.to_thread(Shell(kube, tmp_path).check, command)
         assert cluster.get()["status"]["restore"]["reason"] == "Restored"
+        assert 2**31 < cluster.get()["status"]["restore"]["revision"] < 10**14
         assert ask("GET", cluster).content == b"1"
 
         cluster.change(finalBackup="Required", finalBackupDestination=often["spec"]["destination"])
@@ -95,4 +96,4 @@ def ask(method: str, cluster: RaftCluster, content: bytes = b"") -> httpx.Respon
 
 def succeeded(backup: Object) -> bool:
     conditions = backup.get("status", {}).get("conditions", [])
-    return any(one["type"] == "Succeeded" and one["status"] == "True" for one in conditions)
+    return any(one["type"] == "Succeeded" and one["reason"] == "Verified" for one in conditions)

@@ -97,7 +97,7 @@ async def test_a_copy_under_load_leaves_the_original_intact(
     async with trial(prod, logs, "copied") as tried, tried.disturbance("the namespace is copied", lambda: None):
         await asyncio.to_thread(copy_and_detach)
 
-    assert until("the copy accepts writes", lambda: put(copy, "staging/1"), 30) > 2**40
+    assert until("the copy accepts writes", lambda: put(copy, "staging/1"), 30) > 2**31
     assert put(prod, "later/1")
     assert (count(copy, "kept/"), count(copy, "later/"), count(prod, "staging/")) == (KEYS, 0, 0)
     assert count(copy, "copied/") > 0, "it has writes of the load"

@@ -84,7 +84,7 @@ def test_cluster_is_restored_from_the_bucket_alone(kube_with_namespaces: Kuberne
         s3.request("PUT", "/backups")
         credentials = s3.user("writer", "backups", "s3:ListBucket", "s3:GetObject", "s3:PutObject")
         place = {"s3": {"bucket": "backups", "prefix": "raft", "endpoint": s3.url, "credentialsSecretName": "s3"}}
-        for namespace, spec in ((prod, {"tls": {}, "auth": {}}), (staging, {})):
+        for namespace, spec in ((prod, {"tls": {}, "auth": {}}), (staging, {"job": {"scratch": {"size": "64Mi"}}})):
             create_namespace(kube, namespace, credentials)
             cluster = start(kube, namespace, **spec)
             for value in ("old", "new"):
@@ -136,6 +136,7 @@ def test_cluster_that_was_recreated_empty_is_restored_from_the_backup_pvc(
     refused = shell.run(command)
     assert refused.returncode == 1
     assert f"--cluster-id {original}" in refused.stderr
-    shell.check(f"{command} --cluster-id {original}")
+    shell.check(f"{command} --cluster-id {original} --min-revision {2 * 10**15} --bump-revision 7")
+    assert cluster.get()["status"]["restore"]["revision"] == 2 * 10**15 + 7
     assert ask(cluster, "GET") == b"kept"
     assert not kube.get("pods", "-n", namespace, "-l", "app.kubernetes.io/name=oarlock-backup,!job-name")["items"]

@@ -159,7 +159,7 @@ def test_a_restore_after_a_loss_jumps_and_keeps_leases_and_locks(etcd: EtcdClien
     lost = etcd.call("Put", key=b"lost").header.revision
     waiting.cancel()
     with restored(tmp_path, 1, "--from", file) as (_, url), EtcdClient(url) as oarlock:
-        assert oarlock.call("Status").header.revision > lost + 2**40
+        assert oarlock.call("Status").header.revision > lost + 2**31
         assert status_of(keys_at, oarlock, lost) == COMPACTED
         eventually(lambda: keys_at(oarlock) == expected)  # The short lease expires, and the others remain.
         lock = httpx.get(f"{url}/v1/locks/job", trust_env=False).json()

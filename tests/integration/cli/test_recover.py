@@ -53,11 +53,13 @@ def test_quorum_is_recovered_after_two_of_three_disks_are_lost(tmp_path: pathlib
         oarlock("cluster", "recover", "--cancel", "--gone", ids["m2"], "--gone", ids["m3"])
         assert status(members[0])["state"] != "Frozen"
 
-        done = json.loads(oarlock("cluster", "recover", "--yes", "--json", *gone))
+        done = json.loads(
+            oarlock("cluster", "recover", "--yes", "--json", "--min-revision", "5000", "--bump-revision", "70", *gone)
+        )
         assert len(done["voters"]) == 3
         assert not {*done["voters"]} & {*ids.values()}
         assert [oarlock("get", f"key/{number:02}") for number in range(3)] == ["0", "1", "2"]
-        assert int(oarlock("put", "key/new", "here")) > 1 << 40
+        assert int(oarlock("put", "key/new", "here")) == 5071
         again = json.loads(oarlock("cluster", "recover", "--yes", "--json", *gone))
         assert (again["cluster_id"], again["voters"]) == (done["cluster_id"], done["voters"])
 

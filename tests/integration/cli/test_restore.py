@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import json
 import pathlib
 
 import httpx
 import pytest
 from tests.integration.cli.test_cluster import Shell, _until_answers, running
+from tests.support import releases
+from tests.support.backup_files import intact_backup
 from tests.support.process_cluster import MemberProcess
 
 
@@ -57,8 +60,30 @@ def test_new_cluster_is_restored_from_a_backup(tmp_path: pathlib.Path) -> None:
         released = http.delete("/v1/locks/nightly", headers={"if-match": f'"{lock["token"]}"'})
         assert released.status_code == 204
         again = http.post("/v1/locks/nightly", json={"ttl_seconds": 10}).json()
-        assert again["token"] > lost.json()["revision"] + 2**40
+        assert again["token"] > lost.json()["revision"] + 2**31
 
         begin_anew(members[:1])
         shell("cluster", "bootstrap", "--peer", members[0].peer_url, "--from", backup, "--prefix", "app/00")
         assert shell("list", "--count", "-e", members[0].client_url) == "10"
+
+
+@pytest.mark.slow
+def test_revision_options_are_applied_or_rejected_but_never_ignored(tmp_path: pathlib.Path) -> None:
+    (tmp_path / "backup").write_bytes(intact_backup())
+    restore = ("cluster", "bootstrap", "--from", str(tmp_path / "backup"), "--request-id", "r", "--json")
+    with running(tmp_path, 1) as members:
+        shell = Shell(tmp_path, members)
+
+        def revision(*options: str) -> int:
+            return int(json.loads(shell(*restore, *options))["restored"]["revision"])
+
+        assert "cannot be combined" in shell.fails(*restore, "--keep-revision", "--min-revision", "5")[1]
+        assert "too large" in shell.fails(*restore, "--min-revision", str(2**53 - 1))[1]
+        assert [revision("--bump-revision", "70", "--min-revision", "5000") for _ in range(2)] == [5070, 5070]
+        assert "another request" in shell.fails(*restore, "--bump-revision", "71")[1]
+
+        members[0].python = releases.python(releases.V0_3_0, tmp_path / "release")
+        begin_anew(members)
+        for option in ("--bump-revision", "--min-revision"):
+            assert "upgrade that member" in shell.fails(*restore, option, str(8 * 10**15))[1]
+        assert revision("--min-revision", "5000") > 10**15

@@ -98,8 +98,11 @@ async def test_backup_gets_a_manifest_only_if_it_is_complete(
             wanted = order().model_copy(
                 update={"action": "restore", "uid": "", "beginning": await begins(street, seed)}
             )
+            wanted = wanted.model_copy(update={"known_revision": 3 * 10**15})
             restored = await restore(wanted, Endpoint(seed.host, street.token), members, kept, str(tmp_path))
             assert restored.keys == 12
+            assert restored.revision > wanted.known_revision
+            assert not first.unchecked
             answer = await street.http.get(f"{seed.client_url}/v1/kv/11")
             assert answer.content == b"\x0b" * 1_000_000
             seed.kill()

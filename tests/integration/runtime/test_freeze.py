@@ -15,9 +15,9 @@ from oarlock.kv import query
 from oarlock.kv.commands import encode_put
 from oarlock.kv.machine import KvMachine
 from oarlock.machine import Batch, Command, encode_batch
-from oarlock.machine.restore import LEAP
 from oarlock.peers.handshake import HandshakeResult
 from oarlock.raft.types import Entry, EntryKind
+from oarlock.revision_jump import MARGIN
 from oarlock.runtime import peer_admission
 from oarlock.runtime.admin import freeze as freezing
 from oarlock.runtime.admin.freeze import FreezeResult
@@ -127,7 +127,7 @@ async def test_a_cluster_is_recovered_from_its_frozen_member_once(tmp_path: Path
         assert (done.node_id != old_id, done.cluster_id != old_cluster) == (True, True)
         assert node.status().recovered_from == old_cluster
         assert [await value_of(node, key) for key in (b"a", b"b")] == [b"1", b"2"]
-        assert await put(node, b"c", b"3") > before + LEAP, "a revision of the lost tail would be given out again"
+        assert await put(node, b"c", b"3") > before + MARGIN, "a revision of the lost tail would be given out again"
         with pytest.raises(RequestError, match="was recovered as"):
             await node.unfreeze("f1")
     async with storing(tmp_path) as node:

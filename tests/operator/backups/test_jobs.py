@@ -380,6 +380,33 @@ async def test_the_restore_job_receives_the_file_name_and_keep_revision() -> Non
     assert (parameters["file"], parameters["keep_revision"]) == ("etcd.snapshot", True)
 
 
+async def test_the_restore_job_receives_the_revision_options_and_the_known_revision() -> None:
+    land, _ = await restoring(bumpRevision=5, minRevision=7)
+    for name, revision in (("demo", 2 * 10**15), ("other", 3 * 10**15)):
+        land.put(names.BACKUP_KIND, name, {"cluster": {"name": name}, "destination": PLACE})
+        land.objects[names.BACKUP_KIND, name]["status"] = {"revision": revision}
+    land.remove(("Job", "demo-restore"))
+    await passes(land)
+    sent = json.loads(template(land, "demo-restore")["containers"][0]["env"][0]["value"])
+    assert (sent["beginning"]["bump_revision"], sent["beginning"]["min_revision"]) == (5, 7)
+    assert sent["known_revision"] == 2 * 10**15
+
+
+@pytest.mark.parametrize("storage_class", [None, "fast"])
+async def test_scratch_space_is_a_limited_directory_or_a_volume(storage_class: str | None) -> None:
+    land, cluster = await restoring()
+    cluster["spec"]["job"] = {"scratch": {"size": "2Gi", "storageClassName": storage_class}}
+    land.remove(("Job", "demo-restore"))
+    await passes(land)
+    pod = template(land, "demo-restore")
+    assert {"name": "OARLOCK_SCRATCH_BYTES", "value": str(2 << 30)} in pod["containers"][0]["env"]
+    if storage_class is None:
+        assert pod["volumes"][0] == {"name": "tmp", "emptyDir": {"sizeLimit": "2Gi"}}
+    else:
+        claim = pod["volumes"][0]["ephemeral"]["volumeClaimTemplate"]["spec"]
+        assert (claim["storageClassName"], claim["resources"]) == ("fast", {"requests": {"storage": "2Gi"}})
+
+
 async def test_a_key_prefix_is_not_expanded_by_the_kubelet() -> None:
     prefix = r"a$$b/\$(HOME)"
     land, _ = await restoring(keyPrefix=prefix)

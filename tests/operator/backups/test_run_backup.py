@@ -6,12 +6,15 @@ import base64
 import contextlib
 import hashlib
 import pathlib
+import sys
+import tempfile
 from collections.abc import AsyncIterator
 from datetime import UTC, datetime
 from types import SimpleNamespace
 from typing import Any
 
 import pytest
+from tests.support.backup_files import damaged_backup, intact_backup, newer_backup
 
 from oarlock.wire.admin_models import PeerModel, Role, State, StatusResponse
 from oarlock_operator import names
@@ -19,20 +22,22 @@ from oarlock_operator.admin_client import MemberError
 from oarlock_operator.api.backup import Destination
 from oarlock_operator.backups import __main__ as program
 from oarlock_operator.backups.job_protocol import (
+    EPHEMERAL_VARIABLE,
     MANIFEST,
     ORDER_VARIABLE,
+    SCRATCH_VARIABLE,
     BackupManifest,
     BootstrapParameters,
     JobOrder,
     JobOutcome,
     MemberAddress,
 )
+from oarlock_operator.backups.worker import verification
 from oarlock_operator.backups.worker.run_backup import AttemptFailed, take
 from oarlock_operator.backups.worker.run_restore import restore
 from oarlock_operator.backups.worker.stores import BackupStore, Folder, store
 from oarlock_operator.state.observed import Endpoint
 
-DATA = b"state" * 1000
 PLACE = Destination.model_validate({"persistentVolumeClaim": {"claimName": "backups"}})
 
 
@@ -41,6 +46,7 @@ class Members:
 
     def __init__(self) -> None:
         self.index, self.leads, self.differs = 7, True, False
+        self.snapshots = dict.fromkeys("abc", intact_backup())
 
     async def status(self, endpoint: Endpoint) -> StatusResponse:
         first = endpoint.ip == "a"
@@ -61,11 +67,13 @@ class Members:
 
     @contextlib.asynccontextmanager
     async def snapshot_file(self, endpoint: Endpoint) -> AsyncIterator[Any]:
-        async def parts(size: int) -> AsyncIterator[bytes]:
-            yield DATA
+        data = self.snapshots[endpoint.ip]
 
-        digest = base64.b64encode(hashlib.sha256(DATA).digest()).decode()
-        headers = {"content-length": str(len(DATA)), "repr-digest": f"sha-256=:{digest}:"}
+        async def parts(size: int) -> AsyncIterator[bytes]:
+            yield data
+
+        digest = base64.b64encode(hashlib.sha256(data).digest()).decode()
+        headers = {"content-length": str(len(data)), "repr-digest": f"sha-256=:{digest}:"}
         headers |= {"oarlock-snapshot-index": str(self.index), "oarlock-snapshot-term": "1"}
         yield SimpleNamespace(headers=headers, aiter_raw=parts)
 
@@ -82,7 +90,8 @@ async def test_backup_is_taken_from_a_follower(tmp_path: pathlib.Path) -> None:
     one = await taken(Members(), kept)
     assert one.source == "b"
     assert await kept.names() == sorted([one.file, MANIFEST])
-    assert (tmp_path / "d" / one.file).read_bytes() == DATA
+    assert (tmp_path / "d" / one.file).read_bytes() == intact_backup()
+    assert not one.unchecked
 
 
 @pytest.mark.parametrize(
@@ -142,11 +151,59 @@ class Silent:
 async def test_restore_rejects_an_invalid_backup_file_with_a_message(tmp_path: pathlib.Path) -> None:
     """By the command that a person would type; no member hears of it."""
     kept = store(PLACE, "d", {}, str(tmp_path))
-    await taken(Members(), kept)
+    await kept.create("text", b"state" * 1000)
     (tmp_path / "token").write_text("token")
-    beginning = BootstrapParameters(node_id="a", request_id="r", cluster_id="c", min_voters=1)
+    beginning = BootstrapParameters(node_id="a", request_id="r", cluster_id="c", min_voters=1, file="text")
     wanted = JobOrder(action="restore", cluster="demo", destination=PLACE, beginning=beginning)
     with pytest.raises(AttemptFailed, match=r"^[^{]*the file is not an Oarlock snapshot"):
         await restore(wanted, Endpoint("a", "token"), Members(), kept, str(tmp_path))  # type: ignore[arg-type]
     with pytest.raises(AttemptFailed, match="a different data directory"):
         await restore(wanted, Endpoint("b", "token"), Members(), kept, str(tmp_path))  # type: ignore[arg-type]
+
+
+async def test_member_with_a_damaged_snapshot_is_skipped(tmp_path: pathlib.Path) -> None:
+    members, kept = Members(), store(PLACE, "d", {}, str(tmp_path))
+    members.snapshots["b"] = damaged_backup()
+    one = await taken(members, kept)
+    assert (one.source, one.damaged_sources, one.unchecked) == ("c", ("b",), "")
+    assert await kept.names() == sorted([one.file, MANIFEST])
+
+
+async def test_backup_fails_if_no_snapshot_can_be_restored(tmp_path: pathlib.Path) -> None:
+    members, kept = Members(), store(PLACE, "d", {}, str(tmp_path))
+    members.snapshots = dict.fromkeys("abc", damaged_backup())
+    with pytest.raises(AttemptFailed, match="does not match its digest") as failed:
+        await taken(members, Remote(kept))
+    assert (failed.value.reason, await kept.names()) == ("NotRestorable", [])
+
+
+class Remote:
+    """Hides that a store is a directory, so that its files must be copied like those of a bucket."""
+
+    def __init__(self, folder: BackupStore) -> None:
+        self._folder = folder
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._folder, name)
+
+
+@pytest.mark.parametrize(
+    "obstacle", ["format 9", "exit code 3", "cannot be used", SCRATCH_VARIABLE, EPHEMERAL_VARIABLE]
+)
+async def test_backup_that_cannot_be_checked_is_kept(
+    tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch, obstacle: str
+) -> None:
+    members, kept = Members(), store(PLACE, "d", {}, str(tmp_path))
+    if obstacle == "format 9":
+        members.snapshots["b"] = newer_backup()
+    elif obstacle == "exit code 3":
+        monkeypatch.setattr(verification, "CHECKER", (sys.executable, "-c", "raise SystemExit(3)"))
+    elif obstacle == "cannot be used":
+        monkeypatch.setattr(tempfile, "tempdir", str(tmp_path / "missing"))
+    else:
+        monkeypatch.setenv(obstacle, "1000")
+        obstacle = "too little scratch space"
+    one = await taken(members, Remote(kept))
+    assert obstacle in one.unchecked
+    assert (tmp_path / "d" / one.file).read_bytes() == members.snapshots["b"]
+    assert await taken(members, kept) == one, "a repeated Job must report the same status"

@@ -8,10 +8,11 @@ from pathlib import Path
 import pytest
 from tests.operator.backups.test_backups import BACKUP, live
 from tests.operator.backups.test_final_backup import CLUSTER, last, settled, whole
-from tests.operator.backups.test_run_backup import DATA, PLACE, Members, taken
+from tests.operator.backups.test_run_backup import PLACE, Members, taken
 from tests.operator.controller.test_quorum_recovery import ask, founded, frozen, latch, running, voters
 from tests.operator.fake.backups import Land
 from tests.operator.planner.test_volumes import told
+from tests.support.backup_files import intact_backup
 
 from oarlock_operator import names
 from oarlock_operator.backups.worker import stores
@@ -116,12 +117,12 @@ async def test_a_final_backup_succeeds_after_several_failures() -> None:
     assert (whole(land), CLUSTER in land.objects) == (True, False)
 
 
-@pytest.mark.parametrize("part", [len(DATA) - 1, len(DATA), len(DATA) // 2, 777])
+@pytest.mark.parametrize(("divisor", "less"), [(1, 1), (1, 0), (2, 0), (7, 3)])
 async def test_a_backup_of_several_parts_is_read_back(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, part: int
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, divisor: int, less: int
 ) -> None:
-    monkeypatch.setattr(stores, "PART_BYTES", part)
+    monkeypatch.setattr(stores, "PART_BYTES", len(intact_backup()) // divisor - less)
     folder = stores.store(PLACE, "d", {}, str(tmp_path))
     first = await taken(Members(), folder)
-    assert b"".join([chunk async for chunk in folder.read(first.file, first.size_bytes)]) == DATA
+    assert b"".join([chunk async for chunk in folder.read(first.file, first.size_bytes)]) == intact_backup()
     assert await taken(Members(), folder) == first, "a second attempt must find the complete backup"

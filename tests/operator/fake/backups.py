@@ -52,6 +52,7 @@ class Land:
         self.namespace, self.cluster_id = namespace, "c"
         self.unavailable = ""  # the reason of the clusters' condition Available, if that is False
         self.storage_error = ""  # every Job fails with it
+        self.unchecked: str = ""  # why the Jobs cannot check new backups
         self.begun: set[str] = set()  # names of all RaftBackups that a schedule ever made
         self.removed: set[str] = set()  # uids of those whose stored backup was deleted
         self.ended: dict[str, datetime] = {}  # Jobs, by uid
@@ -173,6 +174,7 @@ class Land:
                 return self._end(job, said, failed=True)
             files.add("manifest")
         taken = BackupManifest(
+            unchecked=self.unchecked,
             backup=order.backup,
             uid=order.uid,
             cluster=order.cluster,

@@ -38,6 +38,7 @@ def freeze(sim: Sim, disk: Disk, request: admin_models.FreezeRequest) -> admin_m
         last_index=0 if disk.corrupt else disk.log,
         configurations=[] if disk.corrupt else [*earlier[-1:], group.model_at(disk.log)],
         failure="damaged" if disk.corrupt else None,
+        revision_options=True,
     )
 
 

@@ -39,6 +39,7 @@ class Namespace:
         self.clusters = {name: self._cluster(name, SPEC, "old") for name in clusters}
         self.claims, self.done, self.going = list(claims), list[str](), set[str]()
         self.outcome, self.cleaned = "Restored", list[str]()
+        self.known_revision: int | None = 1_000_000  # An operator of release 0.3.0 reports none.
         self.late = ""  # a claim that a StatefulSet makes anew in its last moment
 
     @staticmethod
@@ -69,6 +70,7 @@ class Namespace:
                     said = {"reason": "Restoring", "message": "The Job restores."}
                 conditions = [AVAILABLE] if self.outcome == "Restored" else []
                 self.clusters[name]["status"] = {"restore": said, "conditions": conditions, "clusterID": "c"}
+                self.clusters[name]["status"]["knownRevision"] = self.known_revision
         return found
 
     def change(self, verb: str, *what: str) -> None:
@@ -250,3 +252,30 @@ def test_nothing_is_deleted_for_a_record_whose_stored_backup_has_expired(monkeyp
     done = run(monkeypatch, there, "three", "--from", "one", "--yes")
     assert "no backup at that location" in " ".join(done.output.split())
     assert there.done == []
+
+
+@pytest.mark.parametrize(
+    ("name", "known", "options", "expected"),
+    [
+        ("three", 2 * 10**15, ["--min-revision", "9"], {"minRevision": 2 * 10**15}),
+        ("three", 10**6, ["--bump-revision", "5"], {"bumpRevision": 5, "minRevision": 10**6}),
+        ("three", 10**6, [], {}),
+        ("copy", 2 * 10**15, ["--min-revision", "9"], {"minRevision": 9}),
+    ],
+)
+def test_restore_in_place_exceeds_the_known_revision(
+    monkeypatch: pytest.MonkeyPatch, name: str, known: int, options: list[str], expected: dict[str, int]
+) -> None:
+    there = Namespace("three")
+    there.clusters["three"]["status"] = {"knownRevision": known}
+    done = run(monkeypatch, there, name, "--from", "one", "--yes", *options)
+    assert done.exit_code == 0, done.output
+    wanted = there.clusters[name]["spec"]["bootstrap"]["restore"]
+    assert {field: value for field, value in wanted.items() if field.endswith("Revision")} == expected
+
+
+def test_option_that_an_older_operator_ignored_is_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
+    there = Namespace("three")
+    there.known_revision = None
+    done = run(monkeypatch, there, "copy", "--from", "one", "--bump-revision", "5")
+    assert (done.exit_code != 0, "too old" in done.output) == (True, True)

@@ -13,6 +13,7 @@ from tests.property.test_recovery_steps import CLUSTER, Model, three
 from oarlock.admin.client import AdminClient
 from oarlock.cli.commands import cluster_recover
 from oarlock.errors import CallError
+from oarlock.revision_jump import RevisionJump
 from oarlock.wire.admin_models import FreezeRequest, RecoverRequest, UnfreezeRequest
 from oarlock.wire.recovery_steps import AdminCall, AdminFailure
 
@@ -61,3 +62,10 @@ def test_recovery_asks_for_confirmation_and_uses_the_newest_data(monkeypatch: py
     done = cluster_recover._recover(admin, CLUSTER, gone, start_over=False, ask=False)
     assert done.node_id == "b-new"
     assert [model.cluster == CLUSTER for model in models.values()] == [True, False, True]
+
+
+def test_revision_options_are_an_error_if_the_survivor_does_not_support_them() -> None:
+    models = three()
+    with pytest.raises(CallError, match="supports no revision bump"):
+        cluster_recover._recover(admin_of(models), CLUSTER, [], RevisionJump(bump=5), start_over=False, ask=False)
+    assert {model.cluster for model in models.values()} == {CLUSTER}

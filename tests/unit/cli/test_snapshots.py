@@ -14,22 +14,23 @@ from pathlib import Path
 
 import httpx
 import pytest
+from tests.support.backup_files import damaged_backup, intact_backup, newer_backup
 from typer.testing import CliRunner, Result
 
 from oarlock.cli import download_target
 from oarlock.cli.app import make
 from oarlock.cli.output import FAILED, USAGE
 
-STATE = b"state" * 100_000
 Chunks = Callable[[], Iterator[bytes]]
 
 
 class Members:
-    """Behind a mock transport: `a` refuses, `b` sends `chunks` with the digest of STATE. `asked` is who was asked."""
+    """Behind a mock transport: `a` refuses, `b` sends `chunks` with the digest of `state`. `asked` is who was asked."""
 
     def __init__(self) -> None:
         self.asked: list[str] = []
-        self.chunks: Chunks = lambda: iter([STATE[:1000], STATE[1000:]])
+        self.state = intact_backup()
+        self.chunks: Chunks = lambda: iter([self.state[:1000], self.state[1000:]])
 
     def answer(self, request: httpx.Request) -> httpx.Response:
         if request.url.path == "/v1/status":
@@ -38,7 +39,7 @@ class Members:
         if request.url.host == "a":
             problem = {"status": 503, "code": "removed", "detail": "a sentence", "outcome": "not_applied"}
             return httpx.Response(503, json={**problem, "title": "T", "retryable": True})
-        digest = base64.b64encode(hashlib.sha256(STATE).digest()).decode()
+        digest = base64.b64encode(hashlib.sha256(self.state).digest()).decode()
         headers = {"repr-digest": f"sha-256=:{digest}:", "oarlock-snapshot-index": "7", "oarlock-member": "b"}
         return httpx.Response(200, content=self.chunks(), headers=headers)
 
@@ -51,8 +52,8 @@ def members(monkeypatch: pytest.MonkeyPatch) -> Members:
     return made
 
 
-def save(file: Path | str) -> Result:
-    result = CliRunner().invoke(make(), ["snapshot", "save", str(file), "-e", "http://a,http://b"])
+def save(file: Path | str, *options: str) -> Result:
+    result = CliRunner().invoke(make(), ["snapshot", "save", str(file), "-e", "http://a,http://b", *options])
     assert result.exception is None or isinstance(result.exception, SystemExit), result.exception
     return result
 
@@ -67,7 +68,7 @@ def test_new_backup_file_is_accessible_only_to_its_owner(members: Members, tmp_p
         assert save(tmp_path / "backup").exit_code == 0
     finally:
         os.umask(before)
-    assert (tmp_path / "backup").read_bytes() == STATE
+    assert (tmp_path / "backup").read_bytes() == intact_backup()
     assert mode(tmp_path / "backup") == 0o600
     assert members.asked == ["a", "b"]
 
@@ -77,7 +78,7 @@ def test_replaced_backup_file_keeps_its_mode(members: Members, tmp_path: Path) -
     path.write_bytes(b"old")
     path.chmod(0o640)
     assert save(path).exit_code == 0
-    assert (path.read_bytes(), mode(path)) == (STATE, 0o640)
+    assert (path.read_bytes(), mode(path)) == (intact_backup(), 0o640)
 
 
 @pytest.mark.parametrize("there", [True, False])
@@ -89,27 +90,27 @@ def test_link_stays_and_its_target_is_replaced(there: bool, members: Members, tm
     link.symlink_to("disk/backup")
     assert save(link).exit_code == 0
     assert os.readlink(link) == "disk/backup"
-    assert backup.read_bytes() == STATE
+    assert backup.read_bytes() == intact_backup()
 
 
 def damaged() -> Iterator[bytes]:
-    yield STATE[:-1] + b"?"
+    yield intact_backup()[:-1] + b"?"
 
 
 def broken() -> Iterator[bytes]:
-    yield STATE[:1000]
+    yield intact_backup()[:1000]
     raise httpx.RemoteProtocolError("peer closed connection")
 
 
 def interrupted() -> Iterator[bytes]:
-    yield STATE[:1000]
+    yield intact_backup()[:1000]
     raise KeyboardInterrupt
 
 
 def terminated() -> Iterator[bytes]:
-    yield STATE[:1000]
+    yield intact_backup()[:1000]
     os.kill(os.getpid(), signal.SIGTERM)
-    yield STATE[1000:]
+    yield intact_backup()[1000:]
 
 
 @pytest.mark.parametrize(
@@ -140,7 +141,7 @@ def test_previous_backup_survives_a_write_error(members: Members, tmp_path: Path
     path = tmp_path / "backup"
     path.write_bytes(b"old")
     soft, hard = resource.getrlimit(resource.RLIMIT_FSIZE)
-    resource.setrlimit(resource.RLIMIT_FSIZE, (len(STATE) // 2, hard))
+    resource.setrlimit(resource.RLIMIT_FSIZE, (len(intact_backup()) // 2, hard))
     try:
         result = save(path)
     finally:
@@ -151,10 +152,10 @@ def test_previous_backup_survives_a_write_error(members: Members, tmp_path: Path
     assert list(tmp_path.iterdir()) == [path]
 
 
-@pytest.mark.parametrize(("sent", "code"), [(STATE, 0), (STATE[:-1] + b"?", FAILED)])
-def test_backup_can_be_written_to_a_named_pipe(sent: bytes, code: int, members: Members, tmp_path: Path) -> None:
+@pytest.mark.parametrize(("extra", "code"), [(b"", 0), (b"?", FAILED)])
+def test_backup_can_be_written_to_a_named_pipe(extra: bytes, code: int, members: Members, tmp_path: Path) -> None:
     """What went into it cannot be taken back: the exit code says whether it is good."""
-    pipe = tmp_path / "pipe"
+    pipe, sent = tmp_path / "pipe", intact_backup() + extra
     os.mkfifo(pipe)
     got: list[bytes] = []
     with open(os.open(pipe, os.O_RDONLY | os.O_NONBLOCK), "rb") as end:
@@ -192,8 +193,9 @@ def test_stdout_contains_only_the_snapshot(
 ) -> None:
     result = save(name)
     assert result.exit_code == 0
-    assert capfdbinary.readouterr().out == STATE
-    assert "saved 500000 bytes" in result.stderr
+    assert capfdbinary.readouterr().out == intact_backup()
+    assert f"saved {len(intact_backup())} bytes" in result.stderr
+    assert "unchecked" not in result.stderr
 
 
 @pytest.mark.parametrize(
@@ -225,3 +227,43 @@ def test_backup_is_not_written_to_a_terminal(members: Members) -> None:
         os.close(controller)
         os.close(terminal)
     assert members.asked == []
+
+
+@pytest.fixture
+def pipe() -> Iterator[str]:
+    """Yields the name of a pipe whose content is read and discarded."""
+    reading, writing = os.pipe()
+    with open(reading, "rb") as end:
+        reader = threading.Thread(target=end.read)
+        reader.start()
+        yield f"/dev/fd/{writing}"
+        os.close(writing)
+        reader.join()
+
+
+def test_snapshot_that_a_restore_would_reject_replaces_nothing(members: Members, pipe: str, tmp_path: Path) -> None:
+    members.state, path = damaged_backup(), tmp_path / "backup"
+    path.write_bytes(b"old")
+    for target in (path, pipe):
+        result = save(target, "--scratch-dir", str(tmp_path))
+        assert (result.exit_code, "cannot be restored" in result.stderr) == (FAILED, True)
+    assert (list(tmp_path.iterdir()), path.read_bytes()) == ([path], b"old")
+
+
+def test_snapshot_in_a_newer_format_is_kept_as_unchecked(members: Members, tmp_path: Path) -> None:
+    members.state = newer_backup()
+    result = save(tmp_path / "backup")
+    assert (result.exit_code, (tmp_path / "backup").read_bytes()) == (0, members.state)
+    assert "unchecked: the state has format 9" in result.stderr
+
+
+def test_stream_without_scratch_space_is_complete_but_unchecked(members: Members, pipe: str, tmp_path: Path) -> None:
+    soft, hard = resource.getrlimit(resource.RLIMIT_FSIZE)
+    resource.setrlimit(resource.RLIMIT_FSIZE, (len(members.state) // 2, hard))
+    try:
+        result = save(pipe, "--scratch-dir", str(tmp_path))
+    finally:
+        resource.setrlimit(resource.RLIMIT_FSIZE, (soft, hard))
+    assert (result.exit_code, list(tmp_path.iterdir())) == (0, [])
+    assert f"saved {len(members.state)} bytes" in result.stderr
+    assert "unchecked: its temporary copy cannot be written" in result.stderr

@@ -21,9 +21,10 @@ from oarlock.machine import CannotRestore, Command, Result, Status, WrongState
 from oarlock.machine.auth import AuthChange, IssueToken, SwitchAuth, digest_of, encode_change
 from oarlock.machine.command import MEMBER
 from oarlock.machine.permissions import Permissions
-from oarlock.machine.restore import A_SECOND, LEAP, RestoredState, restore
+from oarlock.machine.restore import RestoredState, restore
 from oarlock.machine.verify import inspect, inspect_any
 from oarlock.raft.types import Configuration, Member
+from oarlock.revision_jump import EPOCH_SECONDS, MARGIN, PER_SECOND
 from oarlock.typed import TypedMachine
 from oarlock.typed.call_encoding import call_of, payload_of
 from oarlock.typed.restore import AnyMachine
@@ -94,7 +95,7 @@ def test_restore_keeps_all_keys_and_jumps_past_the_old_revisions(kv: Driver, ope
     before = inspect(path, KvMachine())
     found = restored(path)
     assert (found.keys, found.content_hash) == before.survey == (2, before.survey.content_hash)
-    assert found.revision == NOW * A_SECOND > 3 + LEAP
+    assert found.revision == (NOW - EPOCH_SECONDS) * PER_SECOND
     assert (found.content.placed.configuration, found.content.cluster_version) == (NEW, 2)
     assert not [other for other in path.parent.iterdir() if other.name.startswith("backup-")]
     new = continued(path, opened)
@@ -117,8 +118,8 @@ def test_restoring_a_backup_twice_never_reuses_a_revision(kv: Driver, opened: li
     new = continued(first, opened)
     for _ in range(100):
         last = new.command(encode_put(b"a", b"2")).revision
-    assert restored(second, NOW + 0.001).revision > last
-    assert restored(saved(new, "third"), 0.0).revision == last + LEAP, "by a clock that is wrong"
+    assert restored(second, NOW + 0.01).revision > last
+    assert restored(saved(new, "third"), 0.0).revision == last + MARGIN, "by a clock that is wrong"
     with pytest.raises(CannotRestore, match="clock"):
         restored(saved(kv), 2.0**40)
 
@@ -220,7 +221,7 @@ def test_restored_custom_state_machine_continues_after_the_revision_jump(tmp_pat
     new = Driver(path, TypedMachine(Shop))
     payload = payload_of(call_of(Shop, Shop.add), ("tea",), {})
     result = new.command(payload)
-    assert (result.revision, result.body) == (found.revision + 1, pack(int(NOW * A_SECOND) + 1))
+    assert (result.revision, result.body) == (found.revision + 1, pack(found.revision + 1))
     new.close()
 
 

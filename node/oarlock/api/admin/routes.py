@@ -99,7 +99,7 @@ def admin_app(node: Node, limits: Limits) -> FastAPI:
             cluster_id = await node.bootstrap(*wanted)
         else:
             asked = request.restore
-            source = RestoreSource(asked.digest, asked.prefix, asked.keep_tokens, asked.keep_revision)
+            source = RestoreSource(asked.digest, asked.prefix, asked.keep_tokens, asked.keep_revision, asked.jump)
             cluster_id, made = await node.restore(*wanted, source)
             restored = RestoredModel(revision=made.revision, keys=made.keys, content_hash=made.content_hash)
         return json_response(BootstrapResponse(cluster_id=cluster_id, node_id=node.node_id, restored=restored))
@@ -242,7 +242,7 @@ def admin_app(node: Node, limits: Limits) -> FastAPI:
         """Creates a new cluster from this member's data, with this member as its first voter. Use it after the old
         cluster has permanently lost its quorum. The member must be frozen, and `request_id` must match the latest
         freeze request."""
-        done = await node.recover_cluster(request.request_id, request.cluster_id, request.min_voters)
+        done = await node.recover_cluster(request.request_id, request.cluster_id, request.min_voters, request.jump)
         return json_response(RecoverResponse(**done._asdict()))
 
     @app.put(

@@ -71,6 +71,7 @@ def status_response(
         configuration=_configuration(status),
         state_hash=status.state_hash,
         revision=status.revision,
+        revision_options=True,
         peers={
             peer: PeerModel(
                 match_index=p.match_index,
@@ -235,6 +236,7 @@ def frozen_response(node_id: NodeId, cluster_id: str | None, frozen: FreezeResul
         configurations=[_placed(one, committed=one.index == held.committed_index) for one in held.configurations],
         failure=held.failure,
         outdated=held.outdated,
+        revision_options=True,
     )
 
 

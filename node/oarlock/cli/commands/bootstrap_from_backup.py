@@ -13,8 +13,10 @@ import httpx
 from oarlock.admin.client import AdminClient
 from oarlock.cli.backup_file import LARGE_BYTES, BackupFile
 from oarlock.cli.output import UNKNOWN, CommandError, print_note
+from oarlock.cli.revision_options import revision_notes
 from oarlock.client.diagnostics import call_error, check_port, connect_failed, no_response, problem_of
 from oarlock.errors import CallError
+from oarlock.revision_jump import DEFAULT_JUMP, RevisionJump, legacy_first_revision
 from oarlock.wire.admin_models import BootstrapResponse, RestoreModel, State, StatusResponse
 
 
@@ -27,6 +29,7 @@ def restore(
     prefix: str,
     keep_tokens: bool,
     keep_revision: bool,
+    jump: RevisionJump,
 ) -> BootstrapResponse:
     """Uploads the backup and bootstraps the member. `body` is the bootstrap request, without the backup's fields.
 
@@ -36,11 +39,19 @@ def restore(
     print_note(f"verified the backup: {found.survey.keys} keys{f' with the prefix {prefix!r}' if prefix else ''}")
     if keep_tokens and backup.etcd is not None:
         print_note("warning: --keep-tokens has no effect, because a snapshot in etcd's format contains no tokens")
+    sent = _supported_jump(admin, url, jump, found.head.revision)
     if backup.size > LARGE_BYTES:
         print_note(f"sending {backup.size} bytes to {url}, which verifies them again")
     _send(admin, url, backup)
-    model = RestoreModel(digest=backup.sha256, prefix=prefix, keep_tokens=keep_tokens, keep_revision=keep_revision)
-    wanted = model.model_dump(exclude=set() if keep_revision else {"keep_revision"})  # Release 0.2 rejects this field.
+    model = RestoreModel(
+        digest=backup.sha256,
+        prefix=prefix,
+        keep_tokens=keep_tokens,
+        keep_revision=keep_revision,
+        bump_revision=sent.bump or None,
+        min_revision=sent.minimum or None,
+    )
+    wanted = model.model_dump(exclude_defaults=True)  # Earlier releases reject the fields that they do not know.
     what = f"restore (--request-id {body['request_id']})"
     try:
         answer = admin.post(url, "/admin/bootstrap", {**body, "restore": wanted}, BootstrapResponse, what=what)
@@ -59,8 +70,16 @@ def restore(
             " then repeat the restore"
         )
         raise CommandError(text, UNKNOWN, reason="content_differs")
+    if jump.minimum and restored.revision <= jump.minimum:
+        text = (
+            f"{answer.node_id} started the cluster at revision {restored.revision}, which does not exceed the minimum"
+            f" revision {jump.minimum}. Upgrade the member, empty its data directory, and then repeat the restore"
+        )
+        raise CommandError(text, UNKNOWN, reason="member_outdated")
     keys = "1 key" if restored.keys == 1 else f"{restored.keys} keys"
     print_note(f"restored {keys} at revision {restored.revision}; the content hash matches the backup")
+    for note in () if keep_revision else revision_notes(restored.revision):
+        print_note(note)
     if backup.etcd is not None and not keep_revision:
         print_note(
             f"the revision jumped from {found.head.revision} to {restored.revision} and the history was discarded,"
@@ -74,6 +93,20 @@ def restore(
             " an administrator token"
         )
     return answer
+
+
+def _supported_jump(admin: AdminClient, url: str, jump: RevisionJump, revision: int) -> RevisionJump:
+    """Returns the options to send for a backup at `revision`. Raises CallError if the member cannot honor `jump`.
+
+    A member of release 0.3.0 or earlier accepts no options, but its fixed jump usually exceeds the minimum.
+    """
+    if jump == DEFAULT_JUMP or (status := admin.status(url)).revision_options:
+        return jump
+    if not jump.bump and legacy_first_revision(revision, time.time()) > jump.minimum:
+        return DEFAULT_JUMP
+    what = "a revision bump" if jump.bump else f"the minimum revision {jump.minimum}"
+    text = f"{url} runs version {status.version}, which does not support {what}: upgrade that member first"
+    raise CommandError(text, reason="member_outdated")
 
 
 def _missing_tokens_note(*, has_users: bool) -> str:

@@ -15,6 +15,8 @@ from oarlock.cli.connections import connect_admin, split_endpoints
 from oarlock.cli.inputs import argument_text
 from oarlock.cli.options import DEFAULT_PEERS, OutputOption, TokenFileOption
 from oarlock.cli.output import USAGE, CommandError, Output, print_change, print_note
+from oarlock.cli.revision_options import BumpRevisionOption, MinRevisionOption
+from oarlock.revision_jump import DEFAULT_JUMP, RevisionJump
 from oarlock.wire.admin_models import BootstrapResponse
 
 app = typer.Typer(help="Create a cluster, or recover from a loss of quorum.", no_args_is_help=True)
@@ -66,6 +68,8 @@ def bootstrap(
             " were stopped before the file was saved, and the old cluster is never used again.",
         ),
     ] = False,
+    bump_revision: BumpRevisionOption = None,
+    min_revision: MinRevisionOption = None,
     timeout: Annotated[
         float | None,
         typer.Option(
@@ -103,6 +107,10 @@ def bootstrap(
         raise CommandError("--prefix and --keep-tokens apply only to a restore: name the backup with --from", USAGE)
     if backup is None and keep_revision:
         raise CommandError("--keep-revision applies only to a restore: name the backup with --from", USAGE)
+    jump = RevisionJump(bump_revision or 0, min_revision or 0)
+    if jump != DEFAULT_JUMP and (backup is None or keep_revision):
+        why = "--bump-revision and --min-revision require --from, and cannot be combined with --keep-revision"
+        raise CommandError(why, USAGE)
     admin = connect_admin([url], token_file, timeout or (30.0 if backup is None else 3600.0))
     body = {"request_id": request, "cluster_id": cluster_id, "min_voters": min_voters}
     if backup is None:
@@ -112,7 +120,7 @@ def bootstrap(
     else:
         with open_backup(backup, prefix) as source:
             answer = restore(
-                admin, url, source, body, prefix=prefix, keep_tokens=keep_tokens, keep_revision=keep_revision
+                admin, url, source, body, prefix=prefix, keep_tokens=keep_tokens, keep_revision=keep_revision, jump=jump
             )
     print_note(f"{answer.node_id} is the first voter of cluster {answer.cluster_id}")
     if min_voters > 1:

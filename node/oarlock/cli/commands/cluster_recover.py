@@ -20,9 +20,11 @@ from oarlock.cli.connections import connect_admin
 from oarlock.cli.inputs import stdin_is_terminal
 from oarlock.cli.options import DEFAULT_PEERS, OutputOption, TokenFileOption
 from oarlock.cli.output import FAILED, UNKNOWN, USAGE, CommandError, Output, print_change, print_note
+from oarlock.cli.revision_options import BumpRevisionOption, MinRevisionOption
 from oarlock.cli.safe_text import table
 from oarlock.client.diagnostics import connect_failed, foreign_server, no_response, problem_of
 from oarlock.errors import CallError
+from oarlock.revision_jump import DEFAULT_JUMP, RevisionJump
 from oarlock.wire.admin_models import MemberModel, RecoverResponse, State, StatusResponse
 from oarlock.wire.recovery_decision import RecoveryDecision, clusters_of, in_force, members_of
 from oarlock.wire.recovery_steps import (
@@ -82,6 +84,8 @@ def recover_cluster(
             " created the new cluster.",
         ),
     ] = False,
+    bump_revision: BumpRevisionOption = None,
+    min_revision: MinRevisionOption = None,
     timeout: Annotated[float, typer.Option(help="Maximum time to wait, in seconds.", min=1.0)] = 300.0,
     output: OutputOption = Output.TEXT,
 ) -> None:
@@ -103,6 +107,9 @@ def recover_cluster(
 
       oarlock cluster recover --cancel --token-file token
     """
+    jump = RevisionJump(bump_revision or 0, min_revision or 0)
+    if cancelling and jump != DEFAULT_JUMP:
+        raise CommandError("--bump-revision and --min-revision cannot be combined with --cancel", USAGE)
     admin = connect_admin(peer, token_file, timeout)
     found = drive(admin, survey(admin.urls))
     lost, successor = _clusters(found)
@@ -119,7 +126,8 @@ def recover_cluster(
                 raise CommandError(missing, reason="not_fenced")
             if not yes and not stdin_is_terminal():
                 raise CommandError("stdin is not a terminal, so the recovery cannot be confirmed: add --yes", USAGE)
-            done = _recover(admin, lost, gone, start_over=start_over, ask=not yes)
+            known = max(one.revision for one in found.values() if isinstance(one, StatusResponse))
+            done = _recover(admin, lost, gone, jump, known, start_over=start_over, ask=not yes)
             successor, quarantine = done.cluster_id, done.quarantine
         elif any(isinstance(one, StatusResponse) and one.recovered_from for one in found.values()):
             successor = lost  # An earlier run of this command recovered the cluster, but may not have finished.
@@ -129,6 +137,10 @@ def recover_cluster(
                 " members"
             )
             raise CommandError(why, reason="has_quorum")
+    if jump != DEFAULT_JUMP and not quarantine:
+        print_note(
+            "warning: the cluster was already recovered, so --bump-revision and --min-revision have no effect now"
+        )
     with after_change(f"the cluster was recovered as {successor}: run the same command again to continue"):
         voters = _grow_back(admin, lost, successor)
     print_change(successor, {"cluster_id": successor, "quarantine": quarantine, "voters": voters}, output)
@@ -154,7 +166,7 @@ def drive(admin: AdminClient, steps: RecoverySteps[T]) -> T:
 
 def _call(admin: AdminClient, call: AdminCall) -> AdminReply:
     changes = call.body is not None
-    body = call.body.model_dump() if call.body is not None else None
+    body = call.body.model_dump(exclude_none=True) if call.body is not None else None
     try:
         response = admin.client.request(
             "POST" if changes else "GET", call.url + call.path, json=body, timeout=admin.seconds if changes else 10.0
@@ -244,7 +256,16 @@ def _cancel(
     print_change("", {"cluster_id": lost}, output)
 
 
-def _recover(admin: AdminClient, lost: str, gone: Collection[str], *, start_over: bool, ask: bool) -> RecoverResponse:
+def _recover(
+    admin: AdminClient,
+    lost: str,
+    gone: Collection[str],
+    jump: RevisionJump = DEFAULT_JUMP,
+    known_revision: int = 0,
+    *,
+    start_over: bool,
+    ask: bool,
+) -> RecoverResponse:
     request_id = str(uuid.uuid4())
     everybody = drive(admin, freeze(request_id, lost, admin.urls))
     if not everybody.frozen:
@@ -256,10 +277,12 @@ def _recover(admin: AdminClient, lost: str, gone: Collection[str], *, start_over
         why = f"{_obstacle(everybody, judgement)}. {cancelling}"
         raise CommandError(why, reason="not_fenced", problem={"retryable": bool(judgement.contested)})
     assert judgement.survivor is not None, "a recovery that may proceed has a survivor"
+    if not jump.minimum:
+        print_note("if this data predates an earlier restore or recovery of the cluster, give --min-revision")
     question = f"Recover the cluster from {judgement.survivor.node_id}? This cannot be undone"
     if ask and not typer.confirm(question, err=True):
         raise CommandError(f"nothing was recovered. {cancelling}", reason="declined")
-    done = drive(admin, recover(request_id, lost, everybody))
+    done = drive(admin, recover(request_id, lost, everybody, jump=jump, known_revision=known_revision))
     if isinstance(done, AdminFailure):
         code = FAILED if done.code else UNKNOWN
         raise CommandError(f"{judgement.survivor.node_id}: {done.why}. Run the same command again to continue", code)

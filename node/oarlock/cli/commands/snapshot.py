@@ -8,16 +8,16 @@ import json
 from collections.abc import Callable
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import Annotated, BinaryIO
+from typing import Annotated
 
 import httpx
 import typer
 
 from oarlock.cli.backup_file import open_backup
+from oarlock.cli.checked_download import CheckedDownload, checked_download
 from oarlock.cli.command_base import OutputCommand
 from oarlock.cli.commands.snapshot_export import export
 from oarlock.cli.connections import connect, connect_admin
-from oarlock.cli.download_target import open_target
 from oarlock.cli.inputs import argument_text
 from oarlock.cli.options import DEFAULT_ENDPOINTS, TOKEN_FILE_VARIABLES, ClientTokenOption, EndpointOption, OutputOption
 from oarlock.cli.output import USAGE, CommandError, Output, print_note, print_result
@@ -63,12 +63,22 @@ def save(
     last: Annotated[
         bool, typer.Option("--last", help="Save the member's most recent snapshot instead of taking a new one.")
     ] = False,
+    scratch_dir: Annotated[
+        Path | None,
+        typer.Option(
+            help="Directory for the temporary copy that is needed to verify a backup that goes to stdout or a pipe.",
+            exists=True,
+            file_okay=False,
+            show_default="TMPDIR",
+        ),
+    ] = None,
     output: OutputOption = Output.TEXT,
 ) -> None:
     """Save a snapshot of all keys to a file, and verify it.
 
-    An existing file is replaced only after the whole snapshot has been received and verified. A new file is readable
-    only by its owner.
+    The command runs the checks of a restore. If the snapshot is incomplete or damaged, the command fails, and an
+    existing file is not replaced. If the checks cannot run, for lack of space or because the snapshot has a newer
+    format, the backup is saved with a warning that it is unchecked. A new file is readable only by its owner.
 
     Examples:
 
@@ -86,18 +96,20 @@ def save(
         if token_file is None:
             raise CommandError("--peer requires the cluster token: give its file with --token-file", USAGE)
         admin = connect_admin(peer, token_file, TAKING_SECONDS)
-        with admin.client as http, open_target(file) as out:
+        with admin.client as http, checked_download(file, scratch_dir) as out:
             http.timeout = httpx.Timeout(TAKING_SECONDS, connect=CONNECT_SECONDS)
             path = "/admin/snapshot" + ("?fresh=false" if last else "")
             size, index = _fetch(http, admin.urls, path, out, admin.check)
     else:
         if _is_on_command_line(context, "token_file"):
             raise CommandError("--token-file applies only to a peer URL: give that URL with --peer", USAGE)
-        with connect(endpoint, client_token) as client, open_target(file) as out:
+        with connect(endpoint, client_token) as client, checked_download(file, scratch_dir) as out:
             urls, path = client.ordered_urls(), "/v1/snapshot" + ("" if last else "?fresh=true")
             with client.connection(TAKING_SECONDS) as http:
                 size, index = _fetch(http, urls, path, out, _check_client_port)
     print_note(f"saved {size} bytes to {file} (the state at log index {index})")
+    if out.result.verdict == "unchecked":
+        print_note(f"warning: the backup is unchecked: {out.result.why}. Check it with `oarlock snapshot inspect`")
 
 
 @app.command("inspect", cls=OutputCommand)
@@ -176,7 +188,7 @@ def _check_client_port(url: str, response: httpx.Response) -> None:
 
 
 def _fetch(
-    client: httpx.Client, urls: list[str], path: str, out: BinaryIO, check: Callable[[str, httpx.Response], None]
+    client: httpx.Client, urls: list[str], path: str, out: CheckedDownload, check: Callable[[str, httpx.Response], None]
 ) -> tuple[int, str]:
     """Downloads a snapshot to `out` from the first member that serves it. Returns the size and the log index.
 
@@ -205,7 +217,7 @@ def _fetch(
     raise AssertionError("the attempt with the last URL always returns or raises")
 
 
-def _receive(response: httpx.Response, out: BinaryIO) -> int:
+def _receive(response: httpx.Response, out: CheckedDownload) -> int:
     """Writes the response body to `out` and returns its size. Raises CommandError if it is incomplete or damaged."""
     digest = hashlib.sha256()
     size = 0

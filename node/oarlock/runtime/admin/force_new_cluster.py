@@ -19,6 +19,7 @@ from oarlock.machine.interface import StateMachine
 from oarlock.machine.restore import restore
 from oarlock.raft.configurations import NOTHING_PLACED
 from oarlock.raft.types import NOBODY, Configuration, HardState, Member, NodeId, SnapshotMeta
+from oarlock.revision_jump import DEFAULT_JUMP, RevisionJump
 from oarlock.runtime.admin.reset import Lifecycle, restart_participating, stop_participating
 from oarlock.runtime.errors import OUTDATED, RequestError, disabled_by, disk_error, stopping
 from oarlock.runtime.injected_dependencies import Host
@@ -41,7 +42,7 @@ class NewCluster(NamedTuple):
 
 
 async def recover_cluster(
-    node: NodeState, life: Lifecycle, request_id: str, cluster_id: str, min_voters: int
+    node: NodeState, life: Lifecycle, request_id: str, cluster_id: str, min_voters: int, jump: RevisionJump
 ) -> NewCluster:
     """Creates a new cluster from this member's data. Repeating a request returns the same result.
 
@@ -78,7 +79,7 @@ async def recover_cluster(
         configuration = Configuration(voters=(me,), min_voters=min_voters if min_voters > 1 else 0)
         await stop_participating(node, life)
         try:
-            access_at = await _prepared(node, configuration)
+            access_at = await _prepared(node, configuration, jump)
         except BaseException:
             with contextlib.suppress(OSError):  # If this fails, the cleanup happens at the next attempt or restart.
                 await asyncio.to_thread(node.directory.discard_successor)
@@ -92,10 +93,12 @@ async def recover_cluster(
         return NewCluster(effective, me.id, done.quarantine)
 
 
-async def _prepared(node: NodeState, configuration: Configuration) -> int:
+async def _prepared(node: NodeState, configuration: Configuration, jump: RevisionJump) -> int:
     """Runs `prepare` in a thread, and converts its errors to RequestError."""
     try:
-        return await asyncio.to_thread(prepare, node.directory, node.machine, configuration, node.settings, node.host)
+        return await asyncio.to_thread(
+            prepare, node.directory, node.machine, configuration, node.settings, node.host, jump
+        )
     except CannotRestore as e:
         raise RequestError("cannot_recover", str(e), retryable=False) from e
     except (WrongState, Corrupt, *OUTDATED) as e:
@@ -128,7 +131,12 @@ async def _succeed(
 
 
 def prepare(
-    directory: DataDirectory, machine: StateMachine, configuration: Configuration, settings: NodeSettings, host: Host
+    directory: DataDirectory,
+    machine: StateMachine,
+    configuration: Configuration,
+    settings: NodeSettings,
+    host: Host,
+    jump: RevisionJump = DEFAULT_JUMP,
 ) -> int:
     """Durably writes the first snapshot and the log of a new cluster to `directory.successor`. This function blocks.
 
@@ -150,7 +158,7 @@ def prepare(
         _apply_all(environment, opened)
     finally:
         environment.close()
-    done = restore(path, machine, configuration, wall_seconds=host.wall_ms() / 1000, keep_tokens=True)
+    done = restore(path, machine, configuration, wall_seconds=host.wall_ms() / 1000, keep_tokens=True, jump=jump)
     applied, placed, version = done.content
     digest, size = digest_file(path, files)
     meta = SnapshotMeta(applied.index, applied.term, applied.time_ms, placed, version, size, digest)

@@ -17,6 +17,7 @@ from oarlock.event_logging import log
 from oarlock.machine.errors import CannotApply, CannotRestore, StateOutOfSpace, WrongState
 from oarlock.machine.restore import RestoredState
 from oarlock.raft.types import Configuration, Member
+from oarlock.revision_jump import DEFAULT_JUMP, RevisionJump
 from oarlock.runtime.admin.reset import Lifecycle
 from oarlock.runtime.errors import RequestError, disk_error, overloaded, stopping
 from oarlock.runtime.node_state import NodeState
@@ -35,6 +36,7 @@ class RestoreSource(NamedTuple):
     prefix: str = ""
     keep_tokens: bool = False
     keep_revision: bool = False
+    jump: RevisionJump = DEFAULT_JUMP
 
 
 async def receive_backup(node: NodeState, digest: str, size_bytes: int, parts: AsyncIterator[bytes]) -> None:
@@ -117,7 +119,8 @@ async def restore_cluster(
         if plan is None or done is None or identity.cluster_id is None:
             _check_idle(node)
             raise RequestError("not_idle", "another request changed this member during the restore", retryable=False)
-        if (plan.request_id, plan.cluster_id, *done.backup, done.keep_revision) != (request_id, cluster_id, *backup):
+        recorded = (plan.request_id, plan.cluster_id, *done.backup, done.keep_revision, done.jump)
+        if recorded != (request_id, cluster_id, *backup):
             why = "this member was bootstrapped by another request"
             raise RequestError("already_bootstrapped", why, retryable=False)
         while not plan.done and node.directory.identity.bootstrap == plan:
@@ -142,7 +145,7 @@ async def _bootstrap(
     me = Member(identity.node_id, settings.peer_url, settings.client_url)
     configuration = Configuration(voters=(me,), min_voters=min_voters if min_voters > 1 else 0)
     made = await _prepare(node, configuration, backup)
-    record = RestoreRecord(backup[:3], made.revision, made.keys, made.content_hash, backup.keep_revision)
+    record = RestoreRecord(backup[:3], made.revision, made.keys, made.content_hash, backup.keep_revision, backup.jump)
     changes = {
         "cluster_id": f"{cluster_id}+{node.host.token()}",
         "bootstrap": BootstrapRecord(request_id, cluster_id, min_voters, restored=record),
@@ -184,6 +187,7 @@ async def _prepare(node: NodeState, configuration: Configuration, backup: Restor
             keep_tokens=backup.keep_tokens,
             prefix=backup.prefix.encode(),
             keep_revision=backup.keep_revision,
+            jump=backup.jump,
         )
 
     try:

@@ -16,6 +16,7 @@ from __future__ import annotations
 from oarlock.machine.interface import StateMachine
 from oarlock.machine.restore import RestoredState, restore
 from oarlock.raft.types import Configuration, SnapshotMeta
+from oarlock.revision_jump import DEFAULT_JUMP, RevisionJump
 from oarlock.storage.directory import DataDirectory
 from oarlock.storage.errors import Corrupt, NewerFormat
 from oarlock.storage.filesystem import read_file, remove_tree, write_file
@@ -54,6 +55,7 @@ def prepare(
     keep_tokens: bool,
     prefix: bytes,
     keep_revision: bool = False,
+    jump: RevisionJump = DEFAULT_JUMP,
 ) -> RestoredState:
     """Durably converts the uploaded backup into the initial state of a new cluster.
 
@@ -69,6 +71,7 @@ def prepare(
         keep_tokens=keep_tokens,
         prefix=prefix,
         keep_revision=keep_revision,
+        jump=jump,
     )
     digest, size = digest_file(path, files)
     place, content = restored.content.applied, restored.content

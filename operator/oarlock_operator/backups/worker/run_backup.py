@@ -1,7 +1,7 @@
-"""Takes one backup: it copies a member's snapshot to the store, and reads it back to verify it.
+"""Takes one backup: it copies a member's snapshot to the store, and verifies that it can be restored.
 
 * The snapshot includes every write that was already committed when the Job contacted the leader. If possible, the
-  snapshot comes from a follower.
+  snapshot comes from a follower. If a member's snapshot cannot be restored, the next member is tried.
 * The snapshot is written and verified before the manifest is written. If an attempt is killed, it therefore leaves no
   manifest, and its directory does not count as a backup. The next attempt deletes the leftover files if the credentials
   permit that.
@@ -14,7 +14,7 @@ from __future__ import annotations
 import asyncio
 import base64
 import hashlib
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from datetime import datetime
@@ -28,6 +28,7 @@ from ...state.observed import Endpoint
 from ..job_protocol import MANIFEST, BackupManifest, JobOrder
 from .stored_backups import AttemptFailed, check_owner, manifest, own_files, snapshot_name
 from .stores import BackupStore, ChecksumsRejected, ObjectExists, StoreError
+from .verification import NOT_RESTORABLE, read_back, verify
 
 __all__ = ["AttemptFailed", "Source", "choose", "take"]
 
@@ -55,12 +56,48 @@ async def take(
     """Takes the backup and returns its manifest. Raises AttemptFailed, MemberError or StoreError."""
     if (there := await _stored(order, store)) is not None:
         return there
+    damaged: dict[str, AttemptFailed] = {}
+    while True:
+        await _delete_leftovers(order, store)
+        source = await choose(members, endpoints, avoid=damaged)
+        if source.status.node_id in damaged:
+            raise damaged[source.status.node_id]
+        try:
+            taken = await _take_from(order, source, members, store, now, progress)
+            break
+        except AttemptFailed as error:
+            if error.reason != NOT_RESTORABLE:
+                raise
+            log.warning("backup_source_damaged", why=str(error))
+            damaged[source.status.node_id] = error
+    taken = taken.model_copy(update={"damaged_sources": tuple(damaged)})
+    _agree(await _leader(members, endpoints))  # The members may have diverged during the copy.
+    with suppress(ObjectExists):  # Another Pod of this Job may still be running, and may have written the manifest.
+        await store.create(MANIFEST, taken.model_dump_json(indent=1).encode())
+    if await manifest(store) == taken and await store.size(taken.file) == taken.size_bytes:
+        return taken
+    if (there := await _stored(order, store)) is None:
+        raise AttemptFailed("NotVerified", f"{store.location} does not contain the backup that was just written")
+    return there
+
+
+async def _delete_leftovers(order: JobOrder, store: BackupStore) -> None:
     for name in await own_files(order, store):
         try:
             await store.delete(name)
         except StoreError as error:  # The credentials may not permit deletes. The new snapshot has a different name.
             log.warning("backup_leftover_kept", why=str(error))
-    source = await choose(members, endpoints)
+
+
+async def _take_from(
+    order: JobOrder,
+    source: Source,
+    members: MemberClient,
+    store: BackupStore,
+    now: Callable[[], datetime],
+    progress: Callable[[int, int], None],
+) -> BackupManifest:
+    """Stores and verifies the snapshot of one member."""
     if order.cluster_id not in ("", source.status.cluster_id):
         why = (
             f"the backup was started for the cluster ID {order.cluster_id}, but the members report the cluster ID "
@@ -72,19 +109,14 @@ async def take(
     except ChecksumsRejected as error:
         log.warning("backup_checksums_rejected", why=str(error))
         taken = await _copy(order, source, members, store, now, progress)
-    await _verify(store, taken)
-    _agree(await _leader(members, endpoints))  # The members may have diverged during the copy.
-    with suppress(ObjectExists):  # Another Pod of this Job may still be running, and may have written the manifest.
-        await store.create(MANIFEST, taken.model_dump_json(indent=1).encode())
-    if await manifest(store) == taken and await store.size(taken.file) == taken.size_bytes:
-        return taken
-    if (there := await _stored(order, store)) is None:
-        raise AttemptFailed("NotVerified", f"{store.location} does not contain the backup that was just written")
-    return there
+    return taken.model_copy(update={"unchecked": await verify(store, taken)})
 
 
-async def choose(members: MemberClient, endpoints: Sequence[Endpoint]) -> Source:
-    """Returns a member that has applied every entry committed so far. Raises AttemptFailed or MemberError."""
+async def choose(members: MemberClient, endpoints: Sequence[Endpoint], avoid: Collection[str] = ()) -> Source:
+    """Returns a member that has applied every entry committed so far. Raises AttemptFailed or MemberError.
+
+    The member is a follower whose node ID is not in `avoid`, or else the leader.
+    """
     answers = await _ask(members, endpoints)
     leader, status = _leading(answers)
     _agree(status)
@@ -95,7 +127,7 @@ async def choose(members: MemberClient, endpoints: Sequence[Endpoint]) -> Source
         if one.state is State.PARTICIPATING and one.cluster_id == status.cluster_id and one.node_id != status.node_id
     ]
     for endpoint, one in sorted(fit, key=lambda pair: -pair[1].applied_index):
-        if await _reaches(members, endpoint, barrier.index):
+        if one.node_id not in avoid and await _reaches(members, endpoint, barrier.index):
             return Source(endpoint, one, barrier.index)
     return Source(leader, status, barrier.index)
 
@@ -172,7 +204,7 @@ async def _stored(order: JobOrder, store: BackupStore) -> BackupManifest | None:
         if earlier and order.owner is None:
             raise AttemptFailed("Exists", f"{store.location} already contains a different backup: {taken.backup}")
         try:
-            await _verify(store, taken)
+            await read_back(store, taken)
         except AttemptFailed:
             if earlier:  # The cluster's data may have changed, so the backup is not taken again.
                 raise
@@ -181,17 +213,6 @@ async def _stored(order: JobOrder, store: BackupStore) -> BackupManifest | None:
     if await store.size(MANIFEST) is not None:
         await store.delete(MANIFEST)
     return None
-
-
-async def _verify(store: BackupStore, taken: BackupManifest) -> None:
-    """Reads the snapshot back and checks its size and checksum. Raises AttemptFailed or StoreError."""
-    if await store.size(taken.file) != taken.size_bytes:
-        raise AttemptFailed("NotVerified", f"{store.location}/{taken.file} is missing or has the wrong size")
-    digest = hashlib.sha256()
-    async for part in store.read(taken.file, taken.size_bytes):
-        digest.update(part)
-    if digest.hexdigest() != taken.sha256:
-        raise AttemptFailed("NotVerified", f"{store.location}/{taken.file} does not match the data that was written")
 
 
 async def _ask(members: MemberClient, endpoints: Sequence[Endpoint]) -> list[tuple[Endpoint, StatusResponse]]:

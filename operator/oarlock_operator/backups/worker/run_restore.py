@@ -58,6 +58,9 @@ async def restore(
         command += ["--prefix", beginning.key_prefix] if beginning.key_prefix else []
         command += ["--keep-tokens"] if beginning.keep_tokens else []
         command += ["--keep-revision"] if beginning.keep_revision else []
+        command += ["--bump-revision", beginning.bump_revision] if beginning.bump_revision else []
+        minimum = max(beginning.min_revision, 0 if beginning.keep_revision else order.known_revision)
+        command += ["--min-revision", minimum] if minimum else []
         trusted = {"OARLOCK_CA_FILE": f"{secrets}/ca.crt"} if seed.host else {}
         process = await asyncio.create_subprocess_exec(
             *map(str, command),
@@ -114,7 +117,8 @@ async def _download(store: BackupStore, name: str, expected_bytes: int, target: 
                 size += len(part)
     except OSError as error:
         raise StoreError(
-            f"the backup cannot be written to the temporary directory of the Job's Pod: {error.strerror}"
+            f"the backup cannot be written to the temporary directory of the Job's Pod: {error.strerror}; "
+            "provide more space with spec.job.scratch"
         ) from error
     return size, digest.hexdigest()
 

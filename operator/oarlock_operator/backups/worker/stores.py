@@ -163,6 +163,9 @@ class Folder:
         unreadable = [one.filename for one in errors if not isinstance(one, FileNotFoundError)]
         return found + [(os.path.relpath(path, self._path), None) for path in unreadable]
 
+    def path_of(self, name: str) -> Path:
+        return self._path / name
+
     def below(self, directory: str) -> Folder:
         return Folder(self._path / directory, f"{self.location.rstrip('/')}/{directory}")
 

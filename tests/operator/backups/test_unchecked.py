@@ -1,0 +1,52 @@
+"""An unchecked backup is kept and reported, but nothing is deleted because of it."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime, timedelta
+from itertools import product
+
+from tests.operator.backups.test_backups import PLACE, live
+from tests.operator.backups.test_final_backup import CLAIM, CLUSTER, last, settled, whole
+from tests.operator.fake.backups import Land
+
+from oarlock_operator import names
+from oarlock_operator.api.backup import BackupRetention
+from oarlock_operator.backups.schedules import ScheduledBackup, expired
+
+
+def test_unchecked_backups_never_change_which_verified_backups_expire() -> None:
+    now = datetime(2026, 1, 1, tzinfo=UTC)
+    for kinds, keep, age in product(product((True, False), repeat=5), (None, 1, 2), (None, 5000)):
+        retention = BackupRetention(keep_last=keep, max_age_seconds=age)
+        made = [
+            ScheduledBackup(str(hours), now - timedelta(hours=hours), verified=kind, unchecked=not kind)
+            for hours, kind in enumerate(kinds)
+        ]
+        gone = expired(made, retention, now)
+        assert [one for one in gone if one.verified] == expired([one for one in made if one.verified], retention, now)
+        assert made[0] not in gone
+        assert sum(one.unchecked for one in made if one not in gone) <= (keep or 5)
+
+
+async def test_schedule_keeps_its_verified_backup_while_new_backups_are_unchecked() -> None:
+    land = Land()
+    land.add_cluster()
+    spec = {"cluster": {"name": "demo"}, "destination": PLACE, "schedule": "@hourly", "retention": {"keepLast": 1}}
+    land.put(names.SCHEDULE_KIND, "hourly", spec)
+    await live(land, 90)
+    land.unchecked = "there is no space"
+    await live(land, 180)
+    reasons = [land.condition(one["metadata"]["name"])["reason"] for one in land.of(names.BACKUP_KIND)]
+    assert reasons == ["Verified", "Unchecked"]
+    (ready,) = land.objects[names.SCHEDULE_KIND, "hourly"]["status"]["conditions"]
+    assert (ready["reason"], land.unchecked in ready["message"]) == ("BackupUnchecked", True)
+
+
+async def test_volumes_outlive_an_unchecked_final_backup() -> None:
+    land = Land()
+    land.unchecked = "there is no space"
+    settled(land, when_deleted="Delete")
+    await live(land, 3)
+    land.remove(CLUSTER)
+    await live(land, 30)
+    assert (CLUSTER in land.objects, CLAIM in land.objects, whole(land), len(last(land))) == (False, True, True, 1)

@@ -1,0 +1,98 @@
+"""After any history of large and small values, a backup is verified and restores to the same content.
+
+The commands of a batch share one LMDB transaction, as they do on a follower. kv/test_restored_store.py covers leases,
+locks and compaction.
+"""
+
+from __future__ import annotations
+
+import struct
+import tempfile
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+from hypothesis import example, given, settings
+from hypothesis import strategies as st
+from tests.support.backup_files import intact_backup
+from tests.support.replaying_member import ReplayingMember
+from tests.support.state_machine_driver import Driver
+
+from oarlock import Machine, Table, command
+from oarlock.cli.backup_check import CheckResult, check_backup
+from oarlock.kv import KvMachine, encode_delete, encode_put, list_page
+from oarlock.machine.restore import restore
+from oarlock.raft.types import Configuration
+from oarlock.typed import TypedMachine
+from oarlock.typed.call_encoding import call_of, payload_of
+
+History = list[list[tuple[str, int]]]  # batches of a name and the size of its new value; the size 0 deletes it
+sizes = st.sampled_from([0, 4, 2000, 4072, 4073, 10_000, 70_000]) | st.integers(0, 20_000)
+batches = st.lists(st.tuples(st.sampled_from("abc"), sizes), min_size=1, max_size=8)
+histories = st.lists(batches, min_size=1, max_size=5)
+seeded = settings(max_examples=40, derandomize=True, deadline=None)
+
+
+class Notes(Machine):
+    notes: Table[str, str]
+
+    @command
+    def write(self, name: str, size: int) -> None:
+        if size:
+            self.notes[name] = name[0] * size
+        elif name in self.notes:
+            del self.notes[name]
+
+
+def content_after(history: History) -> dict[str, str]:
+    last = {name: size for batch in history for name, size in batch}
+    return {name: name[0] * size for name, size in last.items() if size}
+
+
+def restored_copy(driver: Driver) -> Driver:
+    path = driver.path.with_name(driver.path.name + ".backup")
+    driver.environment.copy_to(path)
+    assert check_backup(path) == CheckResult("verified")
+    restore(path, driver.machine, Configuration(), wall_seconds=1.8e9)
+    return Driver(path, driver.machine)
+
+
+@seeded
+@given(histories)
+@example([[(str(row), size) for row in range(210) for size in (20_000, 4)]])  # The verifier stops at 200 findings.
+def test_backup_of_a_custom_machine_restores_the_same_rows(history: History) -> None:
+    def apply(driver: Driver) -> None:
+        for batch in history:
+            driver.commands(*(payload_of(call_of(Notes, Notes.write), write, {}) for write in batch))
+
+    with ReplayingMember(Notes) as member:
+        apply(member.driver)
+        with closing(restored_copy(member.driver)) as new:
+            with new.environment.reader() as trees:
+                assert dict(TypedMachine(Notes).view(trees, new.time_ms).notes) == content_after(history)
+            apply(new)
+            restored_copy(new).close()
+        assert check_backup(new.path) == CheckResult("verified"), "a quorum recovery checks a file with free pages"
+
+
+@seeded
+@given(histories)
+def test_backup_of_the_store_restores_the_same_values(history: History) -> None:
+    with tempfile.TemporaryDirectory() as directory, closing(Driver(Path(directory, "state"), KvMachine())) as driver:
+        for batch in history:
+            writes = [(name.encode(), size) for name, size in batch]
+            driver.commands(*(encode_put(key, key * size) if size else encode_delete(key) for key, size in writes))
+        with closing(restored_copy(driver)) as new, new.environment.reader() as trees:
+            assert {item.key.decode(): item.value.decode() for item in list_page(trees).items} == content_after(history)
+
+
+@pytest.mark.parametrize("change", [-1, 1, 1 << 60])
+def test_extent_with_a_wrong_number_of_pages_is_still_damage(tmp_path: Path, change: int) -> None:
+    data = bytearray(intact_backup())
+    (page_bytes,) = struct.unpack_from("=I", data, 48)
+    first = data.index(b"balance=") // page_bytes
+    (pages,) = struct.unpack_from("=I", data, first * page_bytes + 20)
+    (at,) = [at for at in range(0, len(data) - 22, 2) if struct.unpack_from("=Q8xQ", data, at) == (first, pages)]
+    struct.pack_into("=Q", data, at + 16, pages + change)
+    (tmp_path / "backup").write_bytes(data)
+    assert check_backup(tmp_path / "backup").verdict == "damaged"
