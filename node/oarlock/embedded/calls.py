@@ -157,7 +157,7 @@ class Calls:
             if command.until - timer.now() <= self._life.timeout:  # The wait is no longer than any other call may take.
                 return await _sleep(woken, deadline)
             try:
-                with self._life.until_draining(lambda: woken.done() or woken.set_result(None)):
+                with self._life.until_draining(lambda: None if woken.done() else woken.set_result(None)):
                     return await _sleep(woken, deadline)
             except Error as error:
                 raise command.final(error) from None
