@@ -36,6 +36,7 @@ _RWF_DSYNC: int = getattr(os, "RWF_DSYNC", 0)
 
 _ZEROS_BYTES = 1 << 20
 _SYNC_FILE_RANGE_WRITE = 2
+_FALLOC_FL_KEEP_SIZE = 1
 _PR_SET_CHILD_SUBREAPER = 36
 
 
@@ -140,6 +141,20 @@ def start_writeback(handle: int, length: int, offset: int) -> None:
 
 
 # -- Files ------------------------------------------------------------------------------------------------------------
+
+
+def allocate_ahead(handle: int, length: int) -> None:
+    """Tries to allocate `length` bytes of disk space beyond the end of a file, without changing its size or contents.
+
+    Another thread may write to the file at the same time. This is a hint, so a failure to allocate is ignored.
+    """
+    status = os.fstat(handle)
+    if length and status.st_blocks * 512 < status.st_size + length:
+        fallocate = _libc_function("fallocate64") or _libc_function("fallocate")  # musl has only the second name.
+        if fallocate is not None:
+            import ctypes
+
+            fallocate(handle, _FALLOC_FL_KEEP_SIZE, ctypes.c_int64(status.st_size), ctypes.c_int64(length))
 
 
 def allocate(handle: int, length: int) -> None:

@@ -21,6 +21,7 @@ from oarlock.runtime.errors import RequestError
 from oarlock.runtime.node_state import DiskUsage, NodeState, ReportedProblems
 from oarlock.runtime.replica.state_hash_comparison import DivergenceFinding
 from oarlock.runtime.snapshots.snapshotter import LogBytes
+from oarlock.runtime.space_reserve import reserve_space
 from oarlock.runtime.status import why_version_waits
 from oarlock.storage.wal import Wal
 
@@ -131,7 +132,9 @@ async def _keep_space(node: NodeState, driver: Driver) -> None:
     if driver.applying_blocked or driver.maintenance_blocked:
         await asyncio.to_thread(node.directory.ballast.release)
     elif not driver.replica.reports.low_on_space or _can_spare_ballast(driver, node.disk.free_bytes):
-        await asyncio.to_thread(node.directory.ballast.reserve, node.settings.ballast_bytes)
+        await asyncio.to_thread(
+            reserve_space, node.directory.ballast, driver.environment.path, node.settings.ballast_bytes
+        )
 
 
 def _can_spare_ballast(driver: Driver, free_bytes: int) -> bool:

@@ -7,6 +7,7 @@ import asyncio
 import contextlib
 import dataclasses
 import errno
+import sys
 from collections.abc import AsyncIterator, Sequence
 from pathlib import Path
 from time import monotonic
@@ -155,6 +156,16 @@ async def test_member_that_is_low_on_space_reserves_its_ballast_as_soon_as_it_fi
         disk.capacity_bytes = 20 * MB
         await m.keep_house()
         assert (m.low, m.node.directory.ballast.held_bytes()) == (True, m.node.settings.ballast_bytes)
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux has fallocate")
+async def test_state_file_has_space_to_grow_that_no_other_program_can_take(tmp_path: Path) -> None:
+    async with store(tmp_path) as m:
+        for key in (b"a", b"b"):
+            await m.put(key, bytes(MB))
+            await m.keep_house()
+            status = m.node.environment.path.stat()
+            assert status.st_blocks * 512 - status.st_size > MB // 2
 
 
 async def test_ballast_is_released_for_a_sweep_that_runs_out_of_space(

@@ -26,6 +26,7 @@ from oarlock.machine.interface import StateMachine
 from oarlock.machine.map_size import map_bytes
 from oarlock.raft.types import NOBODY, Entry, HardState, SnapshotMeta
 from oarlock.runtime.disk_space import ballast_fits
+from oarlock.runtime.space_reserve import reserve_space
 from oarlock.runtime.startup import replay_check, restore_staging
 from oarlock.storage import errors as storage_errors
 from oarlock.storage.directory import DataDirectory
@@ -137,7 +138,7 @@ def recover(
             wal.append([Frame(hard_state, (), snapshot)])
         with contextlib.suppress(OSError):  # Housekeeping tries again, and reports the failure.
             if ballast_fits(directory.free_bytes(), ballast_bytes, segment_bytes, environment.pages().copy):
-                directory.ballast.reserve(ballast_bytes)
+                reserve_space(directory.ballast, environment.path, ballast_bytes)
         unless_whole.pop_all()
     return StartupState(wal, store, snapshot, hard_state, entries, environment, log.cut_bytes, reused)
 
