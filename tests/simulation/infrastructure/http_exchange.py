@@ -12,6 +12,7 @@ from collections.abc import Callable, Coroutine, Generator
 from contextvars import ContextVar
 from types import coroutine
 from typing import TYPE_CHECKING, Any, NamedTuple
+from urllib.parse import unquote
 
 from msgspec.structs import replace
 
@@ -82,6 +83,7 @@ class Exchange:
         if len(asked.parts) == 1 and not asked.unfinished:
             headers.append((b"content-length", b"%d" % len(asked.parts[0])))
         scope = {"type": "http", "method": asked.method, "raw_path": path, "query_string": query, "headers": headers}
+        scope["path"] = unquote(path)
         if app.has_fast_path(scope):
             app.serve_fast(scope, asked.parts[0], self._answer)
             return
