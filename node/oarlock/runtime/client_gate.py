@@ -131,7 +131,7 @@ class ClientGate:
         except RequestError as error:
             return error
         # etcd's Go client gives a watch or a lease up after `no leader`, so a starting member does not send that error.
-        if phase in (Phase.ELECTING, Phase.NO_LEADER) or (phase is Phase.ALONE and kind is not Kind.REQUIRE_LEADER):
+        if phase in (Phase.ELECTING, Phase.NO_LEADER) or (phase is Phase.ALONE and kind is Kind.CALL):
             return no_leader()
         why = "this member has not caught up with a leader since it started; use another member, or try again shortly"
         return RequestError("not_ready", why, retry_after_seconds=1.0)

@@ -39,7 +39,9 @@ class Kind(Enum):
     STALE_READ = auto()  # A read that needs only this member's state.
     CALL = auto()  # A write, a linearizable read or a keepalive.
     STREAM = auto()  # A watch, or another request that waits for changes. A rejection also ends the open ones.
-    REQUIRE_LEADER = auto()  # This column applies in addition to a request that has etcd's `hasleader` metadata.
+    # The last two kinds have etcd's `hasleader` metadata, which the Go client's `WithRequireLeader` adds.
+    LEADER_CALL = auto()
+    LEADER_STREAM = auto()
 
 
 class Action(Enum):
@@ -52,17 +54,17 @@ SERVE, WAIT, REJECT = Action
 
 # fmt: off
 _ROWS: Final = {
-    #                 CONNECTION  STATUS  STALE_READ  CALL    STREAM  REQUIRE_LEADER
-    Phase.LOADING:   (WAIT,       SERVE,  WAIT,       WAIT,   WAIT,   WAIT),
-    Phase.JOINING:   (WAIT,       SERVE,  SERVE,      WAIT,   WAIT,   WAIT),
-    Phase.ALONE:     (SERVE,      SERVE,  SERVE,      WAIT,   SERVE,  WAIT),
-    Phase.SERVING:   (SERVE,      SERVE,  SERVE,      SERVE,  SERVE,  SERVE),
-    Phase.ELECTING:  (SERVE,      SERVE,  SERVE,      SERVE,  SERVE,  WAIT),
-    Phase.NO_LEADER: (SERVE,      SERVE,  SERVE,      SERVE,  SERVE,  REJECT),
-    Phase.DRAINING:  (REJECT,     SERVE,  SERVE,      SERVE,  REJECT, SERVE),
-    Phase.STOPPED:   (REJECT,     SERVE,  REJECT,     REJECT, REJECT, REJECT),
-    Phase.REMOVED:   (REJECT,     SERVE,  REJECT,     REJECT, REJECT, REJECT),
-    Phase.INACTIVE:  (SERVE,      SERVE,  REJECT,     REJECT, REJECT, REJECT),
+    #                 CONNECTION  STATUS  STALE_READ  CALL    STREAM  LEADER_CALL  LEADER_STREAM
+    Phase.LOADING:   (WAIT,       SERVE,  WAIT,       WAIT,   WAIT,   WAIT,        WAIT),
+    Phase.JOINING:   (WAIT,       SERVE,  SERVE,      WAIT,   WAIT,   WAIT,        WAIT),
+    Phase.ALONE:     (SERVE,      SERVE,  SERVE,      WAIT,   SERVE,  WAIT,        WAIT),
+    Phase.SERVING:   (SERVE,      SERVE,  SERVE,      SERVE,  SERVE,  SERVE,       SERVE),
+    Phase.ELECTING:  (SERVE,      SERVE,  SERVE,      SERVE,  SERVE,  WAIT,        SERVE),
+    Phase.NO_LEADER: (SERVE,      SERVE,  SERVE,      SERVE,  SERVE,  REJECT,      REJECT),
+    Phase.DRAINING:  (REJECT,     SERVE,  SERVE,      SERVE,  REJECT, SERVE,       REJECT),
+    Phase.STOPPED:   (REJECT,     SERVE,  REJECT,     REJECT, REJECT, REJECT,      REJECT),
+    Phase.REMOVED:   (REJECT,     SERVE,  REJECT,     REJECT, REJECT, REJECT,      REJECT),
+    Phase.INACTIVE:  (SERVE,      SERVE,  REJECT,     REJECT, REJECT, REJECT,      REJECT),
 }
 # fmt: on
 

@@ -12,6 +12,7 @@ from tests.etcd.applications.processes import until
 from tests.etcd.applications.store import NAMES, idle_members
 from tests.etcd.restarts import workloads
 from tests.etcd.restarts.workloads import GO, PYTHON, Settings
+from tests.integration.support.commands import Shell
 from tests.support.process_cluster import Cluster
 
 STOP_SECONDS = 30  # This is the default grace period of Kubernetes.
@@ -86,6 +87,16 @@ async def test_clients_do_not_notice_graceful_restarts(
                 await cluster.ready(name)
                 clients.note(f"{name} is ready")
                 await clients.progress()
+
+
+async def test_clients_do_not_notice_the_removal_of_the_leader(tmp_path: Path) -> None:
+    async with idle_members(tmp_path, tls=False) as store:
+        cluster = store.cluster
+        async with workloads.undisturbed(Settings(await bootstrap(cluster, *NAMES))):
+            leader = await cluster.leader()
+            node_id = (await cluster.status(leader))["node_id"]
+            await asyncio.to_thread(Shell.of(cluster).output, "member", "remove", node_id)
+            assert (await cluster.status(leader))["drain"] == "drained"
 
 
 async def test_the_workloads_report_every_kind_of_violation(tmp_path: Path) -> None:

@@ -21,21 +21,21 @@ from oarlock.runtime.node import Node
 
 BOUND_SECONDS = 1.5
 OK, CLOSED, LATE = "ok", "closed", "late "  # A late outcome must not arrive before the bound.
-STARTING, TIMEOUT = LATE + "not_ready", LATE + "timeout"
+STARTING, TIMEOUT, UNELECTED = LATE + "not_ready", LATE + "timeout", LATE + "no_leader"
 
 # fmt: off
 EXPECTED = {
-    #                 CONNECTION     STATUS STALE_READ  CALL                STREAM      REQUIRE_LEADER
-    Phase.LOADING:   (LATE + CLOSED, OK,    STARTING,   STARTING,           STARTING,   STARTING),
-    Phase.JOINING:   (LATE + CLOSED, OK,    OK,         STARTING,           STARTING,   STARTING),
-    Phase.ALONE:     (OK,            OK,    OK,         LATE + "no_leader", OK,         STARTING),
-    Phase.SERVING:   (OK,            OK,    OK,         OK,                 OK,         OK),
-    Phase.ELECTING:  (OK,            OK,    OK,         TIMEOUT,            OK,         LATE + "no_leader"),
-    Phase.NO_LEADER: (OK,            OK,    OK,         TIMEOUT,            OK,         "no_leader"),
-    Phase.DRAINING:  (CLOSED,        OK,    OK,         OK,                 "stopping", OK),
-    Phase.STOPPED:   (CLOSED,        OK,    "stopping", "stopping",         "stopping", "stopping"),
-    Phase.REMOVED:   (CLOSED,        OK,    "removed",  "removed",          "removed",  "removed"),
-    Phase.INACTIVE:  (OK,            OK,    "frozen",   "frozen",           "frozen",   "frozen"),
+    #                 CONNECTION     STATUS STALE_READ  CALL        STREAM      LEADER_CALL  LEADER_STREAM
+    Phase.LOADING:   (LATE + CLOSED, OK,    STARTING,   STARTING,   STARTING,   STARTING,    STARTING),
+    Phase.JOINING:   (LATE + CLOSED, OK,    OK,         STARTING,   STARTING,   STARTING,    STARTING),
+    Phase.ALONE:     (OK,            OK,    OK,         UNELECTED,  OK,         STARTING,    STARTING),
+    Phase.SERVING:   (OK,            OK,    OK,         OK,         OK,         OK,          OK),
+    Phase.ELECTING:  (OK,            OK,    OK,         TIMEOUT,    OK,         UNELECTED,   OK),
+    Phase.NO_LEADER: (OK,            OK,    OK,         TIMEOUT,    OK,         "no_leader", "no_leader"),
+    Phase.DRAINING:  (CLOSED,        OK,    OK,         OK,         "stopping", OK,          "stopping"),
+    Phase.STOPPED:   (CLOSED,        OK,    "stopping", "stopping", "stopping", "stopping",  "stopping"),
+    Phase.REMOVED:   (CLOSED,        OK,    "removed",  "removed",  "removed",  "removed",   "removed"),
+    Phase.INACTIVE:  (OK,            OK,    "frozen",   "frozen",   "frozen",   "frozen",    "frozen"),
 }
 # fmt: on
 ETCD_TEXTS = {
@@ -60,7 +60,8 @@ ETCD = [
     (Kind.CALL, "kv/range", KEY, "Range", {"key": b"k"}),
     (Kind.CALL, "kv/put", KEY, "Put", {"key": b"k"}),
     (Kind.STREAM, "watch", {"create_request": KEY}, "Watch", {"create_request": {"key": b"k"}}),
-    (Kind.REQUIRE_LEADER, "kv/put", KEY, "Put", {"key": b"k"}),
+    (Kind.LEADER_CALL, "kv/put", KEY, "Put", {"key": b"k"}),
+    (Kind.LEADER_STREAM, "watch", {"create_request": KEY}, "Watch", {"create_request": {"key": b"k"}}),
 ]
 
 
@@ -147,7 +148,7 @@ async def test_every_kind_of_request_in_every_phase(phase, tmp_path, monkeypatch
         checks = [check(Kind.CONNECTION, "handshake", handshake(member.ports[0]))]
         checks += [check(kind, path, over_http(http, method, member.url + path)) for kind, method, path in V1]
         for kind, path, body, method, fields in ETCD:
-            metadata = [("hasleader", "true")] if kind is Kind.REQUIRE_LEADER else []
+            metadata = [("hasleader", "true")] if kind in (Kind.LEADER_CALL, Kind.LEADER_STREAM) else []
             headers = {f"grpc-metadata-{name}": value for name, value in metadata}
             request = over_http(http, "POST", f"{member.url}/v3/{path}", json=body, headers=headers)
             checks.append(check(kind, path, request, ETCD_TEXTS))

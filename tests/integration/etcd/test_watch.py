@@ -147,7 +147,7 @@ def test_a_watch_that_requires_a_leader_can_resume_just_after_the_leader_was_kil
             assert [event.kv.key for event in stream.receive().events] == [b"resumed/a"]
 
 
-def test_streams_end_when_the_member_has_lost_its_leader(cluster: SharedCluster) -> None:
+def test_only_streams_that_require_a_leader_end_without_one(cluster: SharedCluster) -> None:
     leader, member, other = cluster.by_role()
     no_leader = ("UNAVAILABLE", "etcdserver: no leader")
     with EtcdClient(member.client_url) as client:
@@ -157,5 +157,6 @@ def test_streams_end_when_the_member_has_lost_its_leader(cluster: SharedCluster)
         with frozen(leader, other):
             assert status_of(strict.receive) == no_leader
             assert status_of(client.stream("Watch", REQUIRE_LEADER).receive) == no_leader
-            code, message = status_of(tolerant.receive)
-    assert (code, message.startswith("oarlock: this member has no leader")) == ("UNAVAILABLE", True)
+        eventually(lambda: not client.call("Status").errors)
+        client.call("Put", key=b"leader/a")
+        assert [event.kv.key for event in tolerant.receive().events] == [b"leader/a"]

@@ -117,6 +117,15 @@ async def test_number_of_waiters_on_a_member_is_limited(member, monkeypatch):
     assert await outcome(take(member)) == 2
 
 
+async def test_drain_ends_the_wait_but_serves_commands_that_can_proceed(member):
+    waiter = take(member)
+    await parked(member, 1)
+    member.node.drain.start_permanently()
+    assert await outcome(waiter) == await outcome(take(member)) == (503, "stopping")
+    await add(member, count=1)
+    assert await outcome(take(member)) == 0
+
+
 async def test_shutdown_ends_the_wait_with_a_known_outcome(member):
     waiter = take(member)
     await parked(member, 1)

@@ -103,9 +103,10 @@ class EtcdAdapter:
     async def _admit(self, rpc: Rpc, request: Any) -> None:
         """Waits until the member's phase allows the call, for at most the request timeout. Raises RequestError."""
         gate, kind = self.node.clients, _kind_of(rpc.procedure, request)
-        for column in (Kind.REQUIRE_LEADER, kind) if rpc.requires_leader else (kind,):
-            await gate.wait(column, self.deadlines.seconds)
-            gate.check(column)
+        if rpc.requires_leader:
+            kind = Kind.LEADER_STREAM if kind is Kind.STREAM else Kind.LEADER_CALL
+        await gate.wait(kind, self.deadlines.seconds)
+        gate.check(kind)
         if rpc.call.ended:  # A write must not take effect long after its client has given up.
             raise Disconnected
 

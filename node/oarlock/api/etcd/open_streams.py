@@ -41,7 +41,7 @@ class OpenStreams:
                     rpc.set_exception(error)
                 elif rpc.closing is None and opened_at <= settled:
                     rpc.close_soon(error)
-        elif (error := node.clients.rejection(Kind.REQUIRE_LEADER)) is not None:
+        elif (error := node.clients.rejection(Kind.LEADER_STREAM)) is not None:
             for rpc in self._opened_at:
                 if rpc.requires_leader:
                     rpc.set_exception(error)
