@@ -9,7 +9,7 @@ from tests.e2e.raftcluster import RaftCluster
 from tests.etcd.restarts import workloads
 from tools.kube import network
 
-PAUSE_SECONDS = 0.1  # The workloads share the host with Kubernetes and with the load generator.
+PAUSE_SECONDS = 0.2  # The workloads share the host with Kubernetes and with the load generator.
 
 
 @contextlib.asynccontextmanager

@@ -139,6 +139,10 @@ def etcd_programs() -> None:
     prepare(PYTHON, "-m", "tests.etcd.go_build")
 
 
+def restart_workload() -> None:
+    prepare(PYTHON, "-m", "tests.etcd.restarts.programs")
+
+
 def kubernetes_integration_tests() -> None:
     prepare(PYTHON, "-m", "tests.etcd.kubernetes.integration_programs")
 
@@ -308,7 +312,7 @@ TIERS = (
         options=("-s",),
         packages=(*E2E, *BROWSER),  # `make test-long PART=e2e` prepares this tier for all scenarios.
         permits=(*ISOLATED, host_capabilities.go, host_capabilities.cgroups),
-        prepares=(kubernetes, images),
+        prepares=(kubernetes, images, restart_workload),
         first_time=COMPILED,
     ),
     Tier(
@@ -318,7 +322,7 @@ TIERS = (
         command=long_scenario,
         packages=(*E2E, *BROWSER),
         permits=(*ISOLATED, host_capabilities.go, host_capabilities.cgroups),
-        prepares=(kubernetes, images, next_images),
+        prepares=(kubernetes, images, next_images, restart_workload),
         first_time=COMPILED,
     ),
 )

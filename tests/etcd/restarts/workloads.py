@@ -148,7 +148,10 @@ async def running(
     try:
         for client in clients:
             command = await asyncio.to_thread(_command, client, settings)
-            process = await asyncio.create_subprocess_exec(*wrapper, *command, stdin=pipe, stdout=pipe)
+            # Linux divides processor time by session. A client that is starved by the test would lose its leases.
+            process = await asyncio.create_subprocess_exec(
+                *wrapper, *command, stdin=pipe, stdout=pipe, start_new_session=True
+            )
             workloads.each.append(Workload(client, process))
         await workloads.progress()
         yield workloads
