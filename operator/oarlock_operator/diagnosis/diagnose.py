@@ -294,7 +294,9 @@ def _replicas(
     known = adopted and before > 0
     disks = 0 if known else max((volume.ordinal + 1 for volume in world.volumes if not volume.pending), default=0)
     if not adopted and not told:  # A Pod without a bound volume holds no data, so it may be deleted.
-        return max(spec, needed, disks)
+        # A scheduled Pod has a bound volume, even if a stale read shows its PVC as pending.
+        scheduled = max((pod.ordinal + 1 for pod in world.pods if pod.node), default=0)
+        return max(spec, needed, disks, min(before, scheduled))
     return max(spec, before, needed, disks)
 
 

@@ -440,3 +440,11 @@ def test_planner_invariants_hold_for_random_observed_states(found: ObservedState
     if diagnosis.leader is not None:
         assert diagnosis.replicas > highest
     assert not any(isinstance(step, DeleteChild) for step in ensure(found, diagnosis)) or live
+
+
+def test_a_scheduled_pod_is_kept_before_adoption_even_if_its_pvc_appears_pending() -> None:
+    volumes = [volume(0), volume(1), volume(2, manifest={"metadata": {}, "status": {"phase": "Pending"}})]
+    for node, replicas in (("node-2", 3), ("", 2)):
+        silent = dict.fromkeys(range(3))
+        observed = world(spec=2, founded=False, leader=None, answers=silent, volumes=volumes, pods={2: {"node": node}})
+        assert diagnose(observed).replicas == replicas
