@@ -27,6 +27,7 @@ from oarlock.runtime.client_lifecycle import (
 from oarlock.runtime.driver import Driver
 from oarlock.runtime.errors import RequestError, no_leader, stopping
 from oarlock.runtime.node_state import NodeState
+from oarlock.runtime.replica.replica import members_of
 from oarlock.runtime.status import LAG_ENTRIES
 
 POLL_SECONDS: Final = 0.01
@@ -108,6 +109,8 @@ class ClientGate:
             return Phase.DRAINING
         if node.cluster_id is None:
             return Phase.INACTIVE
+        if self._joined_since != driver.since and not _has_applied_own_addition(driver):
+            return Phase.LOADING  # A stale read would report that the cluster's keys do not exist.
         if not driver.core.leader:
             return self._phase_without_leader(driver)
         if self._joined_since != driver.since:
@@ -140,6 +143,11 @@ class ClientGate:
 def _is_replaying(driver: Driver) -> bool:
     """A member that lacks the disk space to apply an entry does not count, because it must still accept deletes."""
     return driver.environment.applied.index < driver.replay_target and not driver.applying_blocked
+
+
+def _has_applied_own_addition(driver: Driver) -> bool:
+    applied = driver.environment.placed.configuration
+    return driver.core.node_id in members_of(applied.voters, applied.learners, applied.outgoing)
 
 
 def _is_catching_up(driver: Driver) -> bool:

@@ -19,7 +19,7 @@ NO_LEADER_SECONDS: Final = 6.0  # After this long without a leader, the watches 
 
 
 class Phase(Enum):
-    LOADING = auto()  # The member is reading and applying its log.
+    LOADING = auto()  # The member is reading and applying its log, or is new and is receiving the data.
     JOINING = auto()  # The member has just loaded its log, and is finding its leader or catching up with it.
     ALONE = auto()  # The member has found no leader since it started.
     SERVING = auto()

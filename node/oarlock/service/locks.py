@@ -29,6 +29,7 @@ from oarlock.kv.leases import QueueEntry, entry_before, queue_of, token_of
 from oarlock.kv.lessor import Renew, TimeLeft, encode_lease_request
 from oarlock.machine import Result, Status
 from oarlock.machine.command import MEMBER
+from oarlock.runtime.client_lifecycle import Kind
 from oarlock.runtime.errors import RequestError
 from oarlock.service.auth import Caller
 from oarlock.service.consensus import Consensus, check_version
@@ -93,8 +94,9 @@ class Locks:
                 held_at = await self._wait(request, entry, entered, client, deadline, return_at, context.caller)
             except (Disconnected, RequestError, DeadlineExceeded) as error:
                 is_sent_away = isinstance(error, RequestError) and error.code == "stopping"
+                is_canceled = isinstance(error, Disconnected)
                 if not may_come_back and not is_sent_away:
-                    await self._abandon(request.name, entry, entered)
+                    await self._abandon(request, entry, entered, persist=is_canceled and bool(request.lease))
                 if isinstance(error, RequestError) and not isinstance(error, ServiceError):
                     # The command that created the queue entry has been applied.
                     raise error.with_unknown_outcome() from None
@@ -182,8 +184,17 @@ class Locks:
                     await client.wait(changed, min(deadline, renew_at, return_at))
 
     async def _hold(self, request: LockRequest, entry: QueueEntry, client: WaitingClient, caller: Caller) -> int:
-        await client.yield_to_others()
-        result = await self._propose(Hold(request.name, entry.token, request.ttl_ms), caller.number)
+        while True:
+            await client.yield_to_others()
+            try:
+                result = await self._propose(Hold(request.name, entry.token, request.ttl_ms), caller.number)
+                break
+            except (RequestError, DeadlineExceeded):  # The command is idempotent, so an unknown outcome is harmless.
+                if not request.outlasts_outages:
+                    raise
+            if (error := self._node.clients.rejection(Kind.STREAM)) is not None:
+                raise error
+            await asyncio.sleep(RETRY_SECONDS)
         if result.status in (Status.UNAUTHORIZED, Status.REPLACED):
             raise error_for(result)
         if result.status == Status.STALE_FENCE:
@@ -203,8 +214,11 @@ class Locks:
             log.debug("place_not_kept", why=repr(error))
             return None
 
-    async def _abandon(self, name: bytes, entry: QueueEntry, entered: int) -> None:
-        """Tries to remove the queue entry of a request that ended without the lock. If that fails, it expires later.
+    async def _abandon(self, request: LockRequest, entry: QueueEntry, entered: int, *, persist: bool) -> None:
+        """Tries to remove the queue entry of a request that ended without the lock.
+
+        If that fails, the entry lasts as long as its lease, which a client may renew forever. With `persist`, this
+        method therefore retries until the cluster responds or this member stops.
 
         `entered` is the revision at which this request wrote the entry. The entry must stay if another request may have
         acquired the lock with it, possibly on another member. The command checks both cases when it is applied:
@@ -212,11 +226,16 @@ class Locks:
         * An earlier request created the entry, and the entry is first in the queue.
         """
         is_repeat = entry.token != entered  # The token is the revision at which the entry was created.
-        leave = Leave(name, entry.token, entered, waits=is_repeat)
-        try:
-            await asyncio.shield(self._propose(leave))
-        except (RequestError, DeadlineExceeded) as error:
-            log.debug("place_not_given_up", why=repr(error))
+        leave = Leave(request.name, entry.token, entered, waits=is_repeat)
+        while True:
+            try:
+                await asyncio.shield(self._propose(leave))
+                return
+            except (RequestError, DeadlineExceeded) as error:
+                log.debug("place_not_given_up", why=repr(error))
+            if not persist or self._node.clients.rejection(Kind.CALL) is not None:
+                return
+            await asyncio.sleep(RETRY_SECONDS)
 
     # -- holders ----------------------------------------------------------------------------------------------------
 

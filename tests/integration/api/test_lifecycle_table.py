@@ -10,11 +10,12 @@ from math import inf
 import grpc
 import httpx
 import pytest
-from tests.integration.support.served_cluster import eventually, served_pair
+from tests.integration.support.served_cluster import ServedMember, eventually, served_pair
 from tests.support.etcd_client import EtcdClient
 
 from oarlock.api.grpc import detection
 from oarlock.api.grpc.frames import PREFACE
+from oarlock.api.http.limits import Limits
 from oarlock.runtime import client_gate
 from oarlock.runtime.client_lifecycle import Kind, Phase
 from oarlock.runtime.node import Node
@@ -194,3 +195,21 @@ async def test_member_without_a_leader_does_not_claim_that_authentication_is_off
         await enter(Phase.NO_LEADER, leader, member, monkeypatch)
         outcome = await asyncio.to_thread(over_grpc, member.url, "Authenticate", {"name": "a", "password": "b"}, [])
         assert outcome == "oarlock: request timed out"  # The Go client would give its watch up after etcd's text.
+
+
+async def test_new_member_does_not_report_existing_keys_as_missing(tmp_path) -> None:
+    async with served_pair(tmp_path) as (leader, follower), http_client() as http:
+        assert await over_http(http, "PUT", f"{leader.url}/v1/kv/k") == OK
+        new = ServedMember(tmp_path, "c", Limits(request_seconds=0.2))
+        await new.start()
+        try:
+            await new.reach(Phase.INACTIVE)
+            new.node.driver.receive = lambda message: None
+            await leader.configure([leader.configured(), follower.configured()], [new.configured()])
+            await eventually(lambda: new.node.cluster_id and not new.node.auth.state.on)
+            assert "not_ready" in await over_http(http, "GET", f"{new.url}/v1/kv/k?consistency=stale")
+            del new.node.driver.receive
+            await new.reach(Phase.SERVING)
+            assert await over_http(http, "GET", f"{new.url}/v1/kv/k?consistency=stale") == OK
+        finally:
+            await new.stop()

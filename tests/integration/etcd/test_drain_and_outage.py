@@ -18,6 +18,7 @@ from oarlock.kv.lessor import Renew, encode_lease_request
 from oarlock.machine import Status
 from oarlock.runtime import client_gate
 from oarlock.runtime.client_lifecycle import Phase
+from oarlock.runtime.errors import no_leader
 from oarlock.service import auth, elections, locks, watch_hub
 
 STOPPED = ("UNAVAILABLE", "etcdserver: server stopped")
@@ -173,3 +174,25 @@ async def test_watches_and_lock_waiters_survive_a_loss_of_quorum(tmp_path, monke
             await to_thread(client.call, "LeaseRevoke", ID=1)
             assert (await to_thread(waiting.result)).leader.lease == 2
             assert (await to_thread(observer.receive)).kv.lease == 2
+
+
+@pytest.mark.parametrize("is_canceled", [False, True])
+async def test_lock_waiter_repeats_a_command_that_found_no_leader(tmp_path, monkeypatch, is_canceled) -> None:
+    monkeypatch.setattr(locks, "RETRY_SECONDS", 0.05)
+    async with served_pair(tmp_path) as (leader, member):
+        with EtcdClient(member.url) as client, EtcdClient(leader.url) as other:
+            waiting = await contend(member, client, "Lock")
+            deletions = await watching(other, key=b"job/2", filters=["NOPUT"])
+
+            def fail_once(*arguments, **options):
+                del member.node.submit
+                raise no_leader()
+
+            member.node.submit = fail_once
+            if is_canceled:
+                waiting.cancel()
+                assert (await to_thread(deletions.receive, 10)).events[0].kv.key == b"job/2"
+            else:
+                await to_thread(other.call, "LeaseRevoke", ID=1)
+                assert (await to_thread(waiting.result)).key == b"job/2"
+            assert member.node.submit is not fail_once

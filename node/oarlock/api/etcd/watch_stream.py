@@ -216,7 +216,7 @@ class WatchStream:
             [
                 watch
                 for watch_id, watch in self._watches.items()
-                if watch_id in self._notified or watch.subscriber.delivered < endangered
+                if watch_id in self._notified or watch.subscriber.delivered + 1 < endangered
             ]
         )
 
