@@ -322,7 +322,7 @@ TIERS = (
         command=long_scenario,
         packages=(*E2E, *BROWSER),
         permits=(*ISOLATED, host_capabilities.go, host_capabilities.cgroups),
-        prepares=(kubernetes, images, next_images, restart_workload),
+        prepares=(kubernetes, images, restart_workload, next_images),
         first_time=COMPILED,
     ),
 )

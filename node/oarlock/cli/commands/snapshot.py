@@ -107,8 +107,10 @@ def save(
             urls, path = client.ordered_urls(), "/v1/snapshot" + ("" if last else "?fresh=true")
             with client.connection(TAKING_SECONDS) as http:
                 size, index = _fetch(http, urls, path, out, _check_client_port)
-    print_note(f"saved {size} bytes to {file} (the state at log index {index})")
-    if out.result.verdict == "unchecked":
+    saved = f"saved {size} bytes to {file} (the state at log index {index})"
+    is_unchecked = out.result.verdict == "unchecked"
+    print_note(saved if is_unchecked else f"{saved}, and verified the backup")
+    if is_unchecked:
         print_note(f"warning: the backup is unchecked: {out.result.why}. Check it with `oarlock snapshot inspect`")
 
 
@@ -231,6 +233,9 @@ def _receive(response: httpx.Response, out: CheckedDownload) -> int:
         raise CommandError(why, reason="no_answer") from None
     wanted = response.headers.get("repr-digest", "").removeprefix("sha-256=:").removesuffix(":")
     if base64.b64encode(digest.digest()).decode() != wanted:
-        why = "the snapshot does not match its digest, so it was damaged in transit: try again"
+        why = (
+            "the snapshot does not match its digest, so it was damaged in transit or on the member's disk: try again,"
+            " or give only the endpoint of another member"
+        )
         raise CommandError(why, problem={"retryable": True})
     return size
