@@ -6,6 +6,7 @@ correct place to resume. The size limits are reduced, so that small revisions ta
 
 from __future__ import annotations
 
+import asyncio
 import dataclasses
 from collections import Counter
 from pathlib import Path
@@ -87,6 +88,7 @@ class Run:
         self.node, self.directory, self.rng, self.seen = node, directory, Random(seed), seen
         self.adapter, self.history = adapter_of(node), History()
         self.failures: list[Exception] = []
+        self.notifications: list[asyncio.Task[None]] = []
         self.streams: list[watch_stream.WatchStream] = []
         self.apply([self.put()])
         self.clients = [Client(self) for _ in range(3)]
@@ -159,9 +161,8 @@ class Run:
             client.call.request(progress_request={})
         elif choice < 0.7:
             for stream in self.streams:
-                if stream._progress_timer is not None and not stream.output.call.ended:
-                    stream._progress_timer.cancel()
-                    stream._notify_progress()
+                if not stream.output.call.ended:
+                    self.notifications.append(asyncio.create_task(stream._notify_idle()))
         elif choice < 0.97:
             client.call.read(rng.choice((0, 1, 300, 2000, float("inf"), float("inf"))))
         elif choice < 0.99:

@@ -19,8 +19,9 @@ from msgspec.structs import replace
 from oarlock.api.http.header_bytes import HeaderBytes, decode_headers, encode_headers
 from oarlock.api.http.response_writer import SCOPE_KEY, ResponseStream
 from oarlock.machine.command import Command
+from oarlock.runtime.client_lifecycle import WAIT, Kind
 from oarlock.runtime.node import Node
-from oarlock.runtime.replica.types import ResultWaiter
+from oarlock.runtime.replica.types import ReplicaLimits, ResultWaiter
 
 if TYPE_CHECKING:
     from tests.simulation.infrastructure.process import Process
@@ -84,11 +85,11 @@ class Exchange:
             headers.append((b"content-length", b"%d" % len(asked.parts[0])))
         scope = {"type": "http", "method": asked.method, "raw_path": path, "query_string": query, "headers": headers}
         scope["path"] = unquote(path)
-        if app.has_fast_path(scope):
+        if app.has_fast_path(scope) and app.node.clients.action(Kind.CALL) is not WAIT:
             app.serve_fast(scope, asked.parts[0], self._answer)
             return
         scope[SCOPE_KEY] = self._answer if self._stream is None else Streaming(self._answer, self._stream)
-        self._loop.create_task(self._serve(app(scope, self._receive, self._send)))
+        self._loop.create_task(self._serve(app, scope))
 
     def leave(self) -> None:
         """The client closes its connection."""
@@ -96,9 +97,11 @@ class Exchange:
         if not self._leaving.done():
             self._leaving.set_result(None)
 
-    async def _serve(self, work: Coroutine[Any, Any, None]) -> None:
+    async def _serve(self, app: RawApp, scope: dict[str, Any]) -> None:
         try:
-            await _unhurried(work, self._turn)
+            # On a real member, ClientApp lets the request wait for the member's start.
+            await app.node.clients.wait(app.kind_of(scope), ReplicaLimits().leaderless_seconds)
+            await _unhurried(app(scope, self._receive, self._send), self._turn)
         except Exception as error:
             self._loop.call_exception_handler({"message": "the API let an exception out", "exception": error})
 

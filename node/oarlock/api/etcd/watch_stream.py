@@ -189,17 +189,20 @@ class WatchStream:
             self.output.send_control(response.SerializeToString())
 
     async def _notify_periodically(self) -> None:
+        while self._notified:
+            await asyncio.sleep(self.node.settings.watch_progress_seconds)
+            await self._notify_idle()
+        self._periodic_progress = None
+
+    async def _notify_idle(self) -> None:
         """Sends the periodic progress notifications.
 
         As in etcd, a watcher gets no notification if it received events during the last progress interval.
         """
-        while self._notified:
-            await asyncio.sleep(self.node.settings.watch_progress_seconds)
-            idle = [watch for watch in self._notified.values() if not watch.subscriber.sent_events]
-            for watch in self._notified.values():
-                watch.subscriber.sent_events = False
-            await self._notify(idle)
-        self._periodic_progress = None
+        idle = [watch for watch in self._notified.values() if not watch.subscriber.sent_events]
+        for watch in self._notified.values():
+            watch.subscriber.sent_events = False
+        await self._notify(idle)
 
     async def _send_final_progress(self) -> None:
         """Lets idle watchers resume on another member, even if their last event has been compacted.

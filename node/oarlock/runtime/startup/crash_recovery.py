@@ -137,7 +137,9 @@ def recover(
             # next append would leave a gap in the log, or follow entries that conflict with the snapshot.
             wal.append([Frame(hard_state, (), snapshot)])
         with contextlib.suppress(OSError):  # Housekeeping tries again, and reports the failure.
-            if ballast_fits(directory.free_bytes(), ballast_bytes, segment_bytes, environment.pages().copy):
+            if ballast_bytes and ballast_fits(
+                directory.free_bytes(), ballast_bytes, segment_bytes, environment.pages().copy
+            ):
                 reserve_space(directory.ballast, environment.path, ballast_bytes)
         unless_whole.pop_all()
     return StartupState(wal, store, snapshot, hard_state, entries, environment, log.cut_bytes, reused)
