@@ -12,7 +12,7 @@ import gc
 from pathlib import Path
 
 import pytest
-from hypothesis import settings
+from hypothesis import HealthCheck, settings
 from tools.ci import rotation
 
 OMITTED_MARKERS = {"quick": ("slow", "long"), "ci": ("long",), "long": ()}
@@ -20,7 +20,10 @@ CHAOS, ETCD = Path(__file__).parent / "chaos", Path(__file__).parent / "etcd"
 
 collect_ignore = ["console"]  # These tests have their own pytest.ini, which applies only to `pytest tests/console`.
 
-settings.register_profile("default", derandomize=True, database=None)
+# Some tiers run at the lowest priority, so the duration of an example says nothing about the code.
+settings.register_profile(
+    "default", derandomize=True, database=None, deadline=None, suppress_health_check=[HealthCheck.too_slow]
+)
 
 gc.set_threshold(20_000)  # Importing and collecting tests creates many long-lived objects.
 

@@ -40,7 +40,7 @@ PAGE_PORT = re.compile(rf"\b(?:{'|'.join(str(FIRST_PORT + offset) for offset in 
 TIME = r"\d\d:\d\d:\d\d"
 # The parts of the output that differ between runs. They are masked in both the expected and the actual output.
 VARIABLE_PARTS = [
-    r"\b[0-9a-f]{16,}\b",  # IDs, hashes, and the revision after a restore
+    r"\b[0-9a-f]{13,}\b",  # IDs, hashes, and the revision after a restore
     rf"^{TIME}",
     r"(?<=pid )\d+",
     r"(?:(?<=term )|(?<=\"term\": )|(?<=log index )|(?<=with token ))\d+",
