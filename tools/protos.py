@@ -15,7 +15,7 @@ from pathlib import Path
 from google.protobuf.descriptor_pb2 import DescriptorProto, EnumDescriptorProto, FileDescriptorSet
 from google.protobuf.descriptor_pb2 import FieldDescriptorProto as Field
 
-PACKAGE = Path(__file__).resolve().parents[1] / "node/oarlock/api/etcd/messages"
+PACKAGE = Path(__file__).resolve().parents[1] / "node/oarlock/etcd_messages"
 SOURCES = sorted((PACKAGE / "proto").glob("*.proto"))
 SCALARS = {Field.TYPE_BOOL: "bool", Field.TYPE_BYTES: "bytes", Field.TYPE_STRING: "str"}
 IMPORTS = """\
@@ -51,7 +51,7 @@ def stub(source: Path) -> str:
     """Returns the type stub of the module for one `.proto` file."""
     (file,) = (file for file in FileDescriptorSet.FromString(descriptors()).file if file.name == source.name)
     lines = [f"# Generated from proto/{source.name} by tools/render.py. Do not edit.", "", IMPORTS]
-    lines += [f"from oarlock.api.etcd.messages import {Path(name).stem}" for name in file.dependency]
+    lines += [f"from oarlock.etcd_messages import {Path(name).stem}" for name in file.dependency]
     lines += ["", "DESCRIPTOR: FileDescriptor", ""]
     for enum in file.enum_type:
         lines += [*_enum(enum), ""]

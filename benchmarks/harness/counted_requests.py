@@ -13,7 +13,7 @@ from collections.abc import Callable, Generator
 import ngh2
 from tests.support import raw_http2
 
-from oarlock.api.etcd.messages import etcdserverpb as pb
+from oarlock.etcd_messages import etcdserverpb as pb
 
 VALUE = os.urandom(256)
 HTTP_PUT = b"PUT /v1/kv/key%d HTTP/1.1\r\nHost: member\r\nContent-Length: 256\r\n\r\n" + b"x" * 256

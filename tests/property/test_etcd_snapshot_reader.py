@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from tests.support.etcd_snapshot_files import delete, etcd_snapshot, lease, put, with_checksum
 
-from oarlock.api.etcd.messages import authpb, etcdserverpb
+from oarlock.etcd_messages import authpb, etcdserverpb
 from oarlock.etcd_snapshot import layout
 from oarlock.etcd_snapshot.bbolt_reader import SnapshotReader
 from oarlock.etcd_snapshot.errors import UnusableSnapshot

@@ -20,7 +20,7 @@ import grpc
 import pytest
 from google.protobuf.message_factory import GetMessageClass
 
-from oarlock.api.etcd.messages import FILES
+from oarlock.etcd_messages import FILES
 
 TIMEOUT_SECONDS = 20
 

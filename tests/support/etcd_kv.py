@@ -9,8 +9,8 @@ from google.protobuf.message_factory import GetMessageClass
 from tests.support.in_process_member import PATIENCE_SECONDS, RunningMember
 
 from oarlock.api.client_port import ClientApp
-from oarlock.api.etcd.messages import POOL
 from oarlock.api.rpc import Listener, RpcError
+from oarlock.etcd_messages import POOL
 
 KV = POOL.FindServiceByName("etcdserverpb.KV")
 

@@ -10,7 +10,7 @@ import hashlib
 import struct
 from collections.abc import Iterable, Mapping
 
-from oarlock.api.etcd.messages import mvccpb
+from oarlock.etcd_messages import mvccpb
 from oarlock.etcd_snapshot import layout
 from oarlock.etcd_snapshot.layout import revision_key
 

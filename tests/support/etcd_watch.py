@@ -7,10 +7,10 @@ from collections.abc import Callable
 from typing import Any
 
 from oarlock.api.etcd.adapter import EtcdAdapter
-from oarlock.api.etcd.messages import etcdserverpb as pb
 from oarlock.api.http.counters import HttpCounts
 from oarlock.api.http.limits import Limits
 from oarlock.api.rpc import RpcError
+from oarlock.etcd_messages import etcdserverpb as pb
 from oarlock.runtime.node import Node
 from oarlock.service.consensus import Consensus
 from oarlock.service.store import Store

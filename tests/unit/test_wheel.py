@@ -25,7 +25,7 @@ class Counter(Machine):
 with LocalMember(Counter) as member:
     assert [member.do(Counter.add), member.do(Counter.add, by=2)] == [1, 3]
 assert {Error, Machine, MachineError, Member, Rejected, Table, Value, command, problem, query}
-from oarlock.api.etcd.messages import etcdserverpb
+from oarlock.etcd_messages import etcdserverpb
 assert etcdserverpb.PutRequest(key=b"a").SerializeToString()
 assert oarlock.client.Client and oarlock.client.AsyncClient
 from oarlock.api.console.files import read_files

@@ -13,9 +13,9 @@ from collections.abc import Iterator
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily, Metric
 
 from oarlock.api.etcd.headers import member_id
-from oarlock.api.etcd.messages import FILES
 from oarlock.api.http.counters import HttpCounts
 from oarlock.api.rpc import Code
+from oarlock.etcd_messages import FILES
 from oarlock.runtime.node import Node
 from oarlock.runtime.status import NodeStatus
 from oarlock.wire.admin_models import Role

@@ -15,7 +15,7 @@ from tests.etcd.go_build import go
 from tools.conform import ROOT
 
 from oarlock.api.etcd.gateway.routes import ROUTES
-from oarlock.api.etcd.messages import FILES
+from oarlock.etcd_messages import FILES
 
 GENERATED_FILES = {
     "go.etcd.io/etcd/api/v3": ("etcdserverpb/rpc.pb.go", "mvccpb/kv.pb.go", "authpb/auth.pb.go"),

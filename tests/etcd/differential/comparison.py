@@ -14,7 +14,7 @@ from tests.etcd.differential.random_requests import LEASES, TICK_KEY, RandomRequ
 from tests.etcd.differential.watch_log import WatchLog
 from tests.support.etcd_client import EtcdClient
 
-from oarlock.api.etcd.messages import etcdserverpb as pb
+from oarlock.etcd_messages import etcdserverpb as pb
 
 MAX_WATCHERS = 8
 

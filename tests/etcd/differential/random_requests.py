@@ -17,7 +17,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any
 
-from oarlock.api.etcd.messages import etcdserverpb as pb
+from oarlock.etcd_messages import etcdserverpb as pb
 
 KEYS = (b"\0", b"a", b"a\0", b"a/1", b"a/2", b"abcdefgh", b"abcdefgh\0", b"b", b"b\xff", b"k" * 1000, b"\xff\xff")
 TICK_KEY = b"tick"  # The comparison writes this twelfth key in order to advance the revision.

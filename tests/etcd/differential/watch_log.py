@@ -13,7 +13,7 @@ import grpc
 from tests.etcd.differential.normalization import normalized
 from tests.support.etcd_client import TIMEOUT_SECONDS, EtcdClient
 
-from oarlock.api.etcd.messages import etcdserverpb as pb
+from oarlock.etcd_messages import etcdserverpb as pb
 
 PROGRESS_SECONDS = 0.05  # A server drops a progress request while a watcher is behind, so the request is repeated.
 

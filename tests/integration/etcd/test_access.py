@@ -21,8 +21,8 @@ from tests.support.client_certificates import CertifyingMember, certifying_membe
 from tests.support.etcd_client import EtcdClient, status_of
 
 from oarlock.api.etcd.gateway.routes import ROUTES
-from oarlock.api.etcd.messages import FILES
 from oarlock.api.rpc import Code
+from oarlock.etcd_messages import FILES
 from oarlock.tls import TlsFiles
 
 OK, DENIED, UNSUPPORTED = "OK", "PERMISSION_DENIED", "UNIMPLEMENTED"

@@ -10,8 +10,8 @@ from tests.integration.support.shared_cluster import SharedCluster, eventually, 
 from tests.support import board_machine
 from tests.support.etcd_client import EtcdClient, status_of
 
-from oarlock.api.etcd.messages import etcdserverpb as pb
-from oarlock.api.etcd.messages import healthpb
+from oarlock.etcd_messages import etcdserverpb as pb
+from oarlock.etcd_messages import healthpb
 
 
 @pytest.fixture(scope="module")

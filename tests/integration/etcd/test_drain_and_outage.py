@@ -12,8 +12,8 @@ from tests.integration.support.served_cluster import eventually, served_pair
 from tests.support.etcd_client import EtcdClient, status_of
 from tests.support.raw_http2 import connect, message
 
-from oarlock.api.etcd.messages import etcdserverpb as pb
 from oarlock.api.rpc import Code
+from oarlock.etcd_messages import etcdserverpb as pb
 from oarlock.kv.lessor import Renew, encode_lease_request
 from oarlock.machine import Status
 from oarlock.runtime import client_gate

@@ -15,7 +15,7 @@ from tests.support.etcd_kv import get, put, values
 from tests.support.process_cluster import MemberProcess
 
 from oarlock.api.etcd.kv_requests import MAX_TXN_OPERATIONS
-from oarlock.api.etcd.messages import etcdserverpb as pb
+from oarlock.etcd_messages import etcdserverpb as pb
 from oarlock.kv import MAX_KEY_BYTES
 from oarlock.service.range_txns import MAX_INLINE_STEPS
 

@@ -19,8 +19,8 @@ from tests.support.models.etcd_watch import History, StreamChecker
 from tests.support.state_machine_driver import apply
 
 from oarlock.api.etcd import watch_output, watch_responses, watch_stream, watch_subscriber
-from oarlock.api.etcd.messages import etcdserverpb as pb
 from oarlock.api.rpc import Code
+from oarlock.etcd_messages import etcdserverpb as pb
 from oarlock.kv.commands import DeleteKeys, PutKey, Txn, encode, encode_compact
 from oarlock.kv.key_ranges import end_of_prefix
 from oarlock.machine import Batch, Command, encode_batch

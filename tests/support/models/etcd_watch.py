@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections import Counter, deque
 from dataclasses import dataclass, field
 
-from oarlock.api.etcd.messages import etcdserverpb as pb
-from oarlock.api.etcd.messages import mvccpb
+from oarlock.etcd_messages import etcdserverpb as pb
+from oarlock.etcd_messages import mvccpb
 
 
 @dataclass

@@ -21,10 +21,10 @@ from tests.unit.cli.test_backups import run
 from tests.unit.machine.test_restore import OLD
 from typer.testing import CliRunner
 
-from oarlock.api.etcd.messages import authpb, etcdserverpb
 from oarlock.cli.app import make
 from oarlock.cli.backup_file import open_backup
 from oarlock.cli.output import FAILED, USAGE
+from oarlock.etcd_messages import authpb, etcdserverpb
 from oarlock.etcd_snapshot import layout, users
 
 AUTH_ON = [(b"authEnabled", b"\1")]

@@ -14,13 +14,13 @@ from typing import Any
 from oarlock.api.etcd.callers import Callers
 from oarlock.api.etcd.errors import etcd_error
 from oarlock.api.etcd.headers import Headers
-from oarlock.api.etcd.messages import POOL
 from oarlock.api.etcd.open_streams import OpenStreams
 from oarlock.api.etcd.request import Procedure, Remainder, Response, Rpc
 from oarlock.api.etcd.services import all_procedures
 from oarlock.api.http.counters import HttpCounts
 from oarlock.api.http.limits import Limits
 from oarlock.api.rpc import Call, Code, Method
+from oarlock.etcd_messages import POOL
 from oarlock.runtime.client_lifecycle import Kind, Phase
 from oarlock.runtime.errors import no_leader
 from oarlock.service.auth import check_certificate

@@ -11,11 +11,11 @@ from functools import partial
 
 from oarlock.api.etcd.errors import etcd_error, own_error
 from oarlock.api.etcd.headers import ETCD_CLUSTER_VERSION, ETCD_VERSION, Headers, member_id
-from oarlock.api.etcd.messages import etcdserverpb as pb
-from oarlock.api.etcd.messages import healthpb
 from oarlock.api.etcd.request import Procedure, Response, Rpc
 from oarlock.api.http.limits import Limits
 from oarlock.api.rpc import Code
+from oarlock.etcd_messages import etcdserverpb as pb
+from oarlock.etcd_messages import healthpb
 from oarlock.raft.types import Member
 from oarlock.runtime.client_lifecycle import Kind
 from oarlock.runtime.errors import RequestError

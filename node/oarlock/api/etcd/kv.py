@@ -26,8 +26,8 @@ from oarlock.api.etcd.kv_responses import (
     range_response,
     step_response,
 )
-from oarlock.api.etcd.messages import etcdserverpb as pb
 from oarlock.api.etcd.request import Procedure, Remainder, Rpc
+from oarlock.etcd_messages import etcdserverpb as pb
 from oarlock.kv import MAX_KEY_BYTES, KeyValue
 from oarlock.kv.commands import DeleteRange
 from oarlock.kv.lease_ids import unsigned

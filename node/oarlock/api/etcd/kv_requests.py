@@ -9,8 +9,8 @@ from collections.abc import Iterable
 from typing import Final
 
 from oarlock.api.etcd.errors import etcd_error, own_error
-from oarlock.api.etcd.messages import etcdserverpb as pb
 from oarlock.api.rpc import Code, RpcError
+from oarlock.etcd_messages import etcdserverpb as pb
 from oarlock.kv.commands import DeleteRange, Operator, RangeCompare, RangePut, Target
 from oarlock.kv.lease_ids import unsigned
 from oarlock.service.range_selections import RangeQuery, RevisionFilter

@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Final, TypeAlias
 
-from oarlock.api.etcd.messages import etcdserverpb as pb
+from oarlock.etcd_messages import etcdserverpb as pb
 from oarlock.kv import KeyValue
 from oarlock.kv.lease_ids import signed
 from oarlock.service.range_selections import Selection

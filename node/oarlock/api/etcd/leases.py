@@ -7,9 +7,9 @@ from typing import Final
 
 from oarlock.api.etcd.errors import etcd_error
 from oarlock.api.etcd.headers import Headers
-from oarlock.api.etcd.messages import etcdserverpb as pb
 from oarlock.api.etcd.request import Procedure, Response, Rpc
 from oarlock.api.rpc import Code
+from oarlock.etcd_messages import etcdserverpb as pb
 from oarlock.kv.lease_ids import signed, unsigned
 from oarlock.service.errors import ServiceError
 from oarlock.service.long_operations import WaitingClient

@@ -12,9 +12,9 @@ from typing import Final
 
 from oarlock.api.etcd.errors import etcd_error, own_error
 from oarlock.api.etcd.headers import Headers
-from oarlock.api.etcd.messages import mvccpb, v3electionpb, v3lockpb
 from oarlock.api.etcd.request import Procedure, Response, Rpc
 from oarlock.api.rpc import Code
+from oarlock.etcd_messages import mvccpb, v3electionpb, v3lockpb
 from oarlock.kv.commands import queue_key
 from oarlock.kv.lease_ids import signed, unsigned
 from oarlock.runtime.client_lifecycle import Kind

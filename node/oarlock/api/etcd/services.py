@@ -16,12 +16,12 @@ from oarlock.api.etcd.headers import Headers
 from oarlock.api.etcd.kv import KvService
 from oarlock.api.etcd.leases import LeaseService
 from oarlock.api.etcd.locks import LockService
-from oarlock.api.etcd.messages import FILES
 from oarlock.api.etcd.request import Procedure, Rpc
 from oarlock.api.etcd.snapshot import SnapshotService
 from oarlock.api.etcd.watch import WatchService
 from oarlock.api.http.limits import Limits
 from oarlock.api.rpc import Code
+from oarlock.etcd_messages import FILES
 from oarlock.runtime.client_lifecycle import Kind
 from oarlock.service.consensus import Consensus
 from oarlock.service.first_revision import FirstRevision

@@ -11,10 +11,10 @@ from typing import BinaryIO, Final
 
 from oarlock.api.etcd.errors import own_error
 from oarlock.api.etcd.headers import ETCD_CLUSTER_VERSION
-from oarlock.api.etcd.messages import etcdserverpb as pb
 from oarlock.api.etcd.request import Procedure, Rpc
 from oarlock.api.http.limits import Limits
 from oarlock.api.rpc import Code
+from oarlock.etcd_messages import etcdserverpb as pb
 from oarlock.etcd_snapshot.export_process import ExportFailed, RunningExport, SnapshotDamaged, running_export
 from oarlock.etcd_snapshot.layout import SHA256_BYTES
 from oarlock.event_logging import log

@@ -6,9 +6,9 @@
 from __future__ import annotations
 
 from oarlock.api.etcd.headers import Headers
-from oarlock.api.etcd.messages import etcdserverpb as pb
 from oarlock.api.etcd.request import Procedure, Rpc
 from oarlock.api.etcd.watch_stream import WatchStream
+from oarlock.etcd_messages import etcdserverpb as pb
 from oarlock.runtime.client_lifecycle import Kind
 from oarlock.service.store import Store
 

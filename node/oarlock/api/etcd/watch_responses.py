@@ -10,9 +10,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from oarlock.api.etcd.messages import etcdserverpb as pb
-from oarlock.api.etcd.messages import mvccpb
 from oarlock.api.rpc import Call
+from oarlock.etcd_messages import etcdserverpb as pb
+from oarlock.etcd_messages import mvccpb
 from oarlock.kv import KeyValue
 from oarlock.kv.lease_ids import signed
 from oarlock.service.watch_events import Event, EventBatch

@@ -15,10 +15,10 @@ from typing import Final, NamedTuple
 
 from oarlock.api.etcd.errors import to_status
 from oarlock.api.etcd.headers import Headers
-from oarlock.api.etcd.messages import etcdserverpb as pb
 from oarlock.api.etcd.request import Rpc
 from oarlock.api.etcd.watch_output import WatchOutput
 from oarlock.api.etcd.watch_subscriber import EtcdSubscriber
+from oarlock.etcd_messages import etcdserverpb as pb
 from oarlock.kv import history
 from oarlock.kv.key_ranges import NO_END, ONE_KEY
 from oarlock.runtime.errors import RequestError

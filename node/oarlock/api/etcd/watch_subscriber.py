@@ -15,7 +15,6 @@ from typing import Final, Protocol
 
 from oarlock.api.etcd.errors import own_error
 from oarlock.api.etcd.headers import Headers
-from oarlock.api.etcd.messages import etcdserverpb as pb
 from oarlock.api.etcd.watch_output import WatchOutput
 from oarlock.api.etcd.watch_responses import (
     EventsChanged,
@@ -25,6 +24,7 @@ from oarlock.api.etcd.watch_responses import (
     encode_event,
 )
 from oarlock.api.rpc import Code
+from oarlock.etcd_messages import etcdserverpb as pb
 from oarlock.runtime.errors import RequestError
 from oarlock.runtime.node import Node
 from oarlock.service.errors import WatchCompacted

@@ -12,12 +12,12 @@ import pytest
 from oarlock.api.etcd.gateway import responder
 from oarlock.api.etcd.gateway.app import Gateway
 from oarlock.api.etcd.gateway.routes import ROUTES
-from oarlock.api.etcd.messages import POOL
-from oarlock.api.etcd.messages import etcdserverpb as pb
 from oarlock.api.http.counters import HttpCounts
 from oarlock.api.http.limits import Limits
 from oarlock.api.rpc import Call, Code, Method, RpcError
 from oarlock.api.server import Servers, bind
+from oarlock.etcd_messages import POOL
+from oarlock.etcd_messages import etcdserverpb as pb
 
 pytestmark = pytest.mark.timeout(60)
 

@@ -11,10 +11,10 @@ from google.protobuf.message import Message
 from oarlock.api.etcd.gateway.json_requests import DocumentSplitter, parse_request
 from oarlock.api.etcd.gateway.json_responses import Transcoder, to_json
 from oarlock.api.etcd.gateway.routes import ROUTES
-from oarlock.api.etcd.messages import etcdserverpb as pb
-from oarlock.api.etcd.messages import is_repeated
 from oarlock.api.http import json_body
 from oarlock.api.rpc import Code, RpcError
+from oarlock.etcd_messages import etcdserverpb as pb
+from oarlock.etcd_messages import is_repeated
 
 REQUESTS = list(dict.fromkeys(route.request_type for route in ROUTES.values()))
 RESPONSES = list(dict.fromkeys(route.response_type for route in ROUTES.values()))

@@ -22,9 +22,9 @@ from google.protobuf.descriptor import Descriptor, FieldDescriptor
 from google.protobuf.message import Message
 
 from oarlock.api.etcd.errors import own_error
-from oarlock.api.etcd.messages import is_repeated
 from oarlock.api.http.json_body import MAX_PARTS
 from oarlock.api.rpc import Code, RpcError
+from oarlock.etcd_messages import is_repeated
 
 MAX_DEPTH: Final = 100  # Protobuf's parser has the same limit on nested messages.
 

@@ -16,8 +16,8 @@ import msgspec
 from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.message import Message
 
-from oarlock.api.etcd.messages import etcdserverpb as pb
-from oarlock.api.etcd.messages import is_repeated, mvccpb
+from oarlock.etcd_messages import etcdserverpb as pb
+from oarlock.etcd_messages import is_repeated, mvccpb
 
 _INCREMENTAL: Final[dict[type[Message], dict[int, tuple[bytes, type[Message]]]]] = {
     pb.RangeResponse: {2: (b'"kvs":[', mvccpb.KeyValue)},

@@ -7,7 +7,7 @@ from typing import Final, NamedTuple
 from google.protobuf.message import Message
 from google.protobuf.message_factory import GetMessageClass
 
-from oarlock.api.etcd.messages import POOL
+from oarlock.etcd_messages import POOL
 
 _PATHS: Final = {
     "etcdserverpb.KV": {

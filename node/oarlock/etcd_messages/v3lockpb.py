@@ -1,5 +1,5 @@
 """Holds the messages of proto/v3lockpb.proto. The stub beside this file lists them."""
 
-from oarlock.api.etcd.messages.pool import definitions
+from oarlock.etcd_messages.pool import definitions
 
 globals().update(definitions("v3lockpb.proto"))

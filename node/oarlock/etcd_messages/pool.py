@@ -18,7 +18,7 @@ POOL = DescriptorPool()
 
 
 def _load() -> tuple[FileDescriptor, ...]:
-    serialized = files("oarlock.api.etcd.messages").joinpath("descriptors.binpb").read_bytes()
+    serialized = files("oarlock.etcd_messages").joinpath("descriptors.binpb").read_bytes()
     protos = FileDescriptorSet.FromString(serialized).file
     for proto in protos:
         POOL.AddSerializedFile(proto.SerializeToString())

@@ -3,6 +3,6 @@
 tools/render.py generates descriptors.binpb and the type stubs from those files.
 """
 
-from oarlock.api.etcd.messages.pool import FILES, POOL, is_repeated
+from oarlock.etcd_messages.pool import FILES, POOL, is_repeated
 
 __all__ = ["FILES", "POOL", "is_repeated"]

@@ -11,8 +11,8 @@ from google.protobuf.internal.containers import (
 )
 from google.protobuf.message import Message
 
-from oarlock.api.etcd.messages import etcdserverpb
-from oarlock.api.etcd.messages import mvccpb
+from oarlock.etcd_messages import etcdserverpb
+from oarlock.etcd_messages import mvccpb
 
 DESCRIPTOR: FileDescriptor
 

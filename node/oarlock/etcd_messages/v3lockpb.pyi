@@ -11,7 +11,7 @@ from google.protobuf.internal.containers import (
 )
 from google.protobuf.message import Message
 
-from oarlock.api.etcd.messages import etcdserverpb
+from oarlock.etcd_messages import etcdserverpb
 
 DESCRIPTOR: FileDescriptor
 

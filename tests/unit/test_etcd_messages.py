@@ -6,7 +6,7 @@ import sys
 import pytest
 from google.protobuf.message import DecodeError
 
-from oarlock.api.etcd.messages import etcdserverpb as pb
+from oarlock.etcd_messages import etcdserverpb as pb
 
 HOST_PROGRAM = """
 import sys
@@ -20,7 +20,7 @@ def register():
 if sys.argv[1] == "before":
     register()
 import oarlock.api.client_port
-from oarlock.api.etcd.messages import etcdserverpb
+from oarlock.etcd_messages import etcdserverpb
 if sys.argv[1] == "after":
     register()
 theirs = message_factory.GetMessageClass(descriptor_pool.Default().FindMessageTypeByName("etcdserverpb.PutRequest"))
