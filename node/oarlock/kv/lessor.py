@@ -31,7 +31,7 @@ from oarlock.kv.pending_lease_changes import LeaseBacklog
 from oarlock.machine import Result, Status, Trees
 from oarlock.machine.permissions import Permissions
 
-MAX_LEARNED: Final = 5_000  # the maximum number of new leases that one call to `look` loads
+MAX_LEARNED: Final = 5_000  # the maximum number of new leases that one call to `due_commands` loads
 MAX_REVOKED: Final = 2_000
 AGAIN_SECONDS: Final = 1.0  # the delay before checking whether a proposed revocation has taken effect
 LONG_MS: Final = 60_000  # Only leases with a longer TTL than this are checkpointed.
@@ -77,9 +77,9 @@ class Expiry(NamedTuple):
 
 class Lessor:
     def __init__(self) -> None:
-        self.lead(0, 0.0)
+        self.start_term(0, 0.0)
 
-    def lead(self, term: int, now: float) -> None:
+    def start_term(self, term: int, now: float) -> None:
         self._term = term
         self._looked_at = self._round_at = now
         self._stood_still = 0.0  # total seconds of process pauses, which do not count against any lease
@@ -92,7 +92,7 @@ class Lessor:
         self._shortened: dict[int, int] = {}  # the order of each renewed lease whose checkpoint must be cleared
         self._round: list[int] = []  # the leases that the current checkpoint round has not visited yet
 
-    def look(self, trees: Trees, now: float) -> list[bytes]:
+    def due_commands(self, trees: Trees, now: float) -> list[bytes]:
         time = self._time(now)
         self._learn(trees, time)
         if not self._ends:
@@ -107,7 +107,7 @@ class Lessor:
             )
         return commands
 
-    def answer(
+    def handle_request(
         self, payload: bytes, trees: Trees, now: float, rights: Permissions | None = None, *, behind: bool = False
     ) -> Result | None:
         question = _decoder.decode(payload)
@@ -144,7 +144,7 @@ class Lessor:
             return None
         return Result(Status.OK, 0, pack_numbers((found.ttl_ms, lease) if name else (found.ttl_ms,)))
 
-    def committed(self, payload: bytes, index: int, term: int) -> None:
+    def on_committed(self, payload: bytes, index: int, term: int) -> None:
         try:
             command = decode_operation(payload)
             self._backlog.add(command, index, term, own_term=term == self._term)
@@ -157,10 +157,10 @@ class Lessor:
                 if self._busy.get(lease) == payload:
                     del self._busy[lease]
 
-    def applied(self, index: int) -> None:
+    def on_applied(self, index: int) -> None:
         self._backlog.applied(index)
 
-    def settled(self, payload: bytes) -> None:
+    def on_settled(self, payload: bytes) -> None:
         command = decode_operation(payload)
         assert isinstance(command, (RevokeLease, CheckpointLeases))
         leases = [command.lease] if isinstance(command, RevokeLease) else [lease for lease, *_ in command.remaining]

@@ -60,13 +60,13 @@ class KvMachine(WithoutVersions):
     def maintain(self, trees: Trees, enough: Callable[[], bool], limits: MaintenanceLimits) -> None:
         compaction.sweep(trees, enough, limits)
 
-    def survey(self, trees: Trees, prefix: bytes) -> ContentSummary:
-        return restore.survey(trees, prefix)
+    def verify_content(self, trees: Trees, prefix: bytes) -> ContentSummary:
+        return restore.verify_content(trees, prefix)
 
-    def renew(self, trees: Trees, later: Callable[[int], int], prefix: bytes) -> None:
-        restore.renew(trees, later, prefix)
+    def prepare_restore(self, trees: Trees, later: Callable[[int], int], prefix: bytes) -> None:
+        restore.prepare_restore(trees, later, prefix)
 
-    def keeper(self) -> Lessor:
+    def leader_state(self) -> Lessor:
         return Lessor()
 
 

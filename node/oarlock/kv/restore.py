@@ -44,8 +44,8 @@ from oarlock.kv.metadata import KEYS, REVISIONS, read_metadata, write_metadata
 from oarlock.machine import ContentSummary, StateDamaged, Trees, hashed
 
 
-def survey(trees: Trees, prefix: bytes) -> ContentSummary:
-    """Implements `machine.interface.Inspector.survey`.
+def verify_content(trees: Trees, prefix: bytes) -> ContentSummary:
+    """Implements `machine.interface.Inspector.verify_content`.
 
     Old versions of keys are verified too, because compaction assumes that they are intact.
     """
@@ -106,8 +106,8 @@ def _check_leases(trees: Trees, leased: int) -> None:
         raise StateDamaged("leases or lock queue entries are missing")
 
 
-def renew(trees: Trees, later: Callable[[int], int], prefix: bytes) -> None:
-    """Prepares a restored store for a new cluster. Implements `machine.interface.StateMachine.renew`.
+def prepare_restore(trees: Trees, later: Callable[[int], int], prefix: bytes) -> None:
+    """Prepares a restored store for a new cluster. Implements `machine.interface.StateMachine.prepare_restore`.
 
     Every lease gets its full TTL again, and locks keep their holders and queues. `later` takes the backup's revision,
     and returns the revision at which the new cluster starts. If the new revision is higher, all history before it is

@@ -133,38 +133,40 @@ class Session(Protocol):
 class LeaderState(Protocol):
     """State that only the leader keeps, outside the log, such as lease deadlines (safety rule 29, lease timing).
 
-    The method `look` returns commands to propose. Each of these commands includes the leader's term, and has no effect
-    if its log entry has a different term.
+    The method `due_commands` returns commands to propose. Each of these commands includes the leader's term, and
+    has no effect if its log entry has a different term.
     """
 
-    def lead(self, term: int, now: float) -> None:
+    def start_term(self, term: int, now: float) -> None:
         """Resets this object for a new term. It is called when the leader has committed the first entry of `term`."""
 
-    def look(self, trees: Trees, now: float) -> list[bytes]:
+    def due_commands(self, trees: Trees, now: float) -> list[bytes]:
         """Returns the commands that the leader should propose now, such as the revocations of expired leases.
 
         This method is called about ten times per second, but only after an entry of the leader's term has been applied.
         """
 
-    def answer(
+    def handle_request(
         self, payload: bytes, trees: Trees, now: float, rights: Permissions | None = None, *, behind: bool = False
     ) -> Result | None:
         """Handles a leader-only request, such as a keepalive, that arrived while this member was the leader.
 
         Returns None if the caller should retry shortly. `rights` holds the client's permissions, or None if the client
         is unrestricted. `behind` is True if some commands were committed before the request arrived, but are not yet
-        applied in `trees`. Each of those commands has already been passed to this object's `committed` method.
+        applied in `trees`. Each of those commands has already been passed to this object's `on_committed` method.
         """
 
-    def committed(self, payload: bytes, index: int, term: int) -> None:
+    def on_committed(self, payload: bytes, index: int, term: int) -> None:
         """Notifies this object of a command that is committed but not yet applied. Calls are made in log order."""
 
-    def applied(self, index: int) -> None:
-        """Notifies this object that all entries up to `index` have been applied. It is called before `answer` and
-        `look`."""
+    def on_applied(self, index: int) -> None:
+        """Notifies this object that all entries up to `index` have been applied.
 
-    def settled(self, payload: bytes) -> None:
-        """Reports that a command from `look` has been applied, or will never be applied."""
+        It is called before `handle_request` and `due_commands`.
+        """
+
+    def on_settled(self, payload: bytes) -> None:
+        """Reports that a command from `due_commands` has been applied, or will never be applied."""
 
 
 class Inspector(Protocol):
@@ -188,7 +190,7 @@ class Inspector(Protocol):
     def head(self, trees: Trees) -> StateSummary:
         """Returns a summary of the state. It must be cheap, because it is called after every transaction."""
 
-    def survey(self, trees: Trees, prefix: bytes) -> ContentSummary:
+    def verify_content(self, trees: Trees, prefix: bytes) -> ContentSummary:
         """Reads all data and verifies it against the stored digests. The running time is not bounded.
 
         A file from an earlier version may lack some trees. Only keys that start with `prefix` are counted.
@@ -223,7 +225,7 @@ class StateMachine(Inspector, Protocol):
     def declaration(self, version: int) -> bytes:
         """Returns the content of the log entry that activates `version` of a custom state machine's class."""
 
-    def rehearse(self, trees: Trees, time_ms: int) -> Iterator[None]:
+    def dry_run_migration(self, trees: Trees, time_ms: int) -> Iterator[None]:
         """Performs a dry run of the migration of a custom state machine to `class_version`, and writes nothing.
 
         Yields wherever the event loop may run. Exceptions from the migration propagate.
@@ -250,7 +252,7 @@ class StateMachine(Inspector, Protocol):
         between small steps, and returns when `enough` returns True or all work is done.
         """
 
-    def renew(self, trees: Trees, later: Callable[[int], int], prefix: bytes) -> None:
+    def prepare_restore(self, trees: Trees, later: Callable[[int], int], prefix: bytes) -> None:
         """Converts the state of a lost cluster, offline, into the initial state of a new cluster.
 
         Clients expect that revisions and some other counters never decrease. However, the lost cluster may have
@@ -263,7 +265,7 @@ class StateMachine(Inspector, Protocol):
         saved. In that case, `later` returns each counter unchanged, and the history is kept.
         """
 
-    def keeper(self) -> LeaderState | None:
+    def leader_state(self) -> LeaderState | None:
         """Returns a new LeaderState for a member that is starting, or None if the state machine needs none."""
 
 
@@ -282,13 +284,13 @@ class WithoutVersions:
     def declaration(self, version: int) -> bytes:
         raise AssertionError("this state machine has no class version to declare")
 
-    def rehearse(self, trees: Trees, time_ms: int) -> Iterator[None]:
+    def dry_run_migration(self, trees: Trees, time_ms: int) -> Iterator[None]:
         raise AssertionError("this state machine has no class version to migrate to")
 
     def check(self, trees: Trees) -> None:
         """Accepts any stored state. Only a custom state machine has a user-defined schema that could fail to match."""
 
-    def keeper(self) -> LeaderState | None:
+    def leader_state(self) -> LeaderState | None:
         return None
 
 

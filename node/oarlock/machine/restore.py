@@ -68,7 +68,7 @@ def restore(
     OSError.
     """
     before = inspect(path, machine, prefix)
-    if prefix and not before.survey.keys:
+    if prefix and not before.content.keys:
         raise CannotRestore(f"no key in the backup begins with {prefix.decode(errors='backslashreplace')!r}")
 
     def later(number: int) -> int:
@@ -87,11 +87,11 @@ def restore(
             position, placed = _renew(
                 own, trees, configuration, keep_tokens=keep_tokens, keep_records=not prefix and not is_old
             )
-            machine.renew(trees, later, prefix)
+            machine.prepare_restore(trees, later, prefix)
         with environment.reader() as trees:
-            revision, survey = machine.head(trees).revision, machine.survey(trees, b"")
-        if survey != before.survey:
-            raise AssertionError(f"the restore changed the content from {before.survey} to {survey}")
+            revision, content = machine.head(trees).revision, machine.verify_content(trees, b"")
+        if content != before.content:
+            raise AssertionError(f"the restore changed the content from {before.content} to {content}")
         if prefix:  # Without a compact copy, the deleted keys would still take space here and on every member.
             smaller = path.with_name(path.name + ".smaller")
             smaller.unlink(missing_ok=True)
@@ -101,7 +101,7 @@ def restore(
         environment.close()
         path.with_name(path.name + "-lock").unlink(missing_ok=True)
     return RestoredState(
-        StateContent(position.applied, placed, position.cluster_version), revision, *survey, before.access.switched_at
+        StateContent(position.applied, placed, position.cluster_version), revision, *content, before.access.switched_at
     )
 
 

@@ -45,7 +45,7 @@ class StateReport(NamedTuple):
     placed: PlacedConfiguration
     head: StateSummary
     access: AuthState
-    survey: ContentSummary
+    content: ContentSummary
 
 
 def inspect(path: Path, machine: Inspector, prefix: bytes = b"") -> StateReport:
@@ -108,10 +108,10 @@ def _inspect(trees: Trees, own: Mapping[str, Tree], machine: Inspector, prefix: 
     if scan_records(txn, own[RECORDS], own[EXPIRY]) != (position.records, position.records_digest):
         raise StateDamaged("the idempotency records do not match their digest")
     machine.check(trees)
-    survey = machine.survey(trees, prefix)
+    content = machine.verify_content(trees, prefix)
     written_ms, placed = applied_metadata.read_written(txn, tree), applied_metadata.read_placed(txn, tree)
     return StateReport(
-        machine.name, written_ms, position, placed, machine.head(trees), read_auth_state(txn, tree), survey
+        machine.name, written_ms, position, placed, machine.head(trees), read_auth_state(txn, tree), content
     )
 
 

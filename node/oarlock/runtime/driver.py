@@ -95,7 +95,7 @@ class Driver:
         self.cut_bytes = recovered.cut_bytes
         self.snapshots = Snapshotter(self, recovered.store, recovered.snapshot)
         self.state_transfer = StateRepair(self)
-        self._keeping = LeaderRequests(self, machine.keeper())
+        self._keeping = LeaderRequests(self, machine.leader_state())
         self._transport, self._events = transport, events
         self._access = recovered.environment.access
         self._applier = Applier(

@@ -183,7 +183,7 @@ async def _rehearse_migration(reported: ReportedProblems, driver: Driver) -> Non
     environment = driver.environment
     try:
         with environment.reader() as trees:
-            for _ in driver.machine.rehearse(trees, driver.core.next_time_ms):
+            for _ in driver.machine.dry_run_migration(trees, driver.core.next_time_ms):
                 await asyncio.sleep(0)
     except Exception as error:
         if driver.environment is environment and not driver.halted:

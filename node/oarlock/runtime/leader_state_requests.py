@@ -67,11 +67,11 @@ class OwnCommandWaiter:
         return False
 
     def set_result(self, result: Result) -> None:
-        self._keeper.settled(self._payload)
+        self._keeper.on_settled(self._payload)
 
     def set_exception(self, error: RequestError) -> None:
         log.debug("housekeeping_delayed", why=error.message)
-        self._keeper.settled(self._payload)
+        self._keeper.on_settled(self._payload)
 
 
 class LeaderRequests:
@@ -91,17 +91,17 @@ class LeaderRequests:
         if keeper is None or not self._leads(keeper, now):
             return
         applied = driver.environment.applied
-        keeper.applied(applied.index)
+        keeper.on_applied(applied.index)
         if applied.term != self._term:
             return
         with driver.environment.reader() as trees:
-            payloads = keeper.look(trees, driver.now())
+            payloads = keeper.due_commands(trees, driver.now())
         access = driver.environment.access
         for payload in payloads:
             try:
                 driver.submit(access.signed(MEMBER, payload), OwnCommandWaiter(keeper, payload), grows=False)
             except RequestError:
-                keeper.settled(payload)
+                keeper.on_settled(payload)
 
     def _leads(self, keeper: LeaderState, now: float) -> bool:
         core = self._driver.core
@@ -110,7 +110,7 @@ class LeaderRequests:
             self.stop(leader_changed())
         if leads and core.term != self._term:
             self._term, self._shown, self._barrier = core.term, 0, 0
-            keeper.lead(core.term, now)
+            keeper.start_term(core.term, now)
         return leads
 
     def answer(self, questions: Sequence[PendingWrite | Forward]) -> None:
@@ -158,7 +158,7 @@ class LeaderRequests:
     def _preview(self, keeper: LeaderState) -> None:
         """Passes the entries that are committed but not yet applied to the `LeaderState`. Each entry is passed once."""
         core, applied = self._driver.core, self._driver.environment.applied.index
-        keeper.applied(applied)
+        keeper.on_applied(applied)
         self._shown = max(self._shown, applied)
         room = PREVIEW_BYTES
         # While a snapshot waits to be applied, its entries are not in the log and cannot be previewed.
@@ -182,7 +182,7 @@ class LeaderRequests:
             return
         for command in commands:
             if not command.of_access:
-                keeper.committed(command.payload, entry.index, entry.term)
+                keeper.on_committed(command.payload, entry.index, entry.term)
             elif entry.term != self._term:  # An earlier leader may have acknowledged this change of permissions.
                 self._barrier = entry.index
 
@@ -196,7 +196,7 @@ class LeaderRequests:
             return None
         if access.on and access.rejects(asked.by, driver.host.wall_ms()):
             return None if behind else Result(access.rejection(asked.by), 0)
-        return keeper.answer(asked.payload, trees, now, access.permissions_of(asked.by), behind=behind)
+        return keeper.handle_request(asked.payload, trees, now, access.permissions_of(asked.by), behind=behind)
 
     def _say(self, pending: PendingWrite, index: int, result: Result | None) -> None:
         if result is None:

@@ -62,7 +62,7 @@ class TypedMachine(RuntimeState):
         """
         return encode(VersionEntry(version, self.cls._replayed_schema() if version == self.cls.version else {}))
 
-    def keeper(self) -> None:
+    def leader_state(self) -> None:
         """Returns None, because a custom state machine has no `LeaderState`, which holds data such as lease timers."""
 
     def executor(self, term: int) -> TypedExecutor:
@@ -74,7 +74,7 @@ class TypedMachine(RuntimeState):
         if in_force := metadata.read_metadata(trees).version:
             check_version(self.cls, in_force, metadata.read_schema(trees))
 
-    def rehearse(self, trees: Trees, time_ms: int) -> Iterator[None]:
+    def dry_run_migration(self, trees: Trees, time_ms: int) -> Iterator[None]:
         """Tests the migration to `class_version` without writing its changes. It is used only before cluster version 3.
 
         This generator yields at each `yield` in the user's `migrate`, and raises an `Exception` if `migrate` fails.
@@ -114,19 +114,19 @@ class TypedMachine(RuntimeState):
     def maintain(self, trees: Trees, enough: Callable[[], bool], limits: MaintenanceLimits) -> None:
         """Does nothing, because a custom state machine keeps no history to clean up."""
 
-    def survey(self, trees: Trees, prefix: bytes) -> ContentSummary:
+    def verify_content(self, trees: Trees, prefix: bytes) -> ContentSummary:
         """Reads all rows, and returns their number and their content hash.
 
         Raises `StateDamaged` if the rows do not match their digest, and `CannotRestore` if `prefix` is not empty.
         """
-        return restore.survey(trees, prefix)
+        return restore.verify_content(trees, prefix)
 
-    def renew(self, trees: Trees, later: Callable[[int], int], prefix: bytes) -> None:
+    def prepare_restore(self, trees: Trees, later: Callable[[int], int], prefix: bytes) -> None:
         """Prepares a restored state for a new cluster, by advancing its revision and its command counter.
 
         The function `later` maps the old value of each counter to its new value. `prefix` is ignored.
         """
-        restore.renew(trees, later)
+        restore.prepare_restore(trees, later)
 
     def active_version(self, trees: Trees) -> ActiveVersion:
         """Returns the `ActiveVersion` of the state, which rejects calls that the active class version cannot handle."""
@@ -146,3 +146,9 @@ class TypedMachine(RuntimeState):
         rows = Rows(source or stored, writable=False)
         context = Context(now.commands, time_ms / 1000, wall_ms / 1000, now.version, str(now.commands))
         return self.cls._at(rows, context, active.index_buffer(rows))
+
+    # Released versions have these names. A member calls only the new names.
+    keeper = leader_state
+    rehearse = dry_run_migration
+    survey = verify_content
+    renew = prepare_restore

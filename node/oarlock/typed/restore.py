@@ -15,8 +15,8 @@ from oarlock.typed.rows.digest import DIGEST_BYTES, add_digests, digest
 from oarlock.typed.rows.stored import ROWS
 
 
-def survey(trees: Trees, prefix: bytes) -> ContentSummary:
-    """Verifies and summarizes all rows. See `oarlock.machine.interface.Inspector.survey`."""
+def verify_content(trees: Trees, prefix: bytes) -> ContentSummary:
+    """Verifies and summarizes all rows. See `oarlock.machine.interface.Inspector.verify_content`."""
     if prefix:
         raise CannotRestore("a custom state machine has no keys to select by prefix; restore it without a prefix")
     count = total = 0
@@ -30,7 +30,7 @@ def survey(trees: Trees, prefix: bytes) -> ContentSummary:
     return ContentSummary(count, content.hexdigest())
 
 
-def renew(trees: Trees, later: Callable[[int], int]) -> None:
+def prepare_restore(trees: Trees, later: Callable[[int], int]) -> None:
     """Advances the revision and the command counter of a restored state. `later` maps each old value to its new value.
 
     Applications use the command counter (`Context.index`) as a unique ID, so the new cluster must not repeat values of
@@ -56,5 +56,5 @@ class AnyMachine:
     def head(self, trees: Trees) -> StateSummary:
         return summary(trees)
 
-    def survey(self, trees: Trees, prefix: bytes) -> ContentSummary:
-        return survey(trees, prefix)
+    def verify_content(self, trees: Trees, prefix: bytes) -> ContentSummary:
+        return verify_content(trees, prefix)

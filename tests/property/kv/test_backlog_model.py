@@ -72,7 +72,7 @@ def random_command(rng: random.Random, driver: Driver) -> Operation:
 
 def ask(lessor: Lessor, driver: Driver, renew: Renew, *, behind: bool) -> Result | None:
     with driver.environment.reader() as trees:
-        return lessor.answer(encode_lease_request(renew), trees, 0.0, behind=behind)
+        return lessor.handle_request(encode_lease_request(renew), trees, 0.0, behind=behind)
 
 
 @pytest.mark.parametrize("seed", range(4))
@@ -83,16 +83,16 @@ def test_an_early_keepalive_is_never_contradicted_by_the_backlog(tmp_path: Path,
     for _ in range(500):
         backlog = [random_command(rng, driver) for _ in range(rng.randint(1, 5))]
         lessor = Lessor()
-        lessor.lead(2, 0.0)
+        lessor.start_term(2, 0.0)
         for index, command in enumerate(backlog, 1):
-            lessor.committed(encode(command), index, 1)
+            lessor.on_committed(encode(command), index, 1)
         early: list[tuple[Renew, Result | None]] = []
         for index, command in enumerate(backlog, 1):
             with driver.environment.reader() as trees:
                 holders = [Renew(0, name, place.token) for name in NAMES for place in queue_of(trees, name)]
             early += [(renew, ask(lessor, driver, renew, behind=True)) for renew in (*map(Renew, LEASES), *holders)]
             driver.command(encode(command))
-            lessor.applied(index)
+            lessor.on_applied(index)
         for renew, result in early:
             seen[result is not None] += 1
             if result is not None:

@@ -42,7 +42,7 @@ class Leaders:
     def elect(self, member: int) -> None:
         self.term += 1
         self._lessor, self._clock = self._members[member]
-        self._lessor.lead(self.term, self.now)
+        self._lessor.start_term(self.term, self.now)
 
     def apply(self, *operations: Operation) -> list[Result]:
         batch = Batch(WALL_MS, tuple(Command(encode(one)) for one in operations))
@@ -53,10 +53,10 @@ class Leaders:
         if self._proposed:
             self.apply(*(decode_operation(payload) for _, payload in self._proposed))
         for proposer, payload in self._proposed:
-            proposer.settled(payload)
+            proposer.on_settled(payload)
         self.elapsed += seconds
         with self.driver.environment.reader() as trees:
-            self._proposed = [(self._lessor, payload) for payload in self._lessor.look(trees, self.now)]
+            self._proposed = [(self._lessor, payload) for payload in self._lessor.due_commands(trees, self.now)]
         return [decode_operation(payload) for _, payload in self._proposed]
 
     def run(self, seconds: float) -> None:
@@ -65,7 +65,7 @@ class Leaders:
 
     def ask(self, question: Renew | TimeLeft) -> Result | None:
         with self.driver.environment.reader() as trees:
-            return self._lessor.answer(encode_lease_request(question), trees, self.now)
+            return self._lessor.handle_request(encode_lease_request(question), trees, self.now)
 
     def stored(self) -> dict[int, LeaseRecord]:
         with self.driver.environment.reader() as trees:

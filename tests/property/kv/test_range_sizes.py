@@ -106,7 +106,7 @@ class Store:
             assert other.state_hash == environment.state_hash
         backup = self.driver.path.with_name(f"backup-{environment.applied.index}")
         environment.copy_to(backup)
-        assert inspect(backup, KvMachine()).survey.keys == len(model.now)
+        assert inspect(backup, KvMachine()).content.keys == len(model.now)
 
 
 @pytest.fixture

@@ -56,4 +56,4 @@ def test_backup_of_any_state_restores_the_same_keys(run: list[list[Any]], prefix
                 assert seen(trees, prefix) == before
                 assert seen(trees, b"") == before if prefix == b"" else len(list_page(trees).items) == restored.keys
             new.environment.copy_to(path.with_name("again"))
-        assert inspect(path.with_name("again"), KvMachine()).survey.content_hash == restored.content_hash
+        assert inspect(path.with_name("again"), KvMachine()).content.content_hash == restored.content_hash

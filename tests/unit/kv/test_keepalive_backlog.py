@@ -145,18 +145,18 @@ class OlderRenew(msgspec.Struct, array_like=True, tag=1):
 class OlderLessor(Lessor):
     """Decodes a keepalive as the versions do that know only its lease."""
 
-    def answer(
+    def handle_request(
         self, payload: bytes, trees: Trees, now: float, *rest: Permissions | None, **named: bool
     ) -> Result | None:
         lease = msgspec.msgpack.decode(payload, type=OlderRenew).lease
-        return super().answer(encode_lease_request(Renew(lease)), trees, now, *rest, **named)
+        return super().handle_request(encode_lease_request(Renew(lease)), trees, now, *rest, **named)
 
 
 @pytest.mark.parametrize("lessor", [Lessor, OlderLessor])
 async def test_the_keepalive_of_a_lock_checks_its_token(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, lessor: type[Lessor]
 ) -> None:
-    monkeypatch.setattr(KvMachine, "keeper", lambda _: lessor())
+    monkeypatch.setattr(KvMachine, "leader_state", lambda _: lessor())
     async with running_member(tmp_path / "data") as member:
         lock = (await member.client.post("/v1/locks/job", json={"ttl_seconds": 60})).json()
         kept = await member.client.post("/v1/locks/job/keepalive", json={"token": lock["token"]})

@@ -30,17 +30,17 @@ class Leader:
 
     def __init__(self, driver: Driver, ttl_seconds: float) -> None:
         self.driver, self.lessor, self.now = driver, Lessor(), 1000.0
-        self.lessor.lead(1, self.now)
+        self.lessor.start_term(1, self.now)
         driver.command(encode(GrantLease(LEASE, int(ttl_seconds * 1000))))
         self.proposed: list[object] = []
 
     def look(self) -> None:
         with self.driver.environment.reader() as trees:
-            payloads = self.lessor.look(trees, self.now)
+            payloads = self.lessor.due_commands(trees, self.now)
         for payload in payloads:
             self.proposed.append(decode_operation(payload))
             self.driver.command(payload)
-            self.lessor.settled(payload)
+            self.lessor.on_settled(payload)
 
     def wait(self, seconds: float, step: float = 0.1) -> None:
         end = self.now + seconds
@@ -50,7 +50,7 @@ class Leader:
 
     def ask(self, question: Renew | TimeLeft) -> Result | None:
         with self.driver.environment.reader() as trees:
-            return self.lessor.answer(encode_lease_request(question), trees, self.now)
+            return self.lessor.handle_request(encode_lease_request(question), trees, self.now)
 
     @property
     def lives(self) -> bool:
@@ -112,7 +112,7 @@ def test_leader_does_not_expire_leases_immediately_after_a_pause(driver: Driver)
 def test_new_leader_grants_the_full_ttl(driver: Driver) -> None:
     leader = Leader(driver, 5)
     leader.wait(4)
-    leader.lessor.lead(1, leader.now)
+    leader.lessor.start_term(1, leader.now)
     leader.wait(4.5)
     assert leader.lives
 
@@ -122,9 +122,9 @@ def test_keepalive_waits_for_an_expiry_in_flight(driver: Driver) -> None:
     leader.wait(0.9)
     leader.now += 0.3
     with driver.environment.reader() as trees:
-        (payload,) = leader.lessor.look(trees, leader.now)
+        (payload,) = leader.lessor.due_commands(trees, leader.now)
     assert leader.ask(Renew(LEASE)) is None
-    leader.lessor.settled(payload)  # refused: the disk was full
+    leader.lessor.on_settled(payload)  # refused: the disk was full
     assert leader.ask(Renew(LEASE)) is not None
     leader.wait(0.9)
     assert leader.lives
@@ -138,10 +138,10 @@ def test_lock_acquired_while_its_lease_expiry_is_in_flight_is_kept(driver: Drive
     leader.wait(0.9)
     leader.now += 0.3
     with driver.environment.reader() as trees:
-        (payload,) = leader.lessor.look(trees, leader.now)
+        (payload,) = leader.lessor.due_commands(trees, leader.now)
     assert driver.command(encode(Hold(b"lock", token, 5000))).status == Status.OK
     assert driver.command(payload).status == Status.LEASE_NOT_FOUND
-    leader.lessor.settled(payload)
+    leader.lessor.on_settled(payload)
     leader.wait(4.5)
     assert leader.ask(Renew(lease)) == Result(Status.OK, 0, b"\x91\xcd\x13\x88")
 
@@ -151,10 +151,10 @@ def test_lease_still_expires_if_its_deadline_passes_during_a_checkpoint(driver: 
     leader.wait(60)
     leader.now += 0.4
     with driver.environment.reader() as trees:
-        (payload,) = leader.lessor.look(trees, leader.now)
+        (payload,) = leader.lessor.due_commands(trees, leader.now)
     assert isinstance(decode_operation(payload), CheckpointLeases)
     leader.wait(0.9, step=0.3)
-    leader.lessor.settled(payload)
+    leader.lessor.on_settled(payload)
     leader.wait(2)
     assert not leader.lives
 
@@ -164,12 +164,12 @@ def test_command_from_an_earlier_term_does_not_settle_the_current_expiry(driver:
     leader = Leader(driver, 1)
     payloads = []
     for term in (1, 3):
-        leader.lessor.lead(term, leader.now)
+        leader.lessor.start_term(term, leader.now)
         leader.wait(0.9)
         leader.now += 0.3
         with driver.environment.reader() as trees:
-            payloads += leader.lessor.look(trees, leader.now)
-    leader.lessor.settled(payloads[0])
+            payloads += leader.lessor.due_commands(trees, leader.now)
+    leader.lessor.on_settled(payloads[0])
     assert leader.ask(Renew(LEASE)) is None
 
 
@@ -178,7 +178,7 @@ def test_new_leader_resumes_a_long_lease_from_its_checkpoint(driver: Driver) -> 
     leader.wait(130)
     stored = [command for command in leader.proposed if isinstance(command, CheckpointLeases)]
     assert 2 <= len(stored) <= 3
-    leader.lessor.lead(1, leader.now)
+    leader.lessor.start_term(1, leader.now)
     leader.wait(190)
     assert not leader.lives
 
@@ -191,7 +191,7 @@ def test_keepalive_clears_the_checkpoint_before_it_is_acknowledged(driver: Drive
     leader.look()
     assert leader.proposed[-1] == CheckpointLeases(1, ((LEASE, 1, 0),))
     assert leader.ask(Renew(LEASE)) is not None
-    leader.lessor.lead(1, leader.now)
+    leader.lessor.start_term(1, leader.now)
     leader.wait(290)
     assert leader.lives
 

@@ -55,20 +55,20 @@ class Leader:
         assert numbers_of(entered.body) == (TOKEN, LOCK)
         driver.command(encode(Enter(b"shared", b"", PLAIN)))
         self.index = driver.environment.applied.index
-        self.lessor.lead(TERM, self.now)
+        self.lessor.start_term(TERM, self.now)
 
     def commit(self, command: Operation, term: int = TERM) -> None:
         self.index += 1
-        self.lessor.committed(encode(command), self.index, term)
+        self.lessor.on_committed(encode(command), self.index, term)
 
     def ask(self, renew: Renew) -> Result | None:
         with self.driver.environment.reader() as trees:
-            return self.lessor.answer(encode_lease_request(renew), trees, self.now, behind=True)
+            return self.lessor.handle_request(encode_lease_request(renew), trees, self.now, behind=True)
 
     def look(self) -> list[bytes]:
         self.now += 0.25
         with self.driver.environment.reader() as trees:
-            return self.lessor.look(trees, self.now)
+            return self.lessor.due_commands(trees, self.now)
 
 
 @pytest.fixture
@@ -116,7 +116,7 @@ def test_only_a_command_that_may_end_the_lease_delays_its_keepalive(
     for renew in (Renew(LOCK), Renew(0, b"lock", TOKEN)):
         result = leader.ask(renew)
         assert result is None if waits else result is not None and result.status == Status.OK
-    leader.lessor.applied(leader.index)
+    leader.lessor.on_applied(leader.index)
     assert leader.ask(Renew(LOCK)) is not None, "the applied command is forgotten"
 
 
@@ -159,5 +159,5 @@ def test_a_checkpoint_must_be_cleared_in_the_log_but_need_not_be_applied(leader:
     assert leader.ask(Renew(LONG)) is not None
     next_checkpoint()
     for payload in (checkpoint, clearing):
-        leader.lessor.settled(payload)
+        leader.lessor.on_settled(payload)
     assert leader.ask(Renew(LONG)) is None, "the second checkpoint is still in flight"

@@ -94,7 +94,7 @@ def test_restore_keeps_all_keys_and_jumps_past_the_old_revisions(kv: Driver, ope
     path = saved(kv)
     before = inspect(path, KvMachine())
     found = restored(path)
-    assert (found.keys, found.content_hash) == before.survey == (2, before.survey.content_hash)
+    assert (found.keys, found.content_hash) == before.content == (2, before.content.content_hash)
     assert found.revision == (NOW - EPOCH_SECONDS) * PER_SECOND
     assert (found.content.placed.configuration, found.content.cluster_version) == (NEW, 2)
     assert not [other for other in path.parent.iterdir() if other.name.startswith("backup-")]
@@ -134,7 +134,7 @@ def test_prefix_restore_includes_the_leases_and_locks_of_the_prefix(kv: Driver, 
         Command(encode_put(b"other", b"1"), "a-key", bytes(16)),
     )
     path = saved(kv)
-    before = inspect(path, KvMachine(), b"app/").survey
+    before = inspect(path, KvMachine(), b"app/").content
     found = restored(path, prefix=b"app/")
     assert (found.keys, found.content_hash) == before == (3, before.content_hash)
     new = continued(path, opened)
@@ -217,7 +217,7 @@ def test_restored_custom_state_machine_continues_after_the_revision_jump(tmp_pat
         restore(path, TypedMachine(Shop), NEW, wall_seconds=NOW, prefix=b"t")
     assert inspect(path, TypedMachine(Shop)) == before
     found = restore(path, TypedMachine(Shop), NEW, wall_seconds=NOW)
-    assert (found.keys, found.content_hash) == before.survey
+    assert (found.keys, found.content_hash) == before.content
     new = Driver(path, TypedMachine(Shop))
     payload = payload_of(call_of(Shop, Shop.add), ("tea",), {})
     result = new.command(payload)

@@ -48,7 +48,7 @@ def test_a_migration_leaves_the_previous_version_active(name):
         assert raised_by(member.upgrade, Next) is MachineError
     with ReplayingMember(Raising) as member:
         with member.driver.environment.reader() as trees:
-            assert issubclass(raised_by(list, TypedMachine(Next).rehearse(trees, 0)), Exception)
+            assert issubclass(raised_by(list, TypedMachine(Next).dry_run_migration(trees, 0)), Exception)
         assert raised_by(member.upgrade, Next) is None
         with member.read() as state:
             assert state.context.version == 1

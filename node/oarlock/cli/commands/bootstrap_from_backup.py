@@ -36,7 +36,7 @@ def restore(
     Raises CallError if that fails, or if the content of the new cluster differs from the backup.
     """
     found = backup.found
-    print_note(f"verified the backup: {found.survey.keys} keys{f' with the prefix {prefix!r}' if prefix else ''}")
+    print_note(f"verified the backup: {found.content.keys} keys{f' with the prefix {prefix!r}' if prefix else ''}")
     if keep_tokens and backup.etcd is not None:
         print_note("warning: --keep-tokens has no effect, because a snapshot in etcd's format contains no tokens")
     sent = _supported_jump(admin, url, jump, found.head.revision)
@@ -64,7 +64,7 @@ def restore(
         )
         raise CallError(text, reason=e.reason, problem=e.problem) from None
     restored = answer.restored
-    if restored is None or (restored.keys, restored.content_hash) != found.survey:
+    if restored is None or (restored.keys, restored.content_hash) != found.content:
         text = (
             f"{answer.node_id} bootstrapped a cluster whose content does not match the backup. Reset the member, and"
             " then repeat the restore"

@@ -143,11 +143,11 @@ def inspect(
         "cluster_version": found.position.cluster_version,
         "last_write_at": written.isoformat().replace("+00:00", "Z") if written else None,
         "revision": found.head.revision,
-        "keys": found.survey.keys,
+        "keys": found.content.keys,
         "access_rights": found.access.on,
         "size_bytes": backup.size,
         "sha256": backup.sha256,
-        "content_hash": found.survey.content_hash,
+        "content_hash": found.content.content_hash,
     }
     commands = []
     if backup.etcd is not None:

@@ -105,12 +105,12 @@ def _contradicts(replay: Environment, before: StateReport) -> bool:
     and still compares the rows and results.
     """
     with replay.reader() as trees:
-        head, survey = replay.machine.head(trees), replay.machine.survey(trees, b"")
+        head, content = replay.machine.head(trees), replay.machine.verify_content(trees, b"")
     if replay.applied != before.position.applied or head.class_version != before.head.class_version:
         return False
     if head.commands != before.head.commands and head.has_failed_migration == before.head.has_failed_migration:
         return False
-    return survey != before.survey or replay.idempotency_digest != before.position.records_digest
+    return content != before.content or replay.idempotency_digest != before.position.records_digest
 
 
 class _AnyVersion:
@@ -129,5 +129,5 @@ class _AnyVersion:
     def head(self, trees: Trees) -> StateSummary:
         return self._machine.head(trees)
 
-    def survey(self, trees: Trees, prefix: bytes) -> ContentSummary:
-        return self._machine.survey(trees, prefix)
+    def verify_content(self, trees: Trees, prefix: bytes) -> ContentSummary:
+        return self._machine.verify_content(trees, prefix)
