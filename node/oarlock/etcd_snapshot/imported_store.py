@@ -10,9 +10,9 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Final, Self
 
+from oarlock.cluster_versions import RANGES_SINCE
 from oarlock.etcd_snapshot.decoding import Change
 from oarlock.kv import KvMachine
-from oarlock.kv.commands import RANGES_SINCE
 from oarlock.kv.encoding import (
     BURIED,
     DIGEST_BYTES,

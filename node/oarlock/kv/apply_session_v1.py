@@ -14,6 +14,7 @@ from typing import TypeAlias
 
 import msgspec
 
+from oarlock.cluster_versions import TRANSACTIONS_SINCE
 from oarlock.kv import retention
 from oarlock.kv.commands import Compact, Delete, Operation, Put, decode_operation, pack_number
 from oarlock.kv.encoding import (
@@ -93,7 +94,7 @@ class BaseSession(SessionWithoutVersions):
             return self._delete(operation, context.time_ms)
         if isinstance(operation, Compact):
             return self._compact(operation)
-        if context.cluster_version < 2:
+        if context.cluster_version < TRANSACTIONS_SINCE:
             return Result(Status.INVALID, self._revision)
         return self.coordinate(operation, context)
 

@@ -15,12 +15,12 @@ from __future__ import annotations
 from collections.abc import Generator
 from typing import Final, TypeAlias
 
+from oarlock.cluster_versions import RANGES_SINCE
 from oarlock.kv import query
 from oarlock.kv.apply_session import NUMBERS, PART, KvSession, RevisionWriter
 from oarlock.kv.apply_session_v1 import Work
 from oarlock.kv.commands import (
     MAX_TXN_DEPTH,
-    RANGES_SINCE,
     Begin,
     DeleteRange,
     Operation,

@@ -25,8 +25,6 @@ from msgspec import Struct
 
 from oarlock.kv.key_ranges import ONE_KEY, end_of_prefix
 
-RANGES_SINCE: Final = 4
-"""The cluster version that adds RangeTxn and Begin. The store skips version 3, which only custom state machines use."""
 MAX_TXN_DEPTH: Final = 129
 """The maximum number of levels in a RangeTxn. etcd's limit of 128 operations allows no deeper nesting."""
 

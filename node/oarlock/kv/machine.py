@@ -5,10 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import cached_property
 
+from oarlock.cluster_versions import RANGES_SINCE
 from oarlock.kv import compaction, query, restore, retention
 from oarlock.kv.apply_session import KvSession
 from oarlock.kv.apply_session_v4 import RangeSession
-from oarlock.kv.commands import RANGES_SINCE, encode_compact, pack_number
+from oarlock.kv.commands import encode_compact, pack_number
 from oarlock.kv.encoding import (
     DIGEST_BYTES,
     DIGEST_MODULUS,

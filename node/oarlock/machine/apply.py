@@ -18,6 +18,7 @@ from typing import NamedTuple
 import lmdb
 import msgspec
 
+from oarlock.cluster_versions import AUTH_SINCE, WRITE_TIME_SINCE
 from oarlock.machine import applied_metadata
 from oarlock.machine.auth import AuthSession, AuthState
 from oarlock.machine.command import Command, Result, Status, decode_batch
@@ -146,7 +147,7 @@ class ApplyJob:
             with wanting_room:
                 self._session.finish()
                 applied_metadata.write_position(self._txn, self._own.state, self._position)
-                if self._written_ms > 0 and self._position.cluster_version >= 2:
+                if self._written_ms > 0 and self._position.cluster_version >= WRITE_TIME_SINCE:
                     applied_metadata.write_written(self._txn, self._own.state, self._written_ms)
                 if self._keeps_much:
                     applied_metadata.write_kept(self._txn, self._own.state, self._records.kept_bytes)
@@ -259,7 +260,7 @@ class ApplyJob:
         return Result(int(self._access.now.rejection(by)), 0)
 
     def _change_access(self, command: Command, context: ApplyContext) -> Result:
-        if context.cluster_version < 2:
+        if context.cluster_version < AUTH_SINCE:
             return Result(Status.INVALID, 0)
         return self._access.apply(command, context.index, context.wall_ms)
 

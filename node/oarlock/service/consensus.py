@@ -9,6 +9,7 @@ import asyncio
 from hashlib import blake2b
 from typing import Any, Protocol, TypeVar
 
+from oarlock.cluster_versions import TRANSACTIONS_SINCE
 from oarlock.kv.commands import Fenced, encode
 from oarlock.kv.lessor import LeaseRequest, encode_lease_request
 from oarlock.machine import Result, Status
@@ -178,7 +179,7 @@ def check_version(node: Node) -> None:
 
     See safety rule 34 (mixed versions).
     """
-    if node.environment.cluster_version < 2:
+    if node.environment.cluster_version < TRANSACTIONS_SINCE:
         message = "every member must run version 0.2 first; upgrade the remaining members, and then retry"
         raise ServiceError("version_not_in_force", message, retryable=True, retry_after_seconds=RETRY_AFTER_SECONDS)
 

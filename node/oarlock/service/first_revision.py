@@ -14,7 +14,8 @@ from __future__ import annotations
 import asyncio
 from typing import Final
 
-from oarlock.kv.commands import RANGES_SINCE, Begin, encode
+from oarlock.cluster_versions import RANGES_SINCE
+from oarlock.kv.commands import Begin, encode
 from oarlock.service.consensus import Consensus
 from oarlock.service.errors import RETRY_AFTER_SECONDS, ServiceError, check_ok
 

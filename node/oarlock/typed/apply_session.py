@@ -14,13 +14,13 @@ from __future__ import annotations
 
 from collections.abc import Generator, Iterator
 
+from oarlock.cluster_versions import EXECUTES_SINCE
 from oarlock.event_logging import log
 from oarlock.machine.command import Result, Status
 from oarlock.machine.interface import ApplyContext, Trees
 from oarlock.typed import metadata
 from oarlock.typed.compatibility import check_version
 from oarlock.typed.log_entries import Base, Executed, Part, decode_execution, decode_version_entry
-from oarlock.typed.metadata import EXECUTES_SINCE
 from oarlock.typed.parts import StagedParts
 from oarlock.typed.replay.session import ReplaySession
 from oarlock.typed.runtime_state import RuntimeState

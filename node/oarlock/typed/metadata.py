@@ -14,9 +14,6 @@ from oarlock.machine.interface import StateSummary, Trees
 from oarlock.typed.rows.digest import DIGEST_BYTES
 from oarlock.typed.rows.stored import HEAD, ROWS
 
-EXECUTES_SINCE = 3
-"""The cluster version from which the leader executes commands, and the log holds their changes."""
-
 TREES = (ROWS, HEAD)
 
 _HEAD = b"head"

@@ -8,9 +8,10 @@ from __future__ import annotations
 from collections.abc import Callable
 from hashlib import sha256
 
+from oarlock.cluster_versions import EXECUTES_SINCE
 from oarlock.machine.errors import CannotRestore, StateDamaged
 from oarlock.machine.interface import ContentSummary, StateSummary, Trees, hashed
-from oarlock.typed.metadata import EXECUTES_SINCE, TREES, read_metadata, summary, write_metadata
+from oarlock.typed.metadata import TREES, read_metadata, summary, write_metadata
 from oarlock.typed.rows.digest import DIGEST_BYTES, add_digests, digest
 from oarlock.typed.rows.stored import ROWS
 

@@ -17,6 +17,7 @@ from datetime import datetime
 import structlog
 from pydantic import ValidationError
 
+from oarlock.cluster_versions import AUTH_SINCE
 from oarlock.wire.auth_models import AuthRequest, TokenRequest
 from oarlock.wire.token import generate_client_token
 
@@ -59,7 +60,7 @@ class AuthReconciler:
         since, self._unread_since, self.error = self._unread_since, None, ""
         if cluster.spec.auth is None or not may_ask(world, diagnosis):
             return None
-        if leader is None or leader.status is None or leader.status.cluster_version < 2:
+        if leader is None or leader.status is None or leader.status.cluster_version < AUTH_SINCE:
             return None
         try:
             found = await self._users((cluster.namespace, cluster.name))

@@ -8,8 +8,9 @@ from typing import NamedTuple
 from tests.support.models.range_commands import RangeCommands
 from tests.support.state_machine_driver import Driver, TickingClock
 
+from oarlock.cluster_versions import RANGES_SINCE
 from oarlock.kv import MAX_KEY_BYTES, KeyValue, encode_compact, encode_put, history, list_page
-from oarlock.kv.commands import RANGES_SINCE, Begin, Enter, GrantLease, RevokeLease, encode
+from oarlock.kv.commands import Begin, Enter, GrantLease, RevokeLease, encode
 from oarlock.kv.leases import MAX_LEASES, list_leases
 from oarlock.kv.metadata import read_metadata
 from oarlock.machine import Trees

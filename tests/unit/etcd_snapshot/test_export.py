@@ -10,11 +10,12 @@ import pytest
 from tests.support.state_machine_driver import Driver, never
 
 from oarlock.cli.progress import progress_notes
+from oarlock.cluster_versions import RANGES_SINCE
 from oarlock.etcd_snapshot import export, layout
 from oarlock.etcd_snapshot.export import ExportPlan, export_chunks, plan_export
 from oarlock.etcd_snapshot.export_buckets import buckets_of
 from oarlock.kv import KvMachine, encode_compact, encode_put
-from oarlock.kv.commands import RANGES_SINCE, DeleteKeys, Enter, GrantLease, PutKey, Txn, encode
+from oarlock.kv.commands import DeleteKeys, Enter, GrantLease, PutKey, Txn, encode
 from oarlock.kv.compaction import LARGE_REVISION_CHANGES
 from oarlock.kv.leases import LEASE_TREES
 from oarlock.machine import MaintenanceLimits

@@ -22,10 +22,6 @@ from oarlock.storage.compressed import STEP_BYTES
 from oarlock.storage.errors import Corrupt
 from oarlock.storage.snapshots import SnapshotStore
 
-# Until this cluster version is active, a member may be rolled back to a release that cannot read compressed snapshots.
-# See safety rule 34 (mixed versions).
-SINCE_VERSION = 2
-
 
 class Compressor:
     """Compresses one snapshot at a time.

@@ -20,6 +20,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, BinaryIO, NamedTuple, Protocol, TypeVar, TypeVarTuple, Unpack
 
+from oarlock.cluster_versions import COMPRESSED_SNAPSHOTS_SINCE
 from oarlock.event_logging import log
 from oarlock.machine.environment import Environment, StateContent
 from oarlock.machine.errors import EnvironmentClosed, out_of_space
@@ -31,7 +32,7 @@ from oarlock.runtime.event_history import EventHistory
 from oarlock.runtime.injected_dependencies import Host
 from oarlock.runtime.metrics import Counters
 from oarlock.runtime.settings import NodeSettings
-from oarlock.runtime.snapshots.compressor import SINCE_VERSION, Compressor
+from oarlock.runtime.snapshots.compressor import Compressor
 from oarlock.runtime.snapshots.paced_sync import BYTES_PER_SECOND, write_back
 from oarlock.runtime.startup.crash_recovery import copy_snapshot
 from oarlock.storage.snapshots import SETTLING_BYTES, IncrementalSync, SnapshotStore
@@ -167,7 +168,7 @@ class Snapshotter:
             case SpaceAction.LET_GO | SpaceAction.LET_GO_AND_TAKE as step:
                 work = self._keep_newest_alone(and_take=step is SpaceAction.LET_GO_AND_TAKE)
                 self._checking = asyncio.get_running_loop().create_task(work)
-            case SpaceAction.NOTHING if self._metas and owner.environment.cluster_version >= SINCE_VERSION:
+            case SpaceAction.NOTHING if self._metas and owner.environment.cluster_version >= COMPRESSED_SNAPSHOTS_SINCE:
                 oldest = self._metas[0]
                 if worth <= oldest.size_bytes <= free_bytes - pages.copy - 2 * bound:
                     self.compressor.begin(oldest)

@@ -14,6 +14,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from oarlock.cluster_versions import AUTH_SINCE
 from oarlock.wire.auth_models import TokenModel
 
 from ... import names
@@ -119,7 +120,7 @@ def _switched(world: ObservedState, diagnosis: Diagnosis, access: ObservedAuth) 
 def _outdated(world: ObservedState, diagnosis: Diagnosis) -> Wait | None:
     assert diagnosis.leader is not None
     leader = diagnosis.leader.status
-    if leader is None or leader.cluster_version >= 2:
+    if leader is None or leader.cluster_version >= AUTH_SINCE:
         return None
     versions = sorted({f"{status.name} ({status.version})" for _, status in answers(world)})
     return Wait(

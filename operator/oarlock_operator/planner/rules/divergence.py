@@ -5,6 +5,7 @@ Earlier rules still replace a member if it is proven lost, or if a user has name
 
 from __future__ import annotations
 
+from oarlock.cluster_versions import EXECUTES_SINCE
 from oarlock.wire.admin_models import StatusResponse
 
 from ... import names
@@ -12,8 +13,6 @@ from ...diagnosis.diagnose import Diagnosis, differing, transfer_target
 from ...state.observed import ObservedState
 from ..actions import Decision, Transfer, Wait
 from .rolling_update import roll_pods
-
-LEADER_EXECUTES_SINCE = 3  # the cluster version that activates safety rule 40 (execution on the leader)
 
 
 def wait_while_diverged(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
@@ -43,7 +42,7 @@ def _all_members_execute(leader: StatusResponse) -> bool:
     update is then unsafe, because it could activate a new version of the state machine. That activation copies the
     leader's state to the other members.
     """
-    return bool(leader.class_version) and leader.cluster_version < LEADER_EXECUTES_SINCE
+    return bool(leader.class_version) and leader.cluster_version < EXECUTES_SINCE
 
 
 def sentence(diagnosis: Diagnosis) -> str:

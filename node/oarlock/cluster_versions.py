@@ -1,0 +1,25 @@
+"""Names the first cluster version of each feature that older members lack (safety rule 34, mixed versions).
+
+A feature may be used only while the active cluster version is at least its number here. A version is final once it is
+released, so a new replicated command or format needs a number that no release announces.
+"""
+
+from typing import Final
+
+KEYS_SINCE: Final = 0
+"""Puts, deletes and compactions need no version. A state has version 0 until its log activates a version."""
+
+TRANSACTIONS_SINCE: Final = 2
+"""The key-value store has transactions, leases and locks."""
+AUTH_SINCE: Final = 2
+"""The log can hold changes to authentication and tokens."""
+WRITE_TIME_SINCE: Final = 2
+"""The state records the wall time of its last write."""
+COMPRESSED_SNAPSHOTS_SINCE: Final = 2
+"""A member compresses its older snapshot, because it can no longer be rolled back to a release that cannot read it."""
+
+EXECUTES_SINCE: Final = 3
+"""Only the leader executes a custom state machine's commands (rule 40, execution on the leader)."""
+
+RANGES_SINCE: Final = 4
+"""The key-value store has RangeTxn and Begin, on which etcd's API is built. The store skips version 3."""
