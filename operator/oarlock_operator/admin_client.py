@@ -21,9 +21,8 @@ from urllib.parse import quote
 import httpx
 from pydantic import BaseModel, ValidationError
 
-from oarlock import pem
-from oarlock.ca import issue
-from oarlock.tls import TlsError, client_context, load_pair
+from oarlock.tls import TlsError, client_context, load_pair, pem
+from oarlock.tls.ca import issue
 from oarlock.wire import admin_models, auth_models
 from oarlock.wire.problem import Problem
 from oarlock.wire.recovery_steps import AdminCall

@@ -10,7 +10,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519
 
-from oarlock.ca import KeyPair
+from oarlock.tls.ca import KeyPair
 
 
 def certificate(

@@ -11,9 +11,9 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from oarlock.ca import KeyPair, issue, new_ca
 from oarlock.tls import certificate_name
-from oarlock.tls_checks import client_ca_problems, overlaps
+from oarlock.tls.ca import KeyPair, issue, new_ca
+from oarlock.tls.checks import client_ca_problems, overlaps
 
 NOW = datetime.datetime.now(datetime.UTC)
 

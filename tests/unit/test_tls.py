@@ -16,13 +16,11 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from oarlock import ca
 from oarlock.api.http import acceptor as accepting
 from oarlock.api.http.acceptor import NEEDS_TLS, Acceptor, TlsPolicy
 from oarlock.api.http.asgi import Message, Receive, Scope, Send, respond
 from oarlock.api.http.connection import CERTIFICATE
 from oarlock.api.peer_port import RequireCertificate
-from oarlock.ca import KeyPair, is_signed_by_any, issue, new_ca
 from oarlock.cli.commands.dev_ca import DevCa
 from oarlock.cli.process.cert_reload import CertificateReloader
 from oarlock.peers.handshake import HEADER_NAME, Handshake, HandshakeKind, encode_handshake
@@ -30,6 +28,7 @@ from oarlock.tls import (
     Mode,
     TlsError,
     TlsFiles,
+    ca,
     certificate_infos,
     is_for,
     names_of,
@@ -37,6 +36,7 @@ from oarlock.tls import (
     read_shown,
     trusting,
 )
+from oarlock.tls.ca import KeyPair, is_signed_by_any, issue, new_ca
 
 NOW = datetime.datetime.now(datetime.UTC)
 

@@ -15,13 +15,13 @@ from pathlib import Path
 import pytest
 from tests.support.openssl_certificates import NAMES, NEW_KEY, openssl, plain_ca, signed
 
-from oarlock import pem, tls
-from oarlock.ca import issue, new_ca
+from oarlock import tls
 from oarlock.cli.process import cert_reload
 from oarlock.cli.process.cert_reload import CertificateReloader
 from oarlock.peers.client import PeerClient
 from oarlock.peers.tokens import ClusterTokens
-from oarlock.tls import TlsError, TlsFiles, read_credentials, read_shown, trusting
+from oarlock.tls import TlsError, TlsFiles, pem, read_credentials, read_shown, trusting
+from oarlock.tls.ca import issue, new_ca
 from oarlock_operator import admin_client
 
 DAY = datetime.timedelta(days=1)

@@ -14,8 +14,7 @@ import ssl
 from pathlib import Path
 from typing import Any
 
-from oarlock import pem
-from oarlock.tls import CA_VARIABLE, CERT_VARIABLE, KEY_VARIABLE, TlsError, load_pair, trusted
+from oarlock.tls import CA_VARIABLE, CERT_VARIABLE, KEY_VARIABLE, TlsError, load_pair, pem, trusted
 
 
 def tls_context(ca_file: str | None, cert_file: str | None, key_file: str | None) -> ssl.SSLContext:

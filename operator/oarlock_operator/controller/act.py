@@ -23,7 +23,7 @@ import asyncio
 import secrets
 from datetime import UTC, datetime
 
-from oarlock.ca import KeyPair, issue, new_ca
+from oarlock.tls.ca import KeyPair, issue, new_ca
 from oarlock.wire.admin_models import (
     BootstrapRequest,
     ConfigurationRequest,

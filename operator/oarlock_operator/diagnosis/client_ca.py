@@ -14,8 +14,8 @@ from typing import Final
 
 from cryptography.exceptions import UnsupportedAlgorithm
 
-from oarlock import pem
-from oarlock.tls_checks import overlaps
+from oarlock.tls import pem
+from oarlock.tls.checks import overlaps
 
 from ..api.spec import ClientCa
 from ..state.observed import Manifest, ObservedState

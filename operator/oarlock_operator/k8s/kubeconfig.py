@@ -16,7 +16,7 @@ from kubernetes.aio import client as aio_client
 from kubernetes.aio.config import load_incluster_config
 from kubernetes.aio.config.kube_config import KUBE_CONFIG_DEFAULT_LOCATION, KubeConfigLoader, KubeConfigMerger
 
-from oarlock import pem
+from oarlock.tls import pem
 
 from ..settings import CannotStart
 from . import exec_credentials

@@ -18,10 +18,10 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 
-from oarlock import pem as pem_files
-from oarlock.ca import KeyPair, chain_expiry
 from oarlock.tls import CertificateInfo, TlsError, TlsPem, certificate_infos, is_for, loaded
-from oarlock.tls_checks import chain_rejection, missing_usages
+from oarlock.tls import pem as pem_files
+from oarlock.tls.ca import KeyPair, chain_expiry
+from oarlock.tls.checks import chain_rejection, missing_usages
 
 from .. import names
 from ..diagnosis.tls_migration import needed, wanted

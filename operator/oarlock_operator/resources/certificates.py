@@ -14,7 +14,7 @@ from __future__ import annotations
 import base64
 from collections.abc import Mapping
 
-from oarlock.ca import KeyPair
+from oarlock.tls.ca import KeyPair
 
 from .. import names
 from ..state.observed import Cluster, Manifest

@@ -10,8 +10,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any
 
-from oarlock.ca import KeyPair, key_matches, signs
 from oarlock.tls import certificate_infos
+from oarlock.tls.ca import KeyPair, key_matches, signs
 from oarlock.wire.admin_models import ConfigurationModel, StatusResponse
 
 from .. import names

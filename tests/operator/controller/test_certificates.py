@@ -17,8 +17,8 @@ from tests.operator.fake import tls as simtls
 from tests.operator.fake.cluster import NAME, NAMESPACE, Crash, FakeKube, Oracle, Sim
 from tests.operator.fuzzer import quiet_logs
 
-from oarlock.ca import KeyPair, issue, new_ca
 from oarlock.tls import certificate_infos
+from oarlock.tls.ca import KeyPair, issue, new_ca
 from oarlock_operator import names
 from oarlock_operator.api.status import Status
 from oarlock_operator.controller import observe

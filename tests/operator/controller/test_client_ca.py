@@ -10,7 +10,7 @@ from tests.operator.fake.cluster import NAME, Sim
 from tests.operator.fake.tls import has_client_ca
 from tests.operator.fuzzer import quiet_logs
 
-from oarlock.ca import new_ca
+from oarlock.tls.ca import new_ca
 from oarlock_operator import names
 
 TLS = {"clientCA": {"configMapName": "clients"}}

@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from cryptography import x509
 
-from oarlock.ca import KeyPair, key_matches
 from oarlock.tls import certificate_infos
+from oarlock.tls.ca import KeyPair, key_matches
 from oarlock.wire.admin_models import CertificateModel
 from oarlock_operator import names
 from oarlock_operator.admin_client import MemberError

@@ -12,9 +12,9 @@ from tests.operator.fake.cluster import FakeKube, Sim
 from tests.operator.planner.test_foreign_certificates import FILES, world
 from tests.support.x509_certificates import certificate
 
-from oarlock.ca import issue, new_ca
 from oarlock.tls import TlsPem, client_context, credentials_of
-from oarlock.tls_checks import Hosts, problems
+from oarlock.tls.ca import issue, new_ca
+from oarlock.tls.checks import Hosts, problems
 from oarlock_operator.api.spec import Spec
 from oarlock_operator.controller import act
 from oarlock_operator.planner.certificates import NAMED_PODS, MakeCa, WriteCertificate, hosts

@@ -17,8 +17,8 @@ from tests.operator.fake.cluster import NAME, NAMESPACE, FakeKube, FakeMembers, 
 from tests.operator.fuzzer import quiet_logs
 from tests.support.x509_certificates import certificate
 
-from oarlock.ca import KeyPair, new_ca
 from oarlock.tls import TlsFiles, TlsPem, certificate_infos, credentials_of
+from oarlock.tls.ca import KeyPair, new_ca
 from oarlock_operator import names
 from oarlock_operator.controller import observe
 from oarlock_operator.planner.certificates import WriteCertificate, next_step, trouble

@@ -13,7 +13,7 @@ from tests.operator.fake.cluster import Sim
 from tests.operator.k8s.test_kubeconfig import kubeconfig
 from tests.support.openssl_certificates import openssl, plain_ca, signed
 
-from oarlock.ca import issue
+from oarlock.tls.ca import issue
 from oarlock_operator.k8s import kubeconfig as access
 
 ENCRYPT = "pkey -in m1.key -aes128 -passout pass:secret"

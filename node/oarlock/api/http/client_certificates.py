@@ -60,7 +60,7 @@ class CertifiedConnections:
 
 
 def _is_still_trusted(transport: asyncio.Transport, previous: bytes, current: bytes) -> bool:
-    from oarlock.ca import is_signed_by_any  # A member without TLS does not wait for `cryptography` to load.
+    from oarlock.tls.ca import is_signed_by_any  # A member without TLS does not wait for `cryptography` to load.
 
     try:
         if _keeps_every_ca(previous, current):

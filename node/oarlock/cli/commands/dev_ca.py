@@ -7,8 +7,8 @@ import os
 from collections.abc import Sequence
 from pathlib import Path
 
-from oarlock.ca import issue, new_ca
 from oarlock.tls import TlsFiles
+from oarlock.tls.ca import issue, new_ca
 
 DAYS = 365
 

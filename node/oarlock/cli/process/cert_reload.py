@@ -16,8 +16,8 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from oarlock import pem as pem_files
 from oarlock.tls import Credentials, TlsError, TlsFiles, TlsPem, client_ca_of, credentials_of, read_pem
+from oarlock.tls import pem as pem_files
 
 EVERY_SECONDS: Final = 5.0
 SOON: Final = datetime.timedelta(days=14)
@@ -81,7 +81,7 @@ class CertificateReloader:
         content = self._read()
         if content == self._content:
             return False
-        from oarlock.tls_checks import EXPIRED, SELF_RENEWED
+        from oarlock.tls.checks import EXPIRED, SELF_RENEWED
 
         credentials = self._build(content)
         before, after = self._problems(self._content), self._problems(content)
@@ -100,7 +100,7 @@ class CertificateReloader:
         credentials = credentials_of(self._files, content.pem)
         if self._client_ca is None:
             return credentials
-        from oarlock.tls_checks import check_client_ca
+        from oarlock.tls.checks import check_client_ca
 
         client_ca = client_ca_of(self._client_ca, content.client_ca, content.pem)
         check_client_ca(self._client_ca, content.client_ca, self._files, content.pem)
@@ -108,7 +108,7 @@ class CertificateReloader:
 
     def _problems(self, content: _Content) -> dict[str, str]:
         # A member without TLS does not wait for `cryptography` to load.
-        from oarlock.tls_checks import Hosts, client_ca_problems, problems
+        from oarlock.tls.checks import Hosts, client_ca_problems, problems
 
         found = problems(self._files, content.pem, Hosts(*self._hosts))
         return found | client_ca_problems(self._client_ca, content.client_ca) if self._client_ca else found

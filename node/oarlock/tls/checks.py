@@ -17,9 +17,8 @@ from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from oarlock.ca import is_signed_by_any
-from oarlock.tls import (
-    TlsError,
+from oarlock.tls.ca import is_signed_by_any
+from oarlock.tls.contexts import (
     TlsFiles,
     TlsPem,
     certificate_infos,
@@ -30,6 +29,7 @@ from oarlock.tls import (
     loaded,
     server_context,
 )
+from oarlock.tls.pem import TlsError
 
 EXPIRED: Final = "expired"
 SELF_RENEWED: Final = "self-renewed"

@@ -17,7 +17,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from .tls import loaded
+from oarlock.tls.contexts import loaded
 
 MAX_COMMON_NAME_BYTES = 64  # RFC 5280
 MAX_INTERMEDIATES = 10  # in one chain

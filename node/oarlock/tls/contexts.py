@@ -24,8 +24,8 @@ from functools import lru_cache
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from oarlock import pem as pem_files
-from oarlock.pem import TlsError as TlsError
+from oarlock.tls import pem as pem_files
+from oarlock.tls.pem import TlsError
 
 if TYPE_CHECKING:
     import asyncio
@@ -119,7 +119,7 @@ class Credentials(NamedTuple):
     to_members: ssl.SSLContext  # The client context for connections to other members.
     shown: CertificateInfo
     authorities: tuple[str, ...]  # The IDs of the trusted CA certificates.
-    problems: tuple[str, ...] = ()  # The reasons why clients or members would reject the certificate (tls_checks.py).
+    problems: tuple[str, ...] = ()  # The reasons why clients or members would reject the certificate (checks.py).
     client_ca: ClientCa | None = None
 
 
