@@ -529,11 +529,11 @@ async def test_startup_retries_when_a_thread_cannot_be_started(tmp_path: Path, m
 
 async def test_identity_file_is_not_rewritten_if_its_notes_are_unchanged(tmp_path: Path) -> None:
     """The same pod starts its container again and again, on a full disk perhaps."""
-    told = dataclasses.replace(settings(tmp_path), pod_uid="pod-1")
-    async with running(tmp_path, told) as node:
+    same_pod = dataclasses.replace(settings(tmp_path), pod_uid="pod-1", ballast_bytes=0)
+    async with running(tmp_path, same_pod) as node:
         await founded(node)
     files = FullUntilReleased(tmp_path, "create", "identity.tmp")
-    async with running(tmp_path, dataclasses.replace(told, ballast_bytes=0), Host(files=files)) as node:
+    async with running(tmp_path, same_pod, Host(files=files)) as node:
         await until(node, "Participating")
         await node.record_notes("pod-1", None)
         assert files.done == 0
