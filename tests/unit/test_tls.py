@@ -30,11 +30,11 @@ from oarlock.tls import (
     TlsFiles,
     ca,
     certificate_infos,
-    is_for,
-    names_of,
+    client_context_from_file,
+    matches_host,
+    peer_names,
     read_credentials,
     read_shown,
-    trusting,
 )
 from oarlock.tls.ca import KeyPair, is_signed_by_any, issue, new_ca
 
@@ -67,20 +67,20 @@ def files(authority: DevCa) -> TlsFiles:
     ],
 )
 def test_hostname_is_matched_against_the_certificate_names(files: TlsFiles, host: str, fits: bool) -> None:
-    assert is_for(read_shown(files.certificate).names, host) is fits
+    assert matches_host(read_shown(files.certificate).names, host) is fits
 
 
 def test_peer_certificate_names_are_normalized(files: TlsFiles) -> None:
     found = {"subjectAltName": (("DNS", "M1.example"), ("IP Address", "0:0:0:0:0:0:0:1"), ("URI", "spiffe://x"))}
-    assert names_of(found) == ("m1.example", "::1")
-    assert names_of({}) == ()
+    assert peer_names(found) == ("m1.example", "::1")
+    assert peer_names({}) == ()
 
 
 def test_pem_files_with_comments_and_crlf_are_accepted(files: TlsFiles, tmp_path: Path) -> None:
     saved = TlsFiles(*[tmp_path / path.name for path in files])
     for before, after in zip(files, saved, strict=True):
         after.write_bytes(b"a comment\r\n\r\n" + before.read_bytes().replace(b"\n", b"\r\n") + b"\r\n\r\n")
-    assert read_credentials(saved).shown == read_credentials(files).shown
+    assert read_credentials(saved).certificate == read_credentials(files).certificate
 
 
 def test_damaged_certificate_raises_nothing_but_value_error(files: TlsFiles) -> None:
@@ -131,11 +131,11 @@ class Echo(asyncio.Protocol):
 async def listening(
     files: TlsFiles, mode: Mode, seconds: float = 10, *, to_openers: bool = False
 ) -> AsyncIterator[tuple[int, list[int]]]:
-    """Its port, and who got no connection. `to_openers`: as the peer port does."""
+    """Its port, and who got no connection. `peer_port`: as the peer port does."""
     certificates, refused = CertificateReloader(files), []
     with socket.create_server(("127.0.0.1", 0)) as listener:
         listener.setblocking(False)
-        door = TlsPolicy(mode, lambda: certificates.now.to_openers if to_openers else certificates.now.to_clients)
+        door = TlsPolicy(mode, lambda: certificates.now.peer_port if to_openers else certificates.now.client_port)
         acceptor = Acceptor(listener, door, Echo, lambda: refused.append(1), lambda: 1000, seconds)
         try:
             yield listener.getsockname()[1], refused
@@ -153,7 +153,7 @@ async def said(port: int, data: bytes, tls: ssl.SSLContext | None = None) -> byt
 
 
 async def test_port_detects_tls_or_plaintext_from_the_first_bytes(files: TlsFiles) -> None:
-    trusted = trusting(files.authority)
+    trusted = client_context_from_file(files.authority)
     async with listening(files, Mode.PERMISSIVE) as (port, refused):
         assert await said(port, b"hello") == b"hello"
         assert await said(port, b"hello", trusted) == b"hello"
@@ -194,7 +194,7 @@ async def test_tls_versions_before_1_2_are_rejected(files: TlsFiles) -> None:
 async def test_weak_ciphers_are_rejected(files: TlsFiles) -> None:
     async with listening(files, Mode.REQUIRED) as (port, refused):
         for ciphers in ("ECDHE-ECDSA-AES128-SHA", "ECDHE-ECDSA-NULL-SHA", "AECDH-AES128-SHA"):
-            context = trusting(files.authority)
+            context = client_context_from_file(files.authority)
             context.maximum_version = ssl.TLSVersion.TLSv1_2
             context.set_ciphers(f"{ciphers}:@SECLEVEL=0")
             with pytest.raises((ssl.SSLError, ConnectionError)):
@@ -214,10 +214,10 @@ async def test_client_certificate_is_verified_if_presented(
     """Administrators need show none, as they have the token."""
     expired = authority.issue("expired", ["127.0.0.1"], days=-0.5)
     async with listening(files, Mode.REQUIRED, to_openers=True) as (port, refused):
-        assert await said(port, b"x", trusting(files.authority)) == b"x"
-        assert await said(port, b"x", read_credentials(files).to_members) == b"x"
+        assert await said(port, b"x", client_context_from_file(files.authority)) == b"x"
+        assert await said(port, b"x", read_credentials(files).peer_client) == b"x"
         for shown in (expired, stranger):
-            context = trusting(files.authority)
+            context = client_context_from_file(files.authority)
             context.load_cert_chain(shown.certificate, shown.key)
             with suppress(ssl.SSLError, ConnectionError):
                 assert await said(port, b"x", context) == b""
@@ -232,7 +232,7 @@ async def test_member_rejects_an_expired_foreign_or_misnamed_peer_certificate(
     for shown in wrong:
         async with listening(shown, Mode.REQUIRED) as (port, _):
             with pytest.raises(ssl.SSLCertVerificationError):
-                await said(port, b"x", read_credentials(files).to_members)
+                await said(port, b"x", read_credentials(files).peer_client)
 
 
 async def test_intermediate_ca_is_trusted_without_its_root(tmp_path: Path) -> None:
@@ -258,7 +258,7 @@ async def test_intermediate_ca_is_trusted_without_its_root(tmp_path: Path) -> No
     for path, text in zip(files, (shown.certificate, shown.key, between.certificate), strict=True):
         path.write_bytes(text)
     async with listening(files, Mode.REQUIRED, to_openers=True) as (port, refused):
-        assert await said(port, b"x", read_credentials(files).to_members) == b"x"
+        assert await said(port, b"x", read_credentials(files).peer_client) == b"x"
         assert refused == []
     assert is_signed_by_any(shown.certificate + between.certificate, above.certificate)
     assert not is_signed_by_any(shown.certificate, above.certificate)
@@ -320,12 +320,12 @@ async def test_certificate_is_reloaded_once_its_key_matches(
     new = authority.issue("m1-new", ["m1.example"])
     used.certificate.write_bytes(new.certificate.read_bytes())  # without its key: half of a change
     await asyncio.sleep(0.1)
-    assert certificates.now.shown == read_shown(files.certificate)
+    assert certificates.now.certificate == read_shown(files.certificate)
     used.key.write_bytes(new.key.read_bytes())
     async with asyncio.timeout(10):
         while not told:  # noqa: ASYNC110
             await asyncio.sleep(0.01)
-    assert certificates.now.shown == read_shown(new.certificate)
+    assert certificates.now.certificate == read_shown(new.certificate)
     following.cancel()
 
 
@@ -336,7 +336,7 @@ async def test_long_running_client_picks_up_a_new_ca(tmp_path: Path, blocking: b
     new.mkdir()
     believed = tmp_path / "ca.pem"
     shutil.copy(DevCa(old, NOW).file, believed)
-    context = trusting(believed)
+    context = client_context_from_file(believed)
     files = DevCa(new, NOW, "another").issue("m1", ["127.0.0.1"])
     async with listening(files, Mode.REQUIRED) as (port, _):
 

@@ -20,7 +20,7 @@ from oarlock.cli.process import cert_reload
 from oarlock.cli.process.cert_reload import CertificateReloader
 from oarlock.peers.client import PeerClient
 from oarlock.peers.tokens import ClusterTokens
-from oarlock.tls import TlsError, TlsFiles, pem, read_credentials, read_shown, trusting
+from oarlock.tls import TlsError, TlsFiles, client_context_from_file, pem, read_credentials, read_shown
 from oarlock.tls.ca import issue, new_ca
 from oarlock_operator import admin_client
 
@@ -98,22 +98,22 @@ def strict_by_default(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.mark.usefixtures("strict_by_default")
 def test_every_context_accepts_a_plain_openssl_ca(first: TlsFiles, monkeypatch: pytest.MonkeyPatch) -> None:
     member = read_credentials(first)
-    assert handshake(member.to_members, member.to_openers).getpeercert()
+    assert handshake(member.peer_client, member.peer_port).getpeercert()
     monkeypatch.setenv("SSL_CERT_FILE", str(first.authority))  # as if the CA were installed in the system
     for client in (
-        trusting(first.authority),
-        trusting(None),
+        client_context_from_file(first.authority),
+        client_context_from_file(None),
         PeerClient(ClusterTokens("secret"))._tls,
         admin_client._trusting(first.authority.read_text()),
     ):
-        handshake(client, member.to_clients)
+        handshake(client, member.client_port)
     with pytest.raises(ssl.SSLCertVerificationError, match="key usage"):
-        handshake(ssl.create_default_context(), member.to_clients)
+        handshake(ssl.create_default_context(), member.client_port)
 
 
 def test_a_certificate_without_extensions_serves_clients_and_names_what_members_need(ca: Path) -> None:
     certificates = CertificateReloader(signed(ca, "m1.example"), "m1.example", "m1.example")
-    handshake(trusting(ca), certificates.now.to_clients)
+    handshake(client_context_from_file(ca), certificates.now.client_port)
     (problem,) = certificates.now.problems
     assert "has no subjectAltName, but the host of --peer-url is m1.example" in problem
 
@@ -122,7 +122,7 @@ def test_a_certificate_that_is_not_a_ca_cannot_sign(first: TlsFiles) -> None:
     forged = signed(first.certificate, "forged", NAMES)
     forged.certificate.write_bytes(forged.certificate.read_bytes() + first.certificate.read_bytes())
     with pytest.raises(ssl.SSLCertVerificationError):
-        handshake(trusting(first.authority), read_credentials(forged).to_clients)
+        handshake(client_context_from_file(first.authority), read_credentials(forged).client_port)
 
 
 # -- forms of files
@@ -144,7 +144,7 @@ def test_the_layout_of_a_file_does_not_matter(files: TlsFiles, layout: str) -> N
     for path in files:
         path.write_bytes(LAYOUTS[layout](path.read_bytes()))
     assert tuple(tls.read_pem(files)) == tuple(expected)
-    handshake(trusting(files.authority), read_credentials(files).to_clients)
+    handshake(client_context_from_file(files.authority), read_credentials(files).client_port)
 
 
 def test_each_ca_of_a_joined_file_is_trusted_unless_it_is_commented_out(files: TlsFiles, tmp_path: Path) -> None:
@@ -161,25 +161,25 @@ def test_each_ca_of_a_joined_file_is_trusted_unless_it_is_commented_out(files: T
 
 def test_one_file_may_hold_the_key_and_the_certificate(files: TlsFiles) -> None:
     files.key.write_bytes(files.key.read_bytes() + files.certificate.read_bytes())
-    assert read_credentials(files._replace(certificate=files.key)).shown == read_shown(files.certificate)
+    assert read_credentials(files._replace(certificate=files.key)).certificate == read_shown(files.certificate)
 
 
 @pytest.mark.parametrize("copies", [1, 500])
 def test_the_trust_settings_of_a_ca_apply(files: TlsFiles, tmp_path: Path, copies: int) -> None:
     """500 copies do not fit into a pipe."""
-    server, settings = read_credentials(files).to_clients, tmp_path / "settings.pem"
+    server, settings = read_credentials(files).client_port, tmp_path / "settings.pem"
     settings.write_bytes(copies * openssl(tmp_path, "x509 -in ca.crt -addtrust serverAuth"))
-    handshake(trusting(settings), server)
+    handshake(client_context_from_file(settings), server)
     settings.write_bytes(copies * openssl(tmp_path, "x509 -in ca.crt -addreject serverAuth"))
     with pytest.raises(ssl.SSLCertVerificationError):
-        handshake(trusting(settings), server)
+        handshake(client_context_from_file(settings), server)
 
 
 def test_a_client_reads_its_ca_from_a_pipe_but_never_waits_for_one_later(files: TlsFiles) -> None:
-    server = read_credentials(files).to_clients
+    server = read_credentials(files).client_port
     with pem.as_file(files.authority.read_bytes()) as path:
-        handshake(trusting(Path(path)), server)
-    client = trusting(files.authority)
+        handshake(client_context_from_file(Path(path)), server)
+    client = client_context_from_file(files.authority)
     files.authority.unlink()
     os.mkfifo(files.authority)
     handshake(client, server)
@@ -227,7 +227,7 @@ def assert_rejected(certificates: CertificateReloader, files: TlsFiles, good: Tl
     assert certificates.now is before
     install(good, files)
     assert certificates.reload()
-    assert (certificates.now.shown, certificates.now.problems) == (read_shown(good.certificate), ())
+    assert (certificates.now.certificate, certificates.now.problems) == (read_shown(good.certificate), ())
     return str(caught.value)
 
 
@@ -363,8 +363,8 @@ def test_reload_uses_the_same_bytes_that_it_validated(
     install(second, files)
     monkeypatch.setattr(cert_reload, "read_pem", read_then_change)
     assert certificates.reload()
-    assert handshake(certificates.now.to_members, certificates.now.to_openers).getpeercert()
-    assert certificates.now.shown == read_shown(second.certificate)
+    assert handshake(certificates.now.peer_client, certificates.now.peer_port).getpeercert()
+    assert certificates.now.certificate == read_shown(second.certificate)
 
 
 async def test_a_certificate_is_loaded_when_it_becomes_valid(files: TlsFiles, monkeypatch: pytest.MonkeyPatch) -> None:

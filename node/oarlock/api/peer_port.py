@@ -27,7 +27,7 @@ from oarlock.event_logging import log
 from oarlock.peers.handshake import HEADER_NAME, BadHandshake, decode_handshake, split_url
 from oarlock.peers.outgoing import DIRECT_KEY
 from oarlock.runtime.node import Node
-from oarlock.tls import is_for, names_of
+from oarlock.tls import matches_host, peer_names
 
 POLLED: Final[dict[str, Callable[[Node], BaseModel]]] = {
     "/admin/status": member_status,
@@ -88,12 +88,12 @@ class RequireCertificate:
         self._app = app
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        shown = names_of(scope.get(CERTIFICATE) or {})
+        shown = peer_names(scope.get(CERTIFICATE) or {})
         try:
             host = split_url(decode_handshake(dict(scope["headers"]).get(HEADER_NAME.encode(), b"")).peer_url)[1]
         except BadHandshake:
             host = ""  # The transport rejects the invalid handshake.
-        if host and not is_for(shown, host):
+        if host and not matches_host(shown, host):
             names = ", ".join(shown) or "no name"
             why = f"a member at {host} must present a certificate for {host}, but this certificate is for {names}"
             log.warning("certificate_refused", member=host, shown=shown)

@@ -155,7 +155,9 @@ def _raft(node: Node, status: NodeStatus) -> Iterator[Metric]:
     waiting = node.driver.replica.writes.in_flight_bytes if node.driver is not None else 0
     if node.credentials is not None:
         text = "Unix time at which the member's certificate expires"
-        yield _gauge("oarlock_certificate_expires_timestamp_seconds", text, node.credentials.shown.until.timestamp())
+        yield _gauge(
+            "oarlock_certificate_expires_timestamp_seconds", text, node.credentials.certificate.until.timestamp()
+        )
     yield _gauge("oarlock_access_rights", "1 if authentication is enabled", float(node.auth.state.on))
     yield _gauge("oarlock_tokens", "Number of client tokens", len(node.auth.state.tokens))
     yield _gauge("oarlock_commands_in_flight_bytes", "Size of pending write requests, including overhead", waiting)

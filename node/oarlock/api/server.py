@@ -99,10 +99,13 @@ class TlsPolicies:
             assert found is not None, "a reload never removes the client CA"
             return found
 
-        client = TlsPolicy(modes[0], lambda: current().to_clients)
+        client = TlsPolicy(modes[0], lambda: current().client_port)
         if current().client_ca is not None:
             client = TlsPolicy(modes[0], lambda: client_ca().context, lambda: client_ca().authorities)
-        peer, ops = TlsPolicy(modes[1], lambda: current().to_openers), TlsPolicy(modes[2], lambda: current().to_probes)
+        peer, ops = (
+            TlsPolicy(modes[1], lambda: current().peer_port),
+            TlsPolicy(modes[2], lambda: current().metrics_port),
+        )
         return cls(*[None if policy.mode is Mode.OFF else policy for policy in (client, peer, ops)])
 
 

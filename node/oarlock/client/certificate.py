@@ -14,7 +14,7 @@ import ssl
 from pathlib import Path
 from typing import Any
 
-from oarlock.tls import CA_VARIABLE, CERT_VARIABLE, KEY_VARIABLE, TlsError, load_pair, pem, trusted
+from oarlock.tls import CA_VARIABLE, CERT_VARIABLE, KEY_VARIABLE, TlsError, default_client_context, load_pair, pem
 
 
 def tls_context(ca_file: str | None, cert_file: str | None, key_file: str | None) -> ssl.SSLContext:
@@ -28,7 +28,7 @@ def tls_context(ca_file: str | None, cert_file: str | None, key_file: str | None
     if not cert_file:
         if key_file:
             raise TlsError(f"the key file {key_file} was given without a certificate; also give the certificate file")
-        return trusted(ca_file)
+        return default_client_context(ca_file)
     ca_file = os.environ.get(CA_VARIABLE, "") if ca_file is None else ca_file
     context = _ReloadingCertificate(ssl.PROTOCOL_TLS_CLIENT)
     context.ca_file = ca_file and os.path.abspath(ca_file)
@@ -60,7 +60,7 @@ class _ReloadingCertificate(ssl.SSLContext):
         pair = pem.certificates(content[0], certificate), pem.private_key(content[1], key)
         if self.content and self.ca_file and not os.path.isfile(self.ca_file):
             return  # The CA came from a pipe, which cannot be read again.
-        context = trusted(self.ca_file)
+        context = default_client_context(self.ca_file)
         try:
             load_pair(context, *pair)
         except OSError as error:

@@ -14,7 +14,15 @@ from typing import Any
 import httpx
 
 from oarlock.errors import CallError, WrongEndpoint
-from oarlock.tls import CERT_VARIABLE, MAYBE_REJECTED, NOT_TLS, REMEDIES, TlsError, certificate_infos, trusted
+from oarlock.tls import (
+    CERT_VARIABLE,
+    MAYBE_REJECTED,
+    NOT_TLS,
+    REMEDIES,
+    TlsError,
+    certificate_infos,
+    default_client_context,
+)
 
 CONNECT_SECONDS = 3.0
 GATEWAY = (502, 503, 504)  # A proxy responds with these when it cannot reach the member.
@@ -26,7 +34,7 @@ NOT_APPLIED_SENTENCE = "Nothing was changed."
 def trusted_context() -> ssl.SSLContext:
     """Returns a TLS context that trusts the CA in OARLOCK_CA_FILE, or else the system's CAs. Raises CallError."""
     try:
-        return trusted()
+        return default_client_context()
     except TlsError as error:
         raise CallError(str(error), reason="file_error") from None
 

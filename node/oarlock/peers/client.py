@@ -31,7 +31,7 @@ from oarlock.peers.handshake import (
 from oarlock.peers.stream_client import StreamBroken, StreamConnection, connect
 from oarlock.peers.tokens import ClusterTokens
 from oarlock.raft.types import NodeId
-from oarlock.tls import trusting
+from oarlock.tls import client_context_from_file
 
 _MAX_REFUSAL_BYTES = 8192
 _CODES = frozenset(
@@ -106,7 +106,7 @@ class PeerClient:
 
     def __init__(self, tokens: ClusterTokens, tls: ssl.SSLContext | None = None) -> None:
         self._tokens = tokens
-        self._tls = tls if tls is not None else trusting(None)
+        self._tls = tls if tls is not None else client_context_from_file(None)
         self._http = _http(self._tls)
         self._before: httpx.AsyncClient | None = None  # the previous client, which may still have requests in flight
 

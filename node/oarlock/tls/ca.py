@@ -17,7 +17,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from oarlock.tls.contexts import loaded
+from oarlock.tls.contexts import parse_certificates
 
 MAX_COMMON_NAME_BYTES = 64  # RFC 5280
 MAX_INTERMEDIATES = 10  # in one chain
@@ -37,14 +37,14 @@ class KeyPair(NamedTuple):
 def key_matches(pair: KeyPair) -> bool:
     """Returns True if the key belongs to the certificate. Returns False if either of them cannot be parsed."""
     try:
-        certificate = loaded(pair.certificate)[0]
+        certificate = parse_certificates(pair.certificate)[0]
         return certificate.public_key() == serialization.load_pem_private_key(pair.key, None).public_key()
     except (ValueError, TypeError, UnsupportedAlgorithm):  # An encrypted key raises TypeError.
         return False
 
 
 @lru_cache(maxsize=4096)
-def signs(pair: KeyPair) -> bool:
+def can_issue(pair: KeyPair) -> bool:
     """Returns True if `issue` can use this CA, which requires an elliptic curve key that matches the certificate."""
     return key_matches(pair) and isinstance(
         serialization.load_pem_private_key(pair.key, None), ec.EllipticCurvePrivateKey
@@ -67,24 +67,24 @@ def chain_expiry(certificate: bytes, authorities: bytes) -> datetime.datetime | 
     certificates does, including a CA or an intermediate. If there are several chains, the latest expiry time is
     returned. Raises ValueError if a certificate cannot be parsed.
     """
-    first, *intermediates = loaded(certificate)
-    trusted = loaded(authorities) if authorities else []
-    reached, ends = {first: first.not_valid_after_utc}, []
+    first, *intermediates = parse_certificates(certificate)
+    trusted = parse_certificates(authorities) if authorities else []
+    reached, expiries = {first: first.not_valid_after_utc}, []
     for _ in range(min(len(intermediates), MAX_INTERMEDIATES) + 1):
-        above: dict[x509.Certificate, datetime.datetime] = {}
+        issuers: dict[x509.Certificate, datetime.datetime] = {}
         for signed, until in reached.items():
-            ends += [min(until, one.not_valid_after_utc) for one in trusted if _has_signed(one, signed)]
-            for one in intermediates:
-                if _has_signed(one, signed):
-                    end = min(until, one.not_valid_after_utc)
-                    above[one] = max(end, above.get(one, end))
-        reached = above
-    return max(ends, default=None)
+            expiries += [min(until, issuer.not_valid_after_utc) for issuer in trusted if _has_signed(issuer, signed)]
+            for issuer in intermediates:
+                if _has_signed(issuer, signed):
+                    expiry = min(until, issuer.not_valid_after_utc)
+                    issuers[issuer] = max(expiry, issuers.get(issuer, expiry))
+        reached = issuers
+    return max(expiries, default=None)
 
 
-def _has_signed(authority: x509.Certificate, shown: x509.Certificate) -> bool:
+def _has_signed(authority: x509.Certificate, certificate: x509.Certificate) -> bool:
     try:
-        shown.verify_directly_issued_by(authority)
+        certificate.verify_directly_issued_by(authority)
     except (ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm):
         return False
     return True
@@ -92,13 +92,13 @@ def _has_signed(authority: x509.Certificate, shown: x509.Certificate) -> bool:
 
 def new_ca(name: str, now: datetime.datetime, days: float) -> KeyPair:
     """Creates a self-signed CA that may issue leaf certificates, but not intermediate CAs."""
-    key, subject = ec.generate_private_key(ec.SECP256R1()), _named(name)
-    made = (
-        _begin(subject, key.public_key(), subject, key.public_key(), now, days)
+    key, subject = ec.generate_private_key(ec.SECP256R1()), _subject_name(name)
+    builder = (
+        _certificate_builder(subject, key.public_key(), subject, key.public_key(), now, days)
         .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
         .add_extension(_usage(signs_certificates=True), critical=True)
     )
-    return _signed(made, key, key)
+    return _sign_certificate(builder, key, key)
 
 
 def issue(authority: KeyPair, name: str, hosts: Sequence[str], now: datetime.datetime, days: float) -> KeyPair:
@@ -109,16 +109,16 @@ def issue(authority: KeyPair, name: str, hosts: Sequence[str], now: datetime.dat
         raise ValueError("the CA's private key is not an elliptic curve key")
     key = ec.generate_private_key(ec.SECP256R1())
     uses = [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]
-    made = (
-        _begin(_named(name), key.public_key(), issuer.subject, signer.public_key(), now, days)
+    builder = (
+        _certificate_builder(_subject_name(name), key.public_key(), issuer.subject, signer.public_key(), now, days)
         .add_extension(_usage(signs_certificates=False), critical=True)
-        .add_extension(x509.SubjectAlternativeName([_general(host) for host in hosts]), critical=False)
+        .add_extension(x509.SubjectAlternativeName([_alternative_name(host) for host in hosts]), critical=False)
         .add_extension(x509.ExtendedKeyUsage(uses), critical=False)
     )
-    return _signed(made, signer, key)
+    return _sign_certificate(builder, signer, key)
 
 
-def _begin(
+def _certificate_builder(
     subject: x509.Name,
     key: ec.EllipticCurvePublicKey,
     issuer: x509.Name,
@@ -139,21 +139,21 @@ def _begin(
     )
 
 
-def _signed(
-    made: x509.CertificateBuilder, signer: ec.EllipticCurvePrivateKey, key: ec.EllipticCurvePrivateKey
+def _sign_certificate(
+    builder: x509.CertificateBuilder, signer: ec.EllipticCurvePrivateKey, key: ec.EllipticCurvePrivateKey
 ) -> KeyPair:
     encoding, form = serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8
-    certificate = made.sign(signer, hashes.SHA256()).public_bytes(encoding)
+    certificate = builder.sign(signer, hashes.SHA256()).public_bytes(encoding)
     return KeyPair(certificate, key.private_bytes(encoding, form, serialization.NoEncryption()))
 
 
-def _named(name: str) -> x509.Name:
+def _subject_name(name: str) -> x509.Name:
     """Returns an X.509 name, truncated if it is too long.
 
     Truncation can give two CAs the same name, but their key identifiers still distinguish them.
     """
-    fitting = name.encode()[:MAX_COMMON_NAME_BYTES].decode(errors="ignore")
-    return x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, fitting)])
+    truncated = name.encode()[:MAX_COMMON_NAME_BYTES].decode(errors="ignore")
+    return x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, truncated)])
 
 
 def _usage(*, signs_certificates: bool) -> x509.KeyUsage:
@@ -171,7 +171,7 @@ def _usage(*, signs_certificates: bool) -> x509.KeyUsage:
     )
 
 
-def _general(host: str) -> x509.GeneralName:
+def _alternative_name(host: str) -> x509.GeneralName:
     try:
         return x509.IPAddress(ipaddress.ip_address(host))
     except ValueError:

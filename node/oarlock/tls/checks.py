@@ -21,12 +21,12 @@ from oarlock.tls.ca import is_signed_by_any
 from oarlock.tls.contexts import (
     TlsFiles,
     TlsPem,
+    build_credentials,
     certificate_infos,
     client_context,
-    credentials_of,
-    is_for,
     load_pair,
-    loaded,
+    matches_host,
+    parse_certificates,
     server_context,
 )
 from oarlock.tls.pem import TlsError
@@ -53,45 +53,45 @@ class Hosts(NamedTuple):
     client: str | None
 
 
-def problems(files: TlsFiles, pem: TlsPem, hosts: Hosts) -> dict[str, str]:
+def certificate_problems(files: TlsFiles, pem: TlsPem, hosts: Hosts) -> dict[str, str]:
     """Returns a message for each problem, keyed by the kind of problem.
 
     A caller can compare the keys with those of an earlier result to find the new problems.
     """
-    certificate = loaded(pem.certificate)[0]
+    certificate = parse_certificates(pem.certificate)[0]
     subject, now = f"the certificate in {files.certificate}", datetime.datetime.now(datetime.UTC)
-    found = {}
+    problems = {}
     if certificate.not_valid_after_utc <= now:
-        found[EXPIRED] = f"{subject} expired at {certificate.not_valid_after_utc:%Y-%m-%d %H:%M:%S} UTC; renew it"
+        problems[EXPIRED] = f"{subject} expired at {certificate.not_valid_after_utc:%Y-%m-%d %H:%M:%S} UTC; renew it"
     elif certificate.not_valid_before_utc > now:
         start = f"{certificate.not_valid_before_utc:%Y-%m-%d %H:%M:%S} UTC"
-        found["early"] = f"{subject} is not yet valid: it starts at {start}; wait, or check this host's clock"
-    dates_valid = not found
+        problems["early"] = f"{subject} is not yet valid: it starts at {start}; wait, or check this host's clock"
+    dates_valid = not problems
     missing = missing_usages(pem.certificate)
     if "serverAuth" in missing:
-        found["server usage"] = f"{subject} lacks the extended key usage serverAuth; issue it with that usage"
+        problems["server usage"] = f"{subject} lacks the extended key usage serverAuth; issue it with that usage"
     if "clientAuth" in missing and hosts.peer is not None:
-        found["client usage"] = (
+        problems["client usage"] = (
             f"{subject} lacks the extended key usage clientAuth, which members need to connect to each other;"
             " issue it with both serverAuth and clientAuth"
         )
-    found |= _name_problems(subject, certificate, certificate_infos(pem.certificate)[0].names, hosts)
+    problems |= _name_problems(subject, certificate, certificate_infos(pem.certificate)[0].names, hosts)
     if "serverAuth" in missing:
-        return found
-    if error := _rejection(pem, check_dates=False):
-        found |= _trust_problem(files, pem, error)
-    elif dates_valid and (error := _rejection(pem)):
+        return problems
+    if error := _handshake_error(pem, check_dates=False):
+        problems |= _trust_problem(files, pem, error)
+    elif dates_valid and (error := _handshake_error(pem)):
         expired = isinstance(error, ssl.SSLCertVerificationError) and error.verify_code == _HAS_EXPIRED
         state = "has expired" if expired else "is not yet valid"
-        found[EXPIRED if expired else "early"] = (
+        problems[EXPIRED if expired else "early"] = (
             f"the CA in {files.authority}, or an intermediate certificate in {files.certificate}, {state}; replace it"
         )
-    elif hosts.peer is not None and not missing and (error := _rejection(pem, check_dates=False, as_client=True)):
-        found["client usage"] = (
+    elif hosts.peer is not None and not missing and (error := _handshake_error(pem, check_dates=False, as_client=True)):
+        problems["client usage"] = (
             f"members that trust {files.authority} reject {subject} as a client certificate ({_reason(error)});"
             " the certificate and its CAs must allow clientAuth"
         )
-    return found
+    return problems
 
 
 def check_client_ca(file: Path, authorities: bytes, files: TlsFiles, pem: TlsPem) -> None:
@@ -106,20 +106,23 @@ def check_client_ca(file: Path, authorities: bytes, files: TlsFiles, pem: TlsPem
 
 def overlaps(client_authorities: bytes, certificates: bytes) -> bool:
     """Returns True if a client CA has signed one of `certificates`, or has the same key as one of them."""
-    keys = [one.public_key() for one in loaded(client_authorities)]
+    keys = [certificate.public_key() for certificate in parse_certificates(client_authorities)]
     return any(
-        one.public_key() in keys or is_signed_by_any(one.public_bytes(Encoding.PEM), client_authorities)
-        for one in (loaded(certificates) if certificates else ())
+        certificate.public_key() in keys or is_signed_by_any(certificate.public_bytes(Encoding.PEM), client_authorities)
+        for certificate in (parse_certificates(certificates) if certificates else ())
     )
 
 
 def client_ca_problems(file: Path, authorities: bytes) -> dict[str, str]:
     """Returns a message if every client CA has expired or is not yet valid.
 
-    As in the function `problems`, the message is keyed by the kind of problem.
+    As in the function `certificate_problems`, the message is keyed by the kind of problem.
     """
     now = datetime.datetime.now(datetime.UTC)
-    if any(one.not_valid_before_utc <= now < one.not_valid_after_utc for one in loaded(authorities)):
+    if any(
+        certificate.not_valid_before_utc <= now < certificate.not_valid_after_utc
+        for certificate in parse_certificates(authorities)
+    ):
         return {}
     return {"client CA": f"every client CA in {file} has expired or is not yet valid; replace the file"}
 
@@ -131,10 +134,10 @@ def chain_rejection(pem: TlsPem, *, as_client: bool) -> str:
     The validity periods of the certificates are not checked.
     """
     try:
-        credentials_of(TlsFiles(Path("tls.crt"), Path("tls.key"), Path("ca.crt")), pem)
+        build_credentials(TlsFiles(Path("tls.crt"), Path("tls.key"), Path("ca.crt")), pem)
     except TlsError as e:
         return str(e)
-    error = _rejection(pem, check_dates=False, as_client=as_client)
+    error = _handshake_error(pem, check_dates=False, as_client=as_client)
     return _reason(error) if error else ""
 
 
@@ -144,7 +147,7 @@ def missing_usages(certificate: bytes) -> list[str]:
     If the certificate has no extendedKeyUsage extension at all, both usages are allowed.
     """
     try:
-        allowed = loaded(certificate)[0].extensions.get_extension_for_class(x509.ExtendedKeyUsage).value
+        allowed = parse_certificates(certificate)[0].extensions.get_extension_for_class(x509.ExtendedKeyUsage).value
     except x509.ExtensionNotFound:
         return []
     needed = {"serverAuth": ExtendedKeyUsageOID.SERVER_AUTH, "clientAuth": ExtendedKeyUsageOID.CLIENT_AUTH}
@@ -178,21 +181,23 @@ def _name_problems(subject: str, certificate: x509.Certificate, names: tuple[str
     If the certificate has no subjectAltName, clients match the host against its common name. Members never use the
     common name.
     """
-    common = tuple(str(one.value) for one in certificate.subject.get_attributes_for_oid(NameOID.COMMON_NAME))
-    has = f"is for {', '.join(names)}" if names else "has no subjectAltName"
+    common = tuple(
+        str(attribute.value) for attribute in certificate.subject.get_attributes_for_oid(NameOID.COMMON_NAME)
+    )
+    coverage = f"is for {', '.join(names)}" if names else "has no subjectAltName"
     if short := [name for name in names if name.startswith("*.") and name.count(".") < 2]:
-        has += f" (OpenSSL ignores {short[0]}, because a wildcard needs two labels after it)"
+        coverage += f" (OpenSSL ignores {short[0]}, because a wildcard needs two labels after it)"
     return {
-        option: f"{subject} {has}, but the host of {option} is {host}; add {host} to its subjectAltName"
+        option: f"{subject} {coverage}, but the host of {option} is {host}; add {host} to its subjectAltName"
         for option, host, accepted in (
             ("--peer-url", hosts.peer, names),
             ("--client-url", hosts.client, names or common),
         )
-        if host and not is_for(tuple(name for name in accepted if name not in short), host)
+        if host and not matches_host(tuple(name for name in accepted if name not in short), host)
     }
 
 
-def _rejection(pem: TlsPem, *, check_dates: bool = True, as_client: bool = False) -> ssl.SSLError | None:
+def _handshake_error(pem: TlsPem, *, check_dates: bool = True, as_client: bool = False) -> ssl.SSLError | None:
     """Runs an in-memory handshake, and returns its error or None.
 
     The certificate is verified as a server certificate. With `as_client`, it is also verified as a client certificate.

@@ -113,11 +113,11 @@ class ClientCa(NamedTuple):
 class Credentials(NamedTuple):
     """The TLS contexts and certificate details that were built from a member's certificate, key and CA files."""
 
-    to_clients: ssl.SSLContext  # The server context of the client port.
-    to_probes: ssl.SSLContext  # The server context of the metrics port, which does not offer HTTP/2.
-    to_openers: ssl.SSLContext  # The server context for other members, which present a client certificate.
-    to_members: ssl.SSLContext  # The client context for connections to other members.
-    shown: CertificateInfo
+    client_port: ssl.SSLContext  # The server context of the client port.
+    metrics_port: ssl.SSLContext  # The server context of the metrics port, which does not offer HTTP/2.
+    peer_port: ssl.SSLContext  # The server context for other members, which present a client certificate.
+    peer_client: ssl.SSLContext  # The client context for connections to other members.
+    certificate: CertificateInfo
     authorities: tuple[str, ...]  # The IDs of the trusted CA certificates.
     problems: tuple[str, ...] = ()  # The reasons why clients or members would reject the certificate (checks.py).
     client_ca: ClientCa | None = None
@@ -125,7 +125,7 @@ class Credentials(NamedTuple):
 
 def read_credentials(files: TlsFiles) -> Credentials:
     """Reads the files and builds the contexts. Raises TlsError."""
-    return credentials_of(files, read_pem(files))
+    return build_credentials(files, read_pem(files))
 
 
 def read_pem(files: TlsFiles) -> TlsPem:
@@ -146,32 +146,32 @@ def read_pem(files: TlsFiles) -> TlsPem:
     )
 
 
-def credentials_of(files: TlsFiles, pem: TlsPem) -> Credentials:
+def build_credentials(files: TlsFiles, pem: TlsPem) -> Credentials:
     """Builds the contexts from `pem`. `files` only provides the file names for error messages. Raises TlsError."""
-    shown = _first_shown(pem.certificate, files.certificate)
-    with _loading(files.authority):
-        to_openers, to_members = server_context(pem.authority), client_context(pem.authority)
-    to_clients, to_probes = client_port_context(), server_context()
-    to_members.set_ciphers(CIPHERS)
-    for context in (to_clients, to_probes, to_openers, to_members):
+    certificate = _first_certificate_info(pem.certificate, files.certificate)
+    with _explain_load_errors(files.authority):
+        peer_port, peer_client = server_context(pem.authority), client_context(pem.authority)
+    client_port, metrics_port = client_port_context(), server_context()
+    peer_client.set_ciphers(CIPHERS)
+    for context in (client_port, metrics_port, peer_port, peer_client):
         try:
             load_pair(context, pem.certificate, pem.key)
         except OSError as e:
-            raise TlsError(_why_not_loaded(files, pem, e)) from None
+            raise TlsError(_explain_pair_error(files, pem, e)) from None
     # `get_ca_certs` omits a certificate without CA:TRUE, such as a self-signed one, although OpenSSL trusts it.
     listed = map(ssl.PEM_cert_to_DER_cert, _CERTIFICATE.findall(pem.authority.decode()))
-    trusted = tuple(sorted({*map(id_of, (*listed, *to_openers.get_ca_certs(binary_form=True)))}))
-    return Credentials(to_clients, to_probes, to_openers, to_members, shown, trusted)
+    authority_ids = tuple(sorted({*map(certificate_id, (*listed, *peer_port.get_ca_certs(binary_form=True)))}))
+    return Credentials(client_port, metrics_port, peer_port, peer_client, certificate, authority_ids)
 
 
-def client_ca_of(file: Path, authorities: bytes, pem: TlsPem) -> ClientCa:
+def build_client_ca(file: Path, authorities: bytes, pem: TlsPem) -> ClientCa:
     """Builds a client port context that trusts the CAs in `authorities`, which were read from `file`. Raises TlsError.
 
     The new context starts with an empty TLS session cache. A client therefore cannot skip verification by resuming a
     session that was verified with the previous CAs.
     """
-    _first_shown(authorities, file)
-    with _loading(file):
+    _first_certificate_info(authorities, file)
+    with _explain_load_errors(file):
         context = client_port_context(authorities)
         load_pair(context, pem.certificate, pem.key)
     # A client could otherwise renew its session ticket indefinitely, without ever presenting its certificate again.
@@ -186,11 +186,11 @@ def server_context(authorities: bytes | None = None) -> ssl.SSLContext:
     `authorities` holds CA certificates in canonical PEM. If it is given, the context verifies client certificates
     against those CAs, but does not require a client to send a certificate.
     """
-    context = _configured(ssl.create_default_context(ssl.Purpose.CLIENT_AUTH))
+    context = _configure_context(ssl.create_default_context(ssl.Purpose.CLIENT_AUTH))
     context.set_ciphers(CIPHERS)
     if authorities is not None:
         context.verify_mode = ssl.CERT_OPTIONAL
-        _trust(context, authorities)
+        _add_authorities(context, authorities)
     return context
 
 
@@ -209,8 +209,8 @@ def client_context(authorities: bytes) -> ssl.SSLContext:
 
     `authorities` must be in the normalized PEM form that `pem.certificates` returns.
     """
-    context = _configured(ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT))
-    _trust(context, authorities)
+    context = _configure_context(ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT))
+    _add_authorities(context, authorities)
     return context
 
 
@@ -228,96 +228,99 @@ class ReloadingTrust(ssl.SSLContext):
     """
 
     file: Path
-    seen: object = None
+    loaded_version: object = None
 
-    def wrap_bio(self, *arguments: Any, **named: Any) -> ssl.SSLObject:
-        self._follow()
-        return super().wrap_bio(*arguments, **named)
+    def wrap_bio(self, *arguments: Any, **keywords: Any) -> ssl.SSLObject:
+        self._reload_if_changed()
+        return super().wrap_bio(*arguments, **keywords)
 
-    def wrap_socket(self, *arguments: Any, **named: Any) -> ssl.SSLSocket:
-        self._follow()
-        return super().wrap_socket(*arguments, **named)
+    def wrap_socket(self, *arguments: Any, **keywords: Any) -> ssl.SSLSocket:
+        self._reload_if_changed()
+        return super().wrap_socket(*arguments, **keywords)
 
-    def _follow(self) -> None:
+    def _reload_if_changed(self) -> None:
         with contextlib.suppress(OSError, TlsError):  # The file may be half written; the next connection tries again.
-            stamp = _stamp(self.file)
-            if stamp != self.seen:
-                _trust(self, pem_files.certificates(pem_files.read(self.file), self.file))
-                self.seen = stamp
+            version = _file_version(self.file)
+            if version != self.loaded_version:
+                _add_authorities(self, pem_files.certificates(pem_files.read(self.file), self.file))
+                self.loaded_version = version
 
 
-def trusting(authority: Path | None) -> ssl.SSLContext:
+def client_context_from_file(authority: Path | None) -> ssl.SSLContext:
     """Returns a client context that trusts the CAs in the file `authority`. Raises TlsError.
 
     If `authority` is None, the context trusts the system's CAs.
     """
     if authority is None:
-        return _configured(ssl.create_default_context())
+        return _configure_context(ssl.create_default_context())
     context = ReloadingTrust(ssl.PROTOCOL_TLS_CLIENT)
-    with _loading(authority):
-        context.file, context.seen = authority.absolute(), _stamp(authority)
-        _trust(context, pem_files.certificates(pem_files.read(authority, allow_pipe=True), authority))
-    return _configured(context)
+    with _explain_load_errors(authority):
+        context.file, context.loaded_version = authority.absolute(), _file_version(authority)
+        _add_authorities(context, pem_files.certificates(pem_files.read(authority, allow_pipe=True), authority))
+    return _configure_context(context)
 
 
-def trusted(ca_file: str | None = None) -> ssl.SSLContext:
+def default_client_context(ca_file: str | None = None) -> ssl.SSLContext:
     """Returns a client context that trusts the CAs in `ca_file`, which defaults to the value of OARLOCK_CA_FILE.
 
     If no file is named, the context trusts the system's CAs. Raises TlsError.
     """
     file = os.environ.get(CA_VARIABLE, "") if ca_file is None else ca_file
-    return trusting(Path(file) if file else None)
+    return client_context_from_file(Path(file) if file else None)
 
 
 def read_shown(path: Path) -> CertificateInfo:
     """Returns the details of the first certificate in a file. Raises TlsError."""
-    return _first_shown(pem_files.certificates(pem_files.read(path), path), path)
+    return _first_certificate_info(pem_files.certificates(pem_files.read(path), path), path)
 
 
-def _first_shown(pem: bytes, path: Path) -> CertificateInfo:
+def _first_certificate_info(pem: bytes, path: Path) -> CertificateInfo:
     try:
         return certificate_infos(pem)[0]
     except ValueError as e:
         raise TlsError(f"{path} contains a certificate that is damaged or not valid X.509: {e}") from None
 
 
-def id_of(der: bytes) -> str:
+def certificate_id(der: bytes) -> str:
     return hashlib.sha256(der).hexdigest()[:16]
 
 
-def loaded(pem: bytes) -> list[x509.Certificate]:
+def parse_certificates(pem: bytes) -> list[x509.Certificate]:
     """Parses all certificates in `pem`. Raises ValueError if there are none or if any is damaged."""
     from cryptography import x509  # This import takes 0.1 s, so programs that do not use TLS skip it.
 
     try:
-        found = x509.load_pem_x509_certificates(pem)
-        for certificate in found:
+        certificates = x509.load_pem_x509_certificates(pem)
+        for certificate in certificates:
             certificate.extensions  # noqa: B018  # Extensions are parsed lazily, so this detects damage early.
     except (x509.InvalidVersion, x509.DuplicateExtension, x509.UnsupportedGeneralNameType) as e:
         raise ValueError(str(e)) from None
-    return found
+    return certificates
 
 
 @lru_cache(maxsize=4096)
 def certificate_infos(pem: bytes) -> tuple[CertificateInfo, ...]:
     """Returns the details of each certificate in `pem`. Raises ValueError if there are none or if any is damaged."""
-    return tuple(map(_shown, loaded(pem)))
+    return tuple(map(_certificate_info, parse_certificates(pem)))
 
 
-def _shown(certificate: x509.Certificate) -> CertificateInfo:
+def _certificate_info(certificate: x509.Certificate) -> CertificateInfo:
     from cryptography import x509
     from cryptography.hazmat.primitives.serialization import Encoding
 
-    until, own = certificate.not_valid_after_utc, id_of(certificate.public_bytes(Encoding.DER))
+    expires_at, fingerprint = certificate.not_valid_after_utc, certificate_id(certificate.public_bytes(Encoding.DER))
     try:
-        found = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+        alternative_names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     except x509.ExtensionNotFound:
-        return CertificateInfo((), until, own)
-    names = [*found.get_values_for_type(x509.DNSName), *map(str, found.get_values_for_type(x509.IPAddress))]
-    return CertificateInfo(tuple(names), until, own)
+        return CertificateInfo((), expires_at, fingerprint)
+    names = [
+        *alternative_names.get_values_for_type(x509.DNSName),
+        *map(str, alternative_names.get_values_for_type(x509.IPAddress)),
+    ]
+    return CertificateInfo(tuple(names), expires_at, fingerprint)
 
 
-def names_of(peer_certificate: Mapping[str, Any]) -> tuple[str, ...]:
+def peer_names(peer_certificate: Mapping[str, Any]) -> tuple[str, ...]:
     """Returns the DNS names and IP addresses in a result of `getpeercert`."""
     return tuple(
         str(ipaddress.ip_address(name)) if kind == "IP Address" else name.lower()
@@ -342,7 +345,7 @@ def certificate_name(transport: asyncio.BaseTransport) -> str | None:
     return names[0] if len(names) == 1 else ""
 
 
-def is_for(names: tuple[str, ...], host: str) -> bool:
+def matches_host(names: tuple[str, ...], host: str) -> bool:
     """Returns True if one of the names matches the host. A wildcard matches only the first label (RFC 6125)."""
     host, names = host.lower(), tuple(name.lower() for name in names)
     with contextlib.suppress(ValueError):
@@ -351,7 +354,7 @@ def is_for(names: tuple[str, ...], host: str) -> bool:
     return host in names or (bool(first and dot) and f"*.{rest}" in names)
 
 
-def _configured(context: ssl.SSLContext) -> ssl.SSLContext:
+def _configure_context(context: ssl.SSLContext) -> ssl.SSLContext:
     """Sets the options whose defaults differ between versions of Python.
 
     Since Python 3.13, the default is strict verification. That mode rejects a CA made by a plain `openssl req -x509`,
@@ -364,7 +367,7 @@ def _configured(context: ssl.SSLContext) -> ssl.SSLContext:
     return context
 
 
-def _trust(context: ssl.SSLContext, authorities: bytes) -> None:
+def _add_authorities(context: ssl.SSLContext, authorities: bytes) -> None:
     if b"BEGIN TRUSTED CERTIFICATE" in authorities:  # OpenSSL reads the trust settings of such blocks only from a file.
         with pem_files.as_file(authorities) as path:
             context.load_verify_locations(path)
@@ -373,7 +376,7 @@ def _trust(context: ssl.SSLContext, authorities: bytes) -> None:
 
 
 @contextlib.contextmanager
-def _loading(authority: Path) -> Iterator[None]:
+def _explain_load_errors(authority: Path) -> Iterator[None]:
     try:
         yield
     except ssl.SSLError:
@@ -382,17 +385,17 @@ def _loading(authority: Path) -> Iterator[None]:
         raise TlsError(f"{authority} cannot be read: {e.strerror}") from None
 
 
-def _stamp(path: Path) -> object:
+def _file_version(path: Path) -> object:
     status = path.stat()
     return status.st_ino, status.st_mtime_ns, status.st_ctime_ns, status.st_size
 
 
-def _why_not_loaded(files: TlsFiles, pem: TlsPem, error: OSError) -> str:
+def _explain_pair_error(files: TlsFiles, pem: TlsPem, error: OSError) -> str:
     """Finds out why OpenSSL could not load the files. OpenSSL's own error rarely says which file is at fault."""
     from cryptography.exceptions import UnsupportedAlgorithm
     from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
-    certificate, *others = loaded(pem.certificate)
+    certificate, *others = parse_certificates(pem.certificate)
     try:
         client_context(pem.certificate)
         expected = certificate.public_key()

@@ -55,8 +55,8 @@ def read(path: Path, *, allow_pipe: bool = False) -> bytes:
         with open(path, "rb", opener=lambda name, mode: os.open(name, mode | flags | os.O_NOCTTY)) as file:
             kind = os.fstat(file.fileno()).st_mode
             if not stat.S_ISREG(kind) and not (allow_pipe and stat.S_ISFIFO(kind)):
-                what = "a pipe" if stat.S_ISFIFO(kind) else "a device"
-                raise TlsError(f"{path} is {what}; use a regular file, which can be read again when it changes")
+                description = "a pipe" if stat.S_ISFIFO(kind) else "a device"
+                raise TlsError(f"{path} is {description}; use a regular file, which can be read again when it changes")
             data = file.read(MAX_BYTES + 1)
     except OSError as e:
         raise TlsError(f"{path} cannot be read: {e.strerror}") from None
@@ -67,24 +67,24 @@ def read(path: Path, *, allow_pipe: bool = False) -> bytes:
 
 def certificates(data: bytes, name: object) -> bytes:
     """Returns the certificates in `data` as canonical PEM. `name` identifies the file in errors. Raises TlsError."""
-    blocks = _blocks(data, name)
+    blocks = _parse_blocks(data, name)
     found = [block for block in blocks if block.label in _CERTIFICATES]
     if not found:
-        raise TlsError(f"{name} does not contain a PEM certificate: {_content(data, blocks, 'x509')}")
-    return b"".join(_canonical(block, name) for block in found)
+        raise TlsError(f"{name} does not contain a PEM certificate: {_describe_content(data, blocks, 'x509')}")
+    return b"".join(_encode_block(block, name) for block in found)
 
 
 def private_key(data: bytes, name: object) -> bytes:
     """Returns the first private key in `data` as canonical PEM. Raises TlsError if it is unusable or encrypted."""
-    blocks = _blocks(data, name)
+    blocks = _parse_blocks(data, name)
     key = next((block for block in blocks if block.label in _KEYS), None)
     if key is None:
-        raise TlsError(f"{name} does not contain a PEM private key: {_content(data, blocks, 'pkey')}")
+        raise TlsError(f"{name} does not contain a PEM private key: {_describe_content(data, blocks, 'pkey')}")
     if key.label.startswith("ENCRYPTED") or "Proc-Type:" in key.body:
         raise TlsError(
             f"{name} is encrypted with a password, which is not supported; decrypt it with `openssl pkey -in FILE`"
         )
-    return _canonical(key, name)
+    return _encode_block(key, name)
 
 
 @contextlib.contextmanager
@@ -114,9 +114,9 @@ def as_file(data: bytes) -> Iterator[str]:
         yield file.name
 
 
-def _blocks(data: bytes, name: object) -> list[_Block]:
-    wide = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
-    text = data.decode("utf-16" if wide else "utf-8", "replace").replace("\ufeff", "").replace("\r", "\n")
+def _parse_blocks(data: bytes, name: object) -> list[_Block]:
+    is_utf16 = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
+    text = data.decode("utf-16" if is_utf16 else "utf-8", "replace").replace("\ufeff", "").replace("\r", "\n")
     # If files without a final newline are concatenated, an END marker and a BEGIN marker share one line.
     text = re.sub(r"-----[^\S\n]?-----BEGIN ", "-----\n-----BEGIN ", text)
     _, *parts = _BEGIN.split(text)
@@ -132,7 +132,7 @@ def _blocks(data: bytes, name: object) -> list[_Block]:
     return blocks
 
 
-def _canonical(block: _Block, name: object) -> bytes:
+def _encode_block(block: _Block, name: object) -> bytes:
     if "\\n" in block.body:
         raise TlsError(f"{name} has the two characters \\n instead of line breaks; replace them with real line breaks")
     try:
@@ -143,11 +143,11 @@ def _canonical(block: _Block, name: object) -> bytes:
     return "\n".join([f"-----BEGIN {block.label}-----", *lines, f"-----END {block.label}-----\n"]).encode()
 
 
-def _content(data: bytes, blocks: list[_Block], converter: str) -> str:
+def _describe_content(data: bytes, blocks: list[_Block], converter: str) -> str:
     """Describes the content of a file that lacks the expected PEM block, for use in an error message."""
     if blocks:
         label = blocks[0].label
-        known = (what for end, what in _OTHER_CONTENT.items() if label.endswith(end))
+        known = (description for end, description in _OTHER_CONTENT.items() if label.endswith(end))
         return f"it contains {next(known, f'a block labeled {label}')}"
     if not data.strip():
         return "the file is empty"

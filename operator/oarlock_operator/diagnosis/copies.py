@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from oarlock.cluster_scope import scope_of
-from oarlock.tls import certificate_infos, is_for
+from oarlock.tls import certificate_infos, matches_host
 from oarlock.wire.admin_models import ConfigurationModel, StatusResponse
 from oarlock.wire.recovery_decision import members_of
 
@@ -147,4 +147,4 @@ def _certifies_others(world: ObservedState) -> bool:
     """
     pair, cluster = pair_of(world.certificate), world.cluster
     host = f"{names.pod(cluster.name, 0)}.{names.peers_service(cluster.name)}.{cluster.namespace}.svc"
-    return pair is not None and not is_for(certificate_infos(pair.certificate)[0].names, host)
+    return pair is not None and not matches_host(certificate_infos(pair.certificate)[0].names, host)

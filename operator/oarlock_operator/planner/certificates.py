@@ -18,7 +18,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 
-from oarlock.tls import CertificateInfo, TlsError, TlsPem, certificate_infos, is_for, loaded
+from oarlock.tls import CertificateInfo, TlsError, TlsPem, certificate_infos, matches_host, parse_certificates
 from oarlock.tls import pem as pem_files
 from oarlock.tls.ca import KeyPair, chain_expiry
 from oarlock.tls.checks import chain_rejection, missing_usages
@@ -264,14 +264,14 @@ def _unfit(world: ObservedState) -> str:
     shown = _shown(pair.certificate)[0]
     needed = f"*.{names.peers_service(cluster.name)}.{cluster.namespace}.svc"
     pods = {*(pod.name for pod in world.pods), *(names.pod(cluster.name, n) for n in range(cluster.spec.replicas))}
-    if not all(is_for(shown.names, needed.replace("*", pod)) for pod in pods):
+    if not all(matches_host(shown.names, needed.replace("*", pod)) for pod in pods):
         return (
             f"holds a certificate {shown}. That certificate is unusable, because the members need {needed} among its "
             "names"
         )
     if shown.until.timestamp() <= world.now:
         return f"holds a certificate that has expired ({shown})"
-    start = loaded(pair.certificate)[0].not_valid_before_utc
+    start = parse_certificates(pair.certificate)[0].not_valid_before_utc
     if (start - CLOCK_SKEW).timestamp() > world.now:
         return f"holds a certificate that is not yet valid: it starts at {start:%Y-%m-%d %H:%M} UTC"
     missing = missing_usages(pair.certificate)
@@ -335,7 +335,7 @@ def _urgent(shown: KeyPair, authorities: bytes, now: datetime) -> bool:
     until = _expiry(shown, authorities)
     if until is None:
         return True
-    certificate = loaded(shown.certificate)[0]
+    certificate = parse_certificates(shown.certificate)[0]
     lifetime = certificate.not_valid_after_utc - certificate.not_valid_before_utc
     return until - now < min(LAST_MOMENT, lifetime / 6)
 

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 
 from oarlock.tls import certificate_infos
-from oarlock.tls.ca import KeyPair, key_matches, signs
+from oarlock.tls.ca import KeyPair, can_issue, key_matches
 from oarlock.wire.admin_models import ConfigurationModel, StatusResponse
 
 from .. import names
@@ -269,7 +269,7 @@ class ObservedState:
     def authority(self) -> KeyPair | None:
         """The CA that the operator created for this cluster."""
         pair = pair_of(self.children.get(f"Secret/{names.ca_secret(self.cluster.name)}"))
-        return pair if pair is not None and signs(pair) else None
+        return pair if pair is not None and can_issue(pair) else None
 
     @property
     def signer(self) -> KeyPair | None:

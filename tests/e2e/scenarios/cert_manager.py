@@ -18,7 +18,7 @@ from tests.e2e.raftcluster import Found, RaftCluster
 from tests.support import manual
 from tools.kube import cert_manager
 
-from oarlock.tls import certificate_infos, id_of
+from oarlock.tls import certificate_id, certificate_infos
 
 FILES_SECONDS = 300.0  # A kubelet updates a mounted Secret twice: first the CAs, then the certificate.
 
@@ -51,7 +51,7 @@ def served(cluster: RaftCluster) -> set[str]:
             socket.create_connection((address, 2379), 10) as plain,
             context.wrap_socket(plain, server_hostname=host) as secure,
         ):
-            found.add(id_of(secure.getpeercert(binary_form=True) or b""))
+            found.add(certificate_id(secure.getpeercert(binary_form=True) or b""))
     return found
 
 

@@ -58,7 +58,7 @@ async def test_interoperability_case_passes(client: Path, tmp_path: Path, case: 
     if tls:
         files = DevCa(tmp_path, datetime.datetime.now(datetime.UTC)).issue("member", ["127.0.0.1"])
         credentials = read_credentials(files)
-        door = TlsPolicy(Mode.REQUIRED, lambda: credentials.to_clients)
+        door = TlsPolicy(Mode.REQUIRED, lambda: credentials.client_port)
         options = ["--use_tls", "--use_test_ca", f"--ca_file={files.authority}"]
     async with serving(door, METHODS) as server:
         result = await run(client, server.port, case, *options)

@@ -19,7 +19,7 @@ from tests.support import releases
 from tests.support.process_cluster import OARLOCK, MemberProcess, cluster, pause, resume
 
 from oarlock.cli.commands.dev_ca import DevCa
-from oarlock.tls import trusting
+from oarlock.tls import client_context_from_file
 
 PATIENCE_SECONDS = 90
 HEALTHY = "Healthy: tolerates 1 failure"
@@ -34,7 +34,7 @@ async def overview_when(
     try:
         async with (
             asyncio.timeout(PATIENCE_SECONDS),
-            httpx.AsyncClient(trust_env=False, timeout=60, verify=trusting(ca_file)) as http,
+            httpx.AsyncClient(trust_env=False, timeout=60, verify=client_context_from_file(ca_file)) as http,
         ):
             while True:
                 url = f"{member.client_url}/v1/overview?after={overview['time_ms']}"

@@ -13,7 +13,7 @@ import httpx
 from tests.support.openssl_certificates import NAMES, plain_ca, signed
 from tests.support.process_cluster import PROGRAM, Cluster
 
-from oarlock.tls import TlsFiles, trusting
+from oarlock.tls import TlsFiles, client_context_from_file
 
 SERVER_ONLY = "extendedKeyUsage = serverAuth"
 
@@ -26,7 +26,9 @@ def options(files: TlsFiles) -> list[str]:
 async def leader_and_newcomer(root: Path, leader: TlsFiles, newcomer: TlsFiles) -> AsyncIterator[Cluster]:
     running = Cluster(root, options(leader), ca_file=leader.authority)
     await running.http.aclose()
-    running.http = httpx.AsyncClient(verify=trusting(leader.authority), trust_env=False, headers=running.http.headers)
+    running.http = httpx.AsyncClient(
+        verify=client_context_from_file(leader.authority), trust_env=False, headers=running.http.headers
+    )
     try:
         await running.begin("a")
         running.options = options(newcomer)

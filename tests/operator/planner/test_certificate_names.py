@@ -12,9 +12,9 @@ from tests.operator.fake.cluster import FakeKube, Sim
 from tests.operator.planner.test_foreign_certificates import FILES, world
 from tests.support.x509_certificates import certificate
 
-from oarlock.tls import TlsPem, client_context, credentials_of
+from oarlock.tls import TlsPem, build_credentials, client_context
 from oarlock.tls.ca import issue, new_ca
-from oarlock.tls.checks import Hosts, problems
+from oarlock.tls.checks import Hosts, certificate_problems
 from oarlock_operator.api.spec import Spec
 from oarlock_operator.controller import act
 from oarlock_operator.planner.certificates import NAMED_PODS, MakeCa, WriteCertificate, hosts
@@ -25,7 +25,7 @@ def handshake(pem: TlsPem, host: str) -> None:
     """Raises ssl.SSLError if a client that connects to `host` rejects the certificate."""
     up, down = ssl.MemoryBIO(), ssl.MemoryBIO()
     client = client_context(pem.authority).wrap_bio(down, up, server_hostname=host)
-    server = credentials_of(FILES, pem).to_clients.wrap_bio(up, down, server_side=True)
+    server = build_credentials(FILES, pem).client_port.wrap_bio(up, down, server_side=True)
     for end in (client, server) * 2:
         with contextlib.suppress(ssl.SSLWantReadError):
             end.do_handshake()
@@ -77,7 +77,7 @@ def test_a_member_reports_a_wildcard_that_openssl_ignores() -> None:
     pem = TlsPem(*pair, pair.certificate)
     with pytest.raises(ssl.SSLCertVerificationError, match="Hostname mismatch"):
         handshake(pem, "m1.peers")
-    assert "OpenSSL ignores *.peers" in problems(FILES, pem, Hosts("m1.peers", None))["--peer-url"]
+    assert "OpenSSL ignores *.peers" in certificate_problems(FILES, pem, Hosts("m1.peers", None))["--peer-url"]
 
 
 def test_two_self_signed_certificates_with_the_same_subject_are_both_trusted() -> None:
@@ -85,5 +85,5 @@ def test_two_self_signed_certificates_with_the_same_subject_are_both_trusted() -
     pairs = [certificate(datetime.now(UTC), None, ["m1.example"]) for _ in range(2)]
     for pair in pairs:
         pem = TlsPem(*pair, pairs[0].certificate + pairs[1].certificate)
-        assert problems(FILES, pem, Hosts("m1.example", "m1.example")) == {}
-        assert len(credentials_of(FILES, pem).authorities) == 2
+        assert certificate_problems(FILES, pem, Hosts("m1.example", "m1.example")) == {}
+        assert len(build_credentials(FILES, pem).authorities) == 2

@@ -17,7 +17,7 @@ from tests.operator.fake.cluster import NAME, NAMESPACE, FakeKube, FakeMembers, 
 from tests.operator.fuzzer import quiet_logs
 from tests.support.x509_certificates import certificate
 
-from oarlock.tls import TlsFiles, TlsPem, certificate_infos, credentials_of
+from oarlock.tls import TlsFiles, TlsPem, build_credentials, certificate_infos
 from oarlock.tls.ca import KeyPair, new_ca
 from oarlock_operator import names
 from oarlock_operator.controller import observe
@@ -77,7 +77,7 @@ async def test_usual_keys_and_chains_are_accepted(kind: str, encoding: str, trus
     assert trouble(seen) is None
     assert isinstance(step, WriteCertificate)
     assert step.shown is not None
-    member = credentials_of(FILES, TlsPem(*step.shown, step.authorities))
+    member = build_credentials(FILES, TlsPem(*step.shown, step.authorities))
     assert member.authorities == (certificate_infos(ca.certificate)[0].id,)
 
 

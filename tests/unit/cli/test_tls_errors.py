@@ -14,7 +14,7 @@ from tests.unit.test_tls import listening
 from oarlock.cli.commands.dev_ca import DevCa
 from oarlock.client.diagnostics import connect_failed
 from oarlock.errors import CallError
-from oarlock.tls import Mode, trusting
+from oarlock.tls import Mode, client_context_from_file
 
 
 def failure(port: int, context: ssl.SSLContext) -> CallError:
@@ -33,7 +33,7 @@ async def test_the_ca_file_is_not_blamed_for_dates_or_names(
 ) -> None:
     files = DevCa(tmp_path, datetime.datetime.now(datetime.UTC)).issue("m1", [host], days)
     async with listening(files, Mode.REQUIRED) as (port, _):
-        error = await asyncio.to_thread(failure, port, trusting(files.authority))
+        error = await asyncio.to_thread(failure, port, client_context_from_file(files.authority))
     assert remedy in str(error)
     assert "--ca-file" not in str(error)
 
@@ -44,6 +44,6 @@ async def test_a_connection_that_closes_during_the_handshake_is_not_taken_for_pl
         writer.close()
 
     async with await asyncio.start_server(close, "127.0.0.1", 0) as server:
-        error = await asyncio.to_thread(failure, server.sockets[0].getsockname()[1], trusting(None))
+        error = await asyncio.to_thread(failure, server.sockets[0].getsockname()[1], client_context_from_file(None))
     assert error.reason == "unreachable"
     assert "http://" not in str(error)

@@ -27,7 +27,7 @@ from oarlock.raft.types import Member
 from oarlock.runtime.admin.restore import RestoreSource
 from oarlock.runtime.node import Node
 from oarlock.service.auth import CLUSTER, audit
-from oarlock.tls import names_of
+from oarlock.tls import peer_names
 from oarlock.wire.admin_models import (
     BarrierResponse,
     BootstrapRequest,
@@ -78,7 +78,7 @@ def admin_app(node: Node, limits: Limits) -> FastAPI:
         """Returns a FastAPI dependency that records each request in the audit log, even one that is later rejected."""
 
         async def write(request: Request) -> None:
-            shown = names_of(request.scope.get(CERTIFICATE) or {})
+            shown = peer_names(request.scope.get(CERTIFICATE) or {})
             audit(node, CLUSTER, action, **({"certificate": shown[0]} if shown else {}))
 
         return write

@@ -215,7 +215,7 @@ def _client_authorities(credentials: Credentials | None) -> list[str]:
 def _certificate(credentials: Credentials | None) -> CertificateModel | None:
     if credentials is None:
         return None
-    shown = credentials.shown
+    shown = credentials.certificate
     return CertificateModel(
         id=shown.id,
         expires_at=shown.until.isoformat(),

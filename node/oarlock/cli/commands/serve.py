@@ -456,7 +456,7 @@ async def _run(
     host, doors = Host(command_thread=partial(ExitingCommandThread, record=freezes)), TlsPolicies()
     if certificates is not None:
         present = certificates
-        host = dataclasses.replace(host, peer_client=lambda tokens: PeerClient(tokens, present.now.to_members))
+        host = dataclasses.replace(host, peer_client=lambda tokens: PeerClient(tokens, present.now.peer_client))
         doors = TlsPolicies.of(modes, lambda: present.now)
     try:
         node = await Node.start(settings, machine, _end_process, host)
@@ -479,7 +479,7 @@ async def _run(
 
         def changed(found: Credentials) -> None:
             node.credentials = found
-            node.transport.client.show(found.to_members)
+            node.transport.client.show(found.peer_client)
 
         def has_peers() -> bool:
             if (driver := node.driver) is None:

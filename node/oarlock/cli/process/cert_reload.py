@@ -16,11 +16,11 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from oarlock.tls import Credentials, TlsError, TlsFiles, TlsPem, client_ca_of, credentials_of, read_pem
+from oarlock.tls import Credentials, TlsError, TlsFiles, TlsPem, build_client_ca, build_credentials, read_pem
 from oarlock.tls import pem as pem_files
 
 EVERY_SECONDS: Final = 5.0
-SOON: Final = datetime.timedelta(days=14)
+EXPIRY_WARNING: Final = datetime.timedelta(days=14)
 
 
 class _Content(NamedTuple):
@@ -56,22 +56,27 @@ class CertificateReloader:
                 for problem in self.now.problems:
                     log.warning("certificate_unusable", why=problem)
                 warned, expiry_reported = self.now, False
-            if self.now.shown.until - datetime.datetime.now(datetime.UTC) < SOON and not expiry_reported:
+            if (
+                self.now.certificate.until - datetime.datetime.now(datetime.UTC) < EXPIRY_WARNING
+                and not expiry_reported
+            ):
                 expiry_reported = True
-                log.warning("certificate_expires", certificate=str(self._files.certificate), shown=str(self.now.shown))
+                log.warning(
+                    "certificate_expires", certificate=str(self._files.certificate), shown=str(self.now.certificate)
+                )
             await asyncio.sleep(EVERY_SECONDS)
             try:
                 reloaded = await asyncio.to_thread(self.reload)
             except Exception as e:  # The loop must survive every error, so that it can load a valid certificate later.
-                why = str(e) if isinstance(e, TlsError) else repr(e)
-                if why != reported:
-                    log.warning("certificates_not_reloaded", why=why)
-                reported = why
+                reason = str(e) if isinstance(e, TlsError) else repr(e)
+                if reason != reported:
+                    log.warning("certificates_not_reloaded", why=reason)
+                reported = reason
                 continue
             reported = ""
             if reloaded:
                 self.changed(self.now)
-                log.info("certificates_reloaded", shown=str(self.now.shown))
+                log.info("certificates_reloaded", shown=str(self.now.certificate))
 
     def reload(self) -> bool:
         """Reads the TLS files again, and switches to their content if it has changed. Returns True if it switched.
@@ -87,7 +92,7 @@ class CertificateReloader:
         before, after = self._problems(self._content), self._problems(content)
         # Only peers verify the certificate against the CA file, so SELF_RENEWED is harmless for a member without peers.
         tolerated = {*before} if self.has_peers() else {*before, SELF_RENEWED}
-        if EXPIRED not in before and (new := [why for kind, why in after.items() if kind not in tolerated]):
+        if EXPIRED not in before and (new := [reason for kind, reason in after.items() if kind not in tolerated]):
             raise TlsError(". Also, ".join(new))
         self._content, self.now = content, credentials._replace(problems=tuple(after.values()))
         return True
@@ -97,18 +102,20 @@ class CertificateReloader:
         return _Content(read_pem(self._files), pem_files.certificates(pem_files.read(file), file) if file else b"")
 
     def _build(self, content: _Content) -> Credentials:
-        credentials = credentials_of(self._files, content.pem)
+        credentials = build_credentials(self._files, content.pem)
         if self._client_ca is None:
             return credentials
         from oarlock.tls.checks import check_client_ca
 
-        client_ca = client_ca_of(self._client_ca, content.client_ca, content.pem)
+        client_ca = build_client_ca(self._client_ca, content.client_ca, content.pem)
         check_client_ca(self._client_ca, content.client_ca, self._files, content.pem)
         return credentials._replace(client_ca=client_ca)
 
     def _problems(self, content: _Content) -> dict[str, str]:
         # A member without TLS does not wait for `cryptography` to load.
-        from oarlock.tls.checks import Hosts, client_ca_problems, problems
+        from oarlock.tls.checks import Hosts, certificate_problems, client_ca_problems
 
-        found = problems(self._files, content.pem, Hosts(*self._hosts))
-        return found | client_ca_problems(self._client_ca, content.client_ca) if self._client_ca else found
+        own_problems = certificate_problems(self._files, content.pem, Hosts(*self._hosts))
+        return (
+            own_problems | client_ca_problems(self._client_ca, content.client_ca) if self._client_ca else own_problems
+        )

@@ -18,7 +18,7 @@ from oarlock.cli.dev.playground.actions import Actions
 from oarlock.cli.dev.playground.app import PlaygroundApp
 from oarlock.cli.dev.playground.forwarding import Forwarder
 from oarlock.cli.dev.probe_messages import LoadedClass
-from oarlock.tls import trusted
+from oarlock.tls import default_client_context
 
 PORT_OFFSET = 9  # This offset stays free even if several clusters use ports that are only three apart.
 MAX_CONNECTIONS = 256
@@ -32,7 +32,7 @@ def serving(members: Members, actions: Actions, current_class: Callable[[], Load
     port = listener.getsockname()[1]
     # The transport verifies the members' certificates, and presents no certificate of its own. It keeps no idle
     # connections, so that a write to a killed member fails before it is sent, and can go to another member.
-    transport = httpx.AsyncHTTPTransport(trusted(), limits=httpx.Limits(max_keepalive_connections=0))
+    transport = httpx.AsyncHTTPTransport(default_client_context(), limits=httpx.Limits(max_keepalive_connections=0))
     app = PlaygroundApp(members, actions, Forwarder(members.processes, transport), current_class, port)
     logging.getLogger("uvicorn").addHandler(logging.NullHandler())  # The terminal shows only the cluster's events.
     server = uvicorn.Server(
