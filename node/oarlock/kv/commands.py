@@ -296,7 +296,7 @@ class RangeTxn(Struct, frozen=True, array_like=True, tag=12):
     * FUTURE or COMPACTED: the revision of a Readable step cannot be read.
 
     A transaction with more than MAX_TXN_DEPTH levels in any branch is INVALID. Writing a key twice is not rejected
-    when the command is applied. `service/duplicate_writes.py` checks for that before the command is proposed.
+    when the command is applied. `service/txn/duplicate_writes.py` checks for that before the command is proposed.
 
     If all checks pass, the result is OK. Its revision is new only if at least one key changed. Its body is a list of
     numbers (see `numbers_of`). The list has these items, in the order in which the steps ran:

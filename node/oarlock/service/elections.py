@@ -17,7 +17,7 @@ from oarlock.service.errors import ServiceError, check_ok
 from oarlock.service.locks import Locks
 from oarlock.service.long_operations import Disconnected, WaitForDisconnect, WaitingClient
 from oarlock.service.types import Contender, Freshness, LockResult
-from oarlock.service.watch_hub import WatchHub
+from oarlock.service.watch.hub import WatchHub
 
 PROGRESS_SECONDS: Final = 8.0
 

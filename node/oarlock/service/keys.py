@@ -35,7 +35,7 @@ from oarlock.service.types import (
     PreparedWrite,
     PutResult,
 )
-from oarlock.service.watch_hub import WatchHub
+from oarlock.service.watch.hub import WatchHub
 
 _OK, _CREATED = int(Status.OK), int(Status.CREATED)
 

@@ -38,7 +38,7 @@ from oarlock.service.deadlines import DeadlineExceeded
 from oarlock.service.errors import LockHeld, ServiceError, check_ok, error_for
 from oarlock.service.long_operations import Disconnected, WaitForDisconnect, WaitingClient
 from oarlock.service.types import LINEARIZABLE, Contender, Freshness, LeaseGrant, LockRequest, LockResult
-from oarlock.service.watch_hub import WatchHub
+from oarlock.service.watch.hub import WatchHub
 
 ENTRY_TTL_SECONDS: Final = 10.0  # how long a waiting queue entry survives after its last renewal
 RENEW_SECONDS: Final = 3.0

@@ -9,11 +9,11 @@ from oarlock.service.history import History
 from oarlock.service.keys import Keys
 from oarlock.service.leases import Leases
 from oarlock.service.locks import Locks
-from oarlock.service.range_reads import RangeReads
-from oarlock.service.range_txns import RangeTxns
 from oarlock.service.ranges import Ranges
+from oarlock.service.reads.ranges import RangeReads
 from oarlock.service.transactions import Transactions
-from oarlock.service.watch_hub import WatchHub
+from oarlock.service.txn.transactions import RangeTxns
+from oarlock.service.watch.hub import WatchHub
 
 
 class Store:

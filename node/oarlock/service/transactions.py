@@ -21,15 +21,15 @@ from oarlock.machine import Status
 from oarlock.machine.idempotency import uuid7_ms
 from oarlock.runtime.errors import RequestError
 from oarlock.runtime.pins import Pin
-from oarlock.service import duplicate_writes
 from oarlock.service.auth import Caller
 from oarlock.service.consensus import Consensus, check_version
 from oarlock.service.context import RequestContext
 from oarlock.service.deadlines import DeadlineExceeded
-from oarlock.service.duplicate_writes import Branches, Write
 from oarlock.service.errors import check_ok, invalid_argument, revision_error
 from oarlock.service.keys import put_result
 from oarlock.service.long_operations import FairQueue, WaitForDisconnect, WaitingClient
+from oarlock.service.txn import duplicate_writes
+from oarlock.service.txn.duplicate_writes import Branches, Write
 from oarlock.service.types import LINEARIZABLE, DeleteResult, PutResult
 
 Item = TypeVar("Item")

@@ -19,7 +19,8 @@ from oarlock.machine import Status
 from oarlock.runtime import client_gate
 from oarlock.runtime.client_lifecycle import Phase
 from oarlock.runtime.errors import no_leader
-from oarlock.service import auth, elections, locks, watch_hub
+from oarlock.service import auth, elections, locks
+from oarlock.service.watch import hub as watch_hub
 
 STOPPED = ("UNAVAILABLE", "etcdserver: server stopped")
 PUT = message(pb.PutRequest(key=b"k").SerializeToString())

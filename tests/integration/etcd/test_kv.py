@@ -17,7 +17,7 @@ from tests.support.process_cluster import MemberProcess
 from oarlock.api.etcd.kv_requests import MAX_TXN_OPERATIONS
 from oarlock.etcd_messages import etcdserverpb as pb
 from oarlock.kv import MAX_KEY_BYTES
-from oarlock.service.range_txns import MAX_INLINE_STEPS
+from oarlock.service.txn.transactions import MAX_INLINE_STEPS
 
 TOO_MANY = ("INVALID_ARGUMENT", "etcdserver: too many operations in txn request")
 

@@ -16,7 +16,7 @@ from oarlock import kv as store
 from oarlock.api.http.limits import Limits
 from oarlock.kv.commands import DeleteRange, RangePut, RangeTxn, encode
 from oarlock.kv.query import MAX_PAGE_KEYS, PAGE_STEPS
-from oarlock.service import range_counts
+from oarlock.service.reads import counts as range_counts
 
 KEYS = 8000
 DELETED = range(1500, 1600 + PAGE_STEPS)

@@ -26,7 +26,8 @@ from oarlock.kv.key_ranges import end_of_prefix
 from oarlock.machine import Batch, Command, encode_batch
 from oarlock.raft.types import Entry, EntryKind
 from oarlock.runtime.node import Node
-from oarlock.service import watch_delivery, watch_events
+from oarlock.service.watch import delivery as watch_delivery
+from oarlock.service.watch import events as watch_events
 
 SEEDS = range(12)
 STEPS = 500

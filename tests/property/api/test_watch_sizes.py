@@ -19,10 +19,11 @@ from oarlock.api.kv.responses import item_json
 from oarlock.api.kv.watch_stream import PIECE_BYTES
 from oarlock.kv.commands import DeleteKeys, PutKey, Txn, encode
 from oarlock.kv.history import PART_BYTES
-from oarlock.service import watch_delivery, watch_hub
-from oarlock.service.watch_events import SLICE_CHANGES
-from oarlock.service.watch_hub import WatchHub
-from oarlock.service.watchers import Watcher, WatchRequest
+from oarlock.service.watch import delivery as watch_delivery
+from oarlock.service.watch import hub as watch_hub
+from oarlock.service.watch.events import SLICE_CHANGES
+from oarlock.service.watch.hub import WatchHub
+from oarlock.service.watch.watchers import Watcher, WatchRequest
 
 COUNTS = sorted(
     {1, 2, *(n * part + d for part in (watch_delivery.PART_CHANGES, SLICE_CHANGES) for n in (1, 2) for d in (-1, 0, 1))}

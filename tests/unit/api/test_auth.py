@@ -19,7 +19,7 @@ from tests.unit.service.test_watch_hub import Client, subscribe
 from oarlock.api.http.counters import HttpCounts
 from oarlock.api.kv.app import KvApp
 from oarlock.service.auth import Caller
-from oarlock.service.watchers import WatchRequest
+from oarlock.service.watch.watchers import WatchRequest
 
 module_loop = pytest.mark.asyncio(loop_scope="module")
 

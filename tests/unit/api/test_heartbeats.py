@@ -10,9 +10,9 @@ from tests.support.in_process_member import running_member, until
 from tests.unit.service.test_watch_hub import watch, write
 
 from oarlock.kv import encode_put
-from oarlock.service import watch_hub
 from oarlock.service.auth import Caller
-from oarlock.service.watch_hub import WatchHub
+from oarlock.service.watch import hub as watch_hub
+from oarlock.service.watch.hub import WatchHub
 
 WAIT = {"ttl_seconds": 60, "wait_seconds": 60}
 

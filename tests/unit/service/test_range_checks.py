@@ -12,10 +12,10 @@ from oarlock.kv.commands import DeleteRange, RangeCompare, RangePut
 from oarlock.machine.permissions import Permissions
 from oarlock.service.auth import Caller
 from oarlock.service.consensus import Consensus
-from oarlock.service.duplicate_writes import Branches, check_single_writes
 from oarlock.service.errors import ServiceError
-from oarlock.service.range_selections import RangeQuery
-from oarlock.service.range_txn_plans import RangeTxnRequest, WithPrevious, plan_transaction
+from oarlock.service.reads.selections import RangeQuery
+from oarlock.service.txn.duplicate_writes import Branches, check_single_writes
+from oarlock.service.txn.plans import RangeTxnRequest, WithPrevious, plan_transaction
 
 KEYS = [bytes([letter]) for letter in b"abcdefghijkl"]
 

@@ -17,7 +17,7 @@ from oarlock.service.ranges import RangeRequest
 from oarlock.service.store import Store
 from oarlock.service.transactions import GetKey, TxnRequest
 from oarlock.service.types import LINEARIZABLE, Conditions, Contender, DeleteResult, LockRequest, PutResult
-from oarlock.service.watchers import WatcherState, WatchRequest
+from oarlock.service.watch.watchers import WatcherState, WatchRequest
 
 
 @pytest.fixture

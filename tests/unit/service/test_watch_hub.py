@@ -16,12 +16,13 @@ from oarlock.api.kv import watch_stream
 from oarlock.api.kv.watch_stream import WatchStream
 from oarlock.kv import encode_put
 from oarlock.kv.commands import DeleteKeys, PutKey, Txn, encode, encode_compact
-from oarlock.service import watch_delivery, watch_hub
 from oarlock.service.auth import CLUSTER, Caller
 from oarlock.service.context import RequestContext
 from oarlock.service.errors import RevisionCompacted
-from oarlock.service.watch_hub import WatchHub
-from oarlock.service.watchers import Watcher, WatchRequest
+from oarlock.service.watch import delivery as watch_delivery
+from oarlock.service.watch import hub as watch_hub
+from oarlock.service.watch.hub import WatchHub
+from oarlock.service.watch.watchers import Watcher, WatchRequest
 
 
 class Client:

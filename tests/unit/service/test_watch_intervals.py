@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from random import Random
 
-from oarlock.service.watch_intervals import IntervalIndex
+from oarlock.service.watch.intervals import IntervalIndex
 
 
 def test_index_finds_exactly_the_ranges_that_contain_a_key() -> None:

@@ -35,10 +35,10 @@ from oarlock.runtime.client_lifecycle import Kind
 from oarlock.service.auth import Caller
 from oarlock.service.errors import ServiceError
 from oarlock.service.memory_budget import MemoryBudget
-from oarlock.service.range_txn_plans import RangeTxnRequest, RangeTxnStep, TxnPlan, plan_transaction
-from oarlock.service.range_txn_results import RangeTxnResult, decode_result
-from oarlock.service.range_txns import MAX_INLINE_STEPS, FinishedTxn
 from oarlock.service.store import Store
+from oarlock.service.txn.plans import RangeTxnRequest, RangeTxnStep, TxnPlan, plan_transaction
+from oarlock.service.txn.results import RangeTxnResult, decode_result
+from oarlock.service.txn.transactions import MAX_INLINE_STEPS, FinishedTxn
 from oarlock.service.types import PreparedRead, PreparedWrite
 
 MAX_INLINE_NESTED_BYTES: Final = 8 << 10

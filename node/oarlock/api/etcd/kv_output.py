@@ -15,7 +15,7 @@ from oarlock.api.etcd.kv_responses import DeferredItems, EncodedRead, EncodeItem
 from oarlock.api.etcd.request import Rpc
 from oarlock.service.errors import ResultTooLarge
 from oarlock.service.memory_budget import MemoryBudget, Reservation
-from oarlock.service.range_selections import Selection
+from oarlock.service.reads.selections import Selection
 
 KEPT_BYTES: Final = 4 << 20  # the encoded keys that one response keeps in memory
 ALL_KEPT_BYTES: Final = 32 << 20  # the same limit for all responses of a member together

@@ -13,9 +13,9 @@ from oarlock.api.rpc import Code, RpcError
 from oarlock.etcd_messages import etcdserverpb as pb
 from oarlock.kv.commands import DeleteRange, Operator, RangeCompare, RangePut, Target
 from oarlock.kv.lease_ids import unsigned
-from oarlock.service.range_selections import RangeQuery, RevisionFilter
-from oarlock.service.range_sorting import Order, SortField
-from oarlock.service.range_txn_plans import RangeTxnRequest, RangeTxnStep, WithPrevious
+from oarlock.service.reads.selections import RangeQuery, RevisionFilter
+from oarlock.service.reads.sorting import Order, SortField
+from oarlock.service.txn.plans import RangeTxnRequest, RangeTxnStep, WithPrevious
 
 MAX_TXN_OPERATIONS: Final = 128
 """The maximum length of each of a transaction's lists: `compare`, `success` and `failure`.

@@ -14,8 +14,8 @@ from typing import Final, TypeAlias
 from oarlock.etcd_messages import etcdserverpb as pb
 from oarlock.kv import KeyValue
 from oarlock.kv.lease_ids import signed
-from oarlock.service.range_selections import Selection
-from oarlock.service.range_txn_results import BranchDone, DeleteDone, PutDone, QueryDone, StepDone
+from oarlock.service.reads.selections import Selection
+from oarlock.service.txn.results import BranchDone, DeleteDone, PutDone, QueryDone, StepDone
 
 EncodeItems: TypeAlias = Callable[[Sequence[KeyValue]], bytes]
 

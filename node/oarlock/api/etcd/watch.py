@@ -1,6 +1,6 @@
 """Implements etcd's Watch service.
 
-`watch_stream.py` serves each stream. The events come from `service.watch_hub`.
+`watch_stream.py` serves each stream. The events come from `service.watch.hub`.
 """
 
 from __future__ import annotations

@@ -15,7 +15,7 @@ from oarlock.etcd_messages import etcdserverpb as pb
 from oarlock.etcd_messages import mvccpb
 from oarlock.kv import KeyValue
 from oarlock.kv.lease_ids import signed
-from oarlock.service.watch_events import Event, EventBatch
+from oarlock.service.watch.events import Event, EventBatch
 
 FRAGMENT_BYTES: Final = 1536 << 10  # A larger response is never held in memory, unless it has only one event.
 OPENING_BYTES: Final = 128  # more than the size of the fields of a response other than its events

@@ -24,7 +24,7 @@ from oarlock.kv.key_ranges import NO_END, ONE_KEY
 from oarlock.runtime.errors import RequestError
 from oarlock.service.errors import WatchCompacted
 from oarlock.service.store import Store
-from oarlock.service.watchers import Watcher, WatchRequest
+from oarlock.service.watch.watchers import Watcher, WatchRequest
 
 NO_WATCH_ID: Final = -1  # the ID in a rejection, and in a progress response for all watchers of the stream
 MAX_COMPACTED_IDS: Final = 1024

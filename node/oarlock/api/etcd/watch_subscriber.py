@@ -28,7 +28,7 @@ from oarlock.etcd_messages import etcdserverpb as pb
 from oarlock.runtime.errors import RequestError
 from oarlock.runtime.node import Node
 from oarlock.service.errors import WatchCompacted
-from oarlock.service.watch_events import Event, EventBatch
+from oarlock.service.watch.events import Event, EventBatch
 
 BATCH_REVISIONS: Final = 1000  # Revisions that the hub has merged count as one.
 PIECE_BYTES: Final = 256 << 10
@@ -50,7 +50,7 @@ class SubscriberOwner(Protocol):
 
 
 class EtcdSubscriber:
-    """Sends one watcher's events as etcd watch responses. It implements `service.watch_events.Subscriber`."""
+    """Sends one watcher's events as etcd watch responses. It implements `service.watch.events.Subscriber`."""
 
     merges_revisions = True
 

@@ -13,7 +13,7 @@ from oarlock.api.http.request_values import MAX_REVISION, checked_key, decode_ba
 from oarlock.api.kv.parameters import checked_prefix, heartbeat_of
 from oarlock.api.kv.watch_stream import WatchStream, open_stream
 from oarlock.service.store import Store
-from oarlock.service.watchers import WatchRequest
+from oarlock.service.watch.watchers import WatchRequest
 
 PARAMETERS: Final = frozenset({"key", "key_b64", "prefix", "prefix_b64", "from", "prev", "events"})
 

@@ -20,7 +20,7 @@ from oarlock.api.http.request_headers import RequestHeaders
 from oarlock.api.http.response_writer import STREAM_KEY, ResponseStream
 from oarlock.api.kv.parameters import HEARTBEAT, heartbeat_of
 from oarlock.api.kv.responses import NDJSON, item_json
-from oarlock.service.watch_events import Event, EventBatch
+from oarlock.service.watch.events import Event, EventBatch
 
 PIECE_BYTES: Final = 32 << 10
 
@@ -60,7 +60,7 @@ class EventStream:
 
 
 class WatchStream(EventStream):
-    """Streams the events of one watch to an HTTP client. It implements `service.watch_events.Subscriber`."""
+    """Streams the events of one watch to an HTTP client. It implements `service.watch.events.Subscriber`."""
 
     with_previous = repeats_revision = merges_revisions = False
     _sent_bytes = 0  # How much of the current event has been sent in earlier pieces.

@@ -31,7 +31,7 @@ from oarlock.service.errors import RETRY_AFTER_SECONDS, ServiceError
 from oarlock.service.live.evaluator import Evaluator
 from oarlock.service.live.subscriptions import QuerySubscriber, SharedQuery, Subscription
 from oarlock.service.machine_calls import MachineCalls
-from oarlock.service.watch_hub import SLOW_SECONDS, TICK_SECONDS
+from oarlock.service.watch.hub import SLOW_SECONDS, TICK_SECONDS
 from oarlock.typed.calls import Call
 
 MAX_SUBSCRIPTIONS: Final = 10_000

@@ -14,7 +14,7 @@ from oarlock.api.etcd import kv as kv_service
 from oarlock.api.etcd import kv_output
 from oarlock.api.http.limits import Limits
 from oarlock.runtime import pins
-from oarlock.service import range_reads
+from oarlock.service.reads import ranges as range_reads
 
 EVERYTHING = {"key": b"\0", "range_end": b"\0"}
 LARGE_VALUES = [bytes([number]) * (600 << 10) for number in range(8)]

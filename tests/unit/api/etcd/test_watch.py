@@ -14,7 +14,8 @@ from oarlock.api.etcd.watch_output import MAX_CONTROL_BACKLOG
 from oarlock.api.rpc import Code
 from oarlock.kv.commands import DeleteKeys, PutKey, Txn, encode, encode_compact, encode_put
 from oarlock.machine.command import MEMBER
-from oarlock.service import watch_delivery, watch_hub
+from oarlock.service.watch import delivery as watch_delivery
+from oarlock.service.watch import hub as watch_hub
 
 ALL_KEYS = {"key": b"\0", "range_end": b"\0"}
 

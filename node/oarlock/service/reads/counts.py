@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from oarlock.kv import MAX_KEY_BYTES
 from oarlock.kv.key_ranges import NO_END
-from oarlock.service.pinned_reads import View
+from oarlock.service.reads.views import View
 
 MAX_RANGES: Final = 64
 MAX_STARTS: Final = 16  # per range, so that several clients can page through the same range

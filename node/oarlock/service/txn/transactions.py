@@ -25,11 +25,11 @@ from oarlock.service.consensus import Consensus
 from oarlock.service.context import RequestContext
 from oarlock.service.errors import ServiceError, error_for, revision_error
 from oarlock.service.long_operations import WaitForDisconnect, WorkerThread
-from oarlock.service.pinned_reads import PinnedReader, View
-from oarlock.service.range_reads import RangeReads, freshness
-from oarlock.service.range_selections import Selection
-from oarlock.service.range_txn_plans import RangeTxnRequest, TxnPlan, check_key_length
-from oarlock.service.range_txn_results import RangeTxnResult, decode_result
+from oarlock.service.reads.ranges import RangeReads, freshness
+from oarlock.service.reads.selections import Selection
+from oarlock.service.reads.views import PinnedReader, View
+from oarlock.service.txn.plans import RangeTxnRequest, TxnPlan, check_key_length
+from oarlock.service.txn.results import RangeTxnResult, decode_result
 from oarlock.service.types import PreparedWrite
 
 T = TypeVar("T")

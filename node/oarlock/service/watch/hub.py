@@ -1,6 +1,6 @@
 """Opens and closes watches, reports their progress, and ends the watches that this member can no longer serve.
 
-The hub serves the watches of every protocol. `watch_delivery.py` sends their events.
+The hub serves the watches of every protocol. `delivery.py` sends their events.
 """
 
 from __future__ import annotations
@@ -24,9 +24,9 @@ from oarlock.service.consensus import check_version
 from oarlock.service.context import RequestContext
 from oarlock.service.errors import WatcherTooSlow
 from oarlock.service.token_recheck import TokenRecheck
-from oarlock.service.watch_delivery import Delivery, compacted_error
-from oarlock.service.watch_events import ChangeSignal, Subscriber
-from oarlock.service.watchers import Watcher, WatcherState, WatchRequest
+from oarlock.service.watch.delivery import Delivery, compacted_error
+from oarlock.service.watch.events import ChangeSignal, Subscriber
+from oarlock.service.watch.watchers import Watcher, WatcherState, WatchRequest
 
 MAX_WATCHERS: Final = 100_000  # A member rejects further watches (safety rule 33, bounded resources).
 TICK_SECONDS: Final = 0.1

@@ -14,9 +14,9 @@ from typing import NamedTuple
 from oarlock.kv import KeyValue
 from oarlock.kv.key_ranges import ONE_KEY
 from oarlock.kv.query import MAX_PAGE_KEYS
-from oarlock.service.pinned_reads import View
-from oarlock.service.range_counts import RangeCounts
-from oarlock.service.range_sorting import Order, SortedItems
+from oarlock.service.reads.counts import RangeCounts
+from oarlock.service.reads.sorting import Order, SortedItems
+from oarlock.service.reads.views import View
 
 
 class RevisionFilter(NamedTuple):

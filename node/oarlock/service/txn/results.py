@@ -11,8 +11,8 @@ from collections.abc import Iterator, Sequence
 from typing import NamedTuple, TypeAlias
 
 from oarlock.kv.commands import DeleteRange, RangePut
-from oarlock.service.range_selections import RangeQuery
-from oarlock.service.range_txn_plans import RangeTxnRequest, RangeTxnStep, WithPrevious, range_of
+from oarlock.service.reads.selections import RangeQuery
+from oarlock.service.txn.plans import RangeTxnRequest, RangeTxnStep, WithPrevious, range_of
 
 
 class PutDone(NamedTuple):

@@ -11,8 +11,8 @@ from typing import Final, TypeAlias
 from oarlock.kv.history import KeyChange
 from oarlock.kv.key_ranges import BOUND_BYTES, NO_END, ONE_KEY, end_of_prefix
 from oarlock.service.auth import Caller
-from oarlock.service.watch_events import Event, RevisionCursor, Subscriber
-from oarlock.service.watch_intervals import IntervalIndex
+from oarlock.service.watch.events import Event, RevisionCursor, Subscriber
+from oarlock.service.watch.intervals import IntervalIndex
 
 _AFTER_ALL_KEYS: Final = b"\xff" * BOUND_BYTES
 

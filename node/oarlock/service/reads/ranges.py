@@ -8,10 +8,10 @@ from oarlock.service.consensus import Consensus
 from oarlock.service.context import RequestContext
 from oarlock.service.long_operations import FairQueue, WaitForDisconnect
 from oarlock.service.memory_budget import MemoryBudget
-from oarlock.service.pinned_reads import PinnedReader, View
-from oarlock.service.range_counts import RangeCounts
-from oarlock.service.range_selections import RangeQuery, Selection
 from oarlock.service.ranges import check_revision
+from oarlock.service.reads.counts import RangeCounts
+from oarlock.service.reads.selections import RangeQuery, Selection
+from oarlock.service.reads.views import PinnedReader, View
 from oarlock.service.types import LINEARIZABLE, Freshness
 
 SORT_MEMORY_BYTES: Final = 64 << 20

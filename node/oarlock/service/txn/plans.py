@@ -13,9 +13,9 @@ from oarlock.kv import MAX_KEY_BYTES
 from oarlock.kv.commands import DeleteRange, RangeCompare, RangePut, RangeStep, RangeTxn, Readable, encode
 from oarlock.kv.key_ranges import ONE_KEY
 from oarlock.service.auth import Caller
-from oarlock.service.duplicate_writes import Branches, Write, check_single_writes
 from oarlock.service.errors import invalid_argument
-from oarlock.service.range_selections import RangeQuery
+from oarlock.service.reads.selections import RangeQuery
+from oarlock.service.txn.duplicate_writes import Branches, Write, check_single_writes
 
 
 class WithPrevious(NamedTuple):

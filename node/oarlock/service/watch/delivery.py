@@ -32,8 +32,8 @@ from oarlock.machine import Environment, Trees
 from oarlock.runtime.errors import RequestError
 from oarlock.runtime.node import Node
 from oarlock.service.errors import WatchCompacted
-from oarlock.service.watch_events import Event, EventBatch, HistoryReader, RevisionCursor, RevisionSlice
-from oarlock.service.watchers import Broadcast, Feed, Interest, Watcher, WatcherState
+from oarlock.service.watch.events import Event, EventBatch, HistoryReader, RevisionCursor, RevisionSlice
+from oarlock.service.watch.watchers import Broadcast, Feed, Interest, Watcher, WatcherState
 
 PART_CHANGES: Final = 256  # changes that are read per event loop iteration
 ITERATION_BYTES: Final = 1 << 20

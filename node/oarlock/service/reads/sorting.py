@@ -16,7 +16,7 @@ from typing import Final, Literal, NamedTuple, TypeAlias
 from oarlock.kv import KeyValue
 from oarlock.kv.query import MAX_PAGE_KEYS, PAGE_BYTES
 from oarlock.service.errors import ResultTooLarge
-from oarlock.service.pinned_reads import PinnedReader
+from oarlock.service.reads.views import PinnedReader
 
 ITEM_BYTES: Final = 200  # the memory of one item, without the bytes of its key and value
 
