@@ -427,7 +427,7 @@ class Faults:
             trees = Trees(txn, environment._named)
             head = read_metadata(trees)
             write_metadata(trees, msgspec.structs.replace(head, digest=bytes(255 - byte for byte in head.digest)))
-            environment._now = environment._now._replace(head=environment.machine.head(trees))
+            environment._committed = environment._committed._replace(head=environment.machine.head(trees))
         self.world.astray[process.node.node_id] = environment
         self.world.strayed.add(process.node.node_id)
         self.world.wrong.add((environment.applied.index, environment.state_hash))

@@ -62,7 +62,7 @@ def _disk(node: Node, status: NodeStatus) -> Iterator[Metric]:
     size = GaugeMetricFamily("etcd_mvcc_db_total_size_in_bytes", "Size of the state file, including its free pages")
     quota = GaugeMetricFamily("etcd_server_quota_backend_bytes", "Size of the state file plus the volume's free space")
     if node.driver is not None and not node.driver.halted:
-        pages = node.driver.environment.pages()
+        pages = node.driver.environment.page_usage()
         size.add_metric([], pages.copy + pages.spare)
         quota.add_metric([], pages.copy + pages.spare + status.storage.free_bytes)
     yield from (size, quota)

@@ -63,8 +63,8 @@ class SnapshotReader:
     def __init__(self, file: BinaryIO) -> None:
         self._handle = file.fileno()
         self.size = os.fstat(self._handle).st_size
-        first = self._meta(0)
-        second = self._meta(first.page_bytes)
+        first = self._read_meta(0)
+        second = self._read_meta(first.page_bytes)
         if second.page_bytes != first.page_bytes:
             raise DamagedSnapshot("its two meta pages have different page sizes")
         _, self._page_bytes, self._pages, self._root = max(first, second)
@@ -90,8 +90,8 @@ class SnapshotReader:
 
     def items(self, bucket: bytes) -> Iterator[tuple[bytes, bytes]]:
         """Yields the keys and values of a bucket in key order. A missing bucket is treated as empty."""
-        found = self._find_bucket(bucket)
-        for record in self._bucket_records(found) if found is not None else ():
+        bucket_record = self._find_bucket(bucket)
+        for record in self._bucket_records(bucket_record) if bucket_record is not None else ():
             if record.is_bucket:
                 raise DamagedSnapshot(f"the bucket {bucket.decode()} contains another bucket")
             if record.size > MAX_RECORD_BYTES:
@@ -103,17 +103,17 @@ class SnapshotReader:
 
     def keys(self, bucket: bytes) -> Iterator[bytes]:
         """Like `items`, but does not read the values."""
-        found = self._find_bucket(bucket)
-        return (record.key for record in (self._bucket_records(found) if found is not None else ()))
+        bucket_record = self._find_bucket(bucket)
+        return (record.key for record in (self._bucket_records(bucket_record) if bucket_record is not None else ()))
 
     def get(self, bucket: bytes, key: bytes) -> bytes | None:
         """Returns the value of a key, or None if the key or the bucket is missing.
 
         This method scans the bucket, so use it only for small buckets.
         """
-        return next((value for found, value in self.items(bucket) if found == key), None)
+        return next((value for stored_key, value in self.items(bucket) if stored_key == key), None)
 
-    def _meta(self, start: int) -> _Meta:
+    def _read_meta(self, start: int) -> _Meta:
         data = self._read(start + PAGE_HEADER.size, META.size + META_CHECKSUM.size)
         magic, version, page_bytes, _, root, _, _, pages, transaction = META.unpack_from(data)
         if magic.to_bytes(4, "big") == layout.MAGIC.to_bytes(4, "little"):
@@ -146,13 +146,13 @@ class SnapshotReader:
             raise DamagedSnapshot(f"it has {excess} bytes after its last page instead of a SHA-256")
 
     def _find_bucket(self, name: bytes) -> _Record | None:
-        found = None
+        bucket_record = None
         for record in self._tree_records(self._root):  # The scan continues after a match, to check the order.
             if not record.is_bucket or record.size < BUCKET_HEADER.size:
                 raise DamagedSnapshot("the list of buckets contains an invalid record")
             if record.key == name:
-                found = record
-        return found
+                bucket_record = record
+        return bucket_record
 
     def _bucket_records(self, bucket: _Record) -> Iterator[_Record]:
         root, _ = BUCKET_HEADER.unpack(self._read(bucket.start, BUCKET_HEADER.size))
@@ -173,16 +173,16 @@ class SnapshotReader:
     def _leaves(self, page: int, visited: bytearray, depth: int) -> Iterator[_Node]:
         if depth > MAX_DEPTH:
             raise DamagedSnapshot(f"a tree is more than {MAX_DEPTH} pages deep")
-        node = self._visit(page, visited)
+        node = self._visit_page(page, visited)
         if node.kind == layout.LEAF_PAGE:
             yield node
         elif node.kind == layout.BRANCH_PAGE and node.elements:
-            for _, _, child in BRANCH_ELEMENT.iter_unpack(self._table(node, BRANCH_ELEMENT.size)):
+            for _, _, child in BRANCH_ELEMENT.iter_unpack(self._read_elements(node, BRANCH_ELEMENT.size)):
                 yield from self._leaves(child, visited, depth + 1)
         else:
             raise DamagedSnapshot(f"page {page} is neither a leaf nor a branch with children")
 
-    def _visit(self, page: int, visited: bytearray) -> _Node:
+    def _visit_page(self, page: int, visited: bytearray) -> _Node:
         """Reads a page's header, and marks the page and its overflow pages as visited."""
         if not _META_PAGES <= page < self._pages:
             raise DamagedSnapshot(f"a tree refers to page {page}, which is not a data page of the file")
@@ -198,14 +198,14 @@ class SnapshotReader:
         visited[page:after] = b"\1" * (after - page)
         return _Node(kind, elements, start, after * self._page_bytes)
 
-    def _table(self, node: _Node, element_bytes: int) -> bytes:
+    def _read_elements(self, node: _Node, element_bytes: int) -> bytes:
         start, size = node.start + PAGE_HEADER.size, node.elements * element_bytes
         if start + size > node.end:
             raise DamagedSnapshot(f"the page at offset {node.start} is too small for its {node.elements} elements")
         return self._read(start, size)
 
     def _leaf_records(self, node: _Node) -> Iterator[_Record]:
-        table = self._table(node, LEAF_ELEMENT.size)
+        table = self._read_elements(node, LEAF_ELEMENT.size)
         element = node.start + PAGE_HEADER.size
         used = element + len(table)
         for flags, offset, key_bytes, value_bytes in LEAF_ELEMENT.iter_unpack(table):

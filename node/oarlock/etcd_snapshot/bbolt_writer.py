@@ -76,23 +76,23 @@ class _Builder:
     def database(self, buckets: Buckets) -> Iterator[bytes]:
         headers = []
         for name in sorted(buckets):
-            yield from self._tree(buckets[name], 0)
+            yield from self._write_tree(buckets[name], 0)
             headers.append((name, layout.BUCKET_HEADER.pack(self._root, 0)))
-        yield from self._tree(headers, layout.BUCKET_FLAG)
+        yield from self._write_tree(headers, layout.BUCKET_FLAG)
 
-    def _tree(self, entries: Iterable[Entry], flags: int) -> Iterator[bytes]:
+    def _write_tree(self, entries: Iterable[Entry], flags: int) -> Iterator[bytes]:
         levels: list[_Level] = []
         for leaf in _leaves(entries):
             page = _leaf_page(self._next_id, leaf, flags)
-            yield from self._add(levels, 0, leaf[0][0] if leaf else b"", page)
+            yield from self._add_page(levels, 0, leaf[0][0] if leaf else b"", page)
         depth = 0
         while depth < len(levels) - 1 or len(levels[depth].children) > 1:
             children = levels[depth].children
-            yield from self._add(levels, depth + 1, children[0].first_key, _branch_page(self._next_id, children))
+            yield from self._add_page(levels, depth + 1, children[0].first_key, _branch_page(self._next_id, children))
             depth += 1
         self._root = levels[depth].children[0].page_id
 
-    def _add(self, levels: list[_Level], depth: int, first_key: bytes, page: bytes) -> Iterator[bytes]:
+    def _add_page(self, levels: list[_Level], depth: int, first_key: bytes, page: bytes) -> Iterator[bytes]:
         """Yields `page`, and then any branch pages that have become full. `page` must have the next unused page ID."""
         if depth == len(levels):
             levels.append(_Level())
@@ -100,7 +100,7 @@ class _Builder:
         self._next_id += len(page) // PAGE_BYTES
         yield page
         if full:
-            yield from self._add(levels, depth + 1, full[0].first_key, _branch_page(self._next_id, full))
+            yield from self._add_page(levels, depth + 1, full[0].first_key, _branch_page(self._next_id, full))
 
 
 class _Level:

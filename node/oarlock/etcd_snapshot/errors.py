@@ -12,8 +12,8 @@ class UnusableSnapshot(Exception):
 class DamagedSnapshot(UnusableSnapshot):
     """The file was truncated or corrupted after etcd wrote it."""
 
-    def __init__(self, why: str) -> None:
-        super().__init__(f"the etcd snapshot is damaged ({why}); use an intact copy or a different snapshot")
+    def __init__(self, reason: str) -> None:
+        super().__init__(f"the etcd snapshot is damaged ({reason}); use an intact copy or a different snapshot")
 
 
 class BeyondLimits(UnusableSnapshot):

@@ -50,9 +50,9 @@ def revisions_of(trees: Trees) -> Revisions:
     revision, such a watch would silently miss them. In that case, the exported compaction revision is one higher than
     the store's. If that exceeds the store's current revision, the exported current revision is raised to match.
     """
-    head = read_metadata(trees)
-    compacted = compact_revision(trees) if head.floor else 0
-    return Revisions(max(head.revision, compacted, _FIRST_REVISION), compacted)
+    metadata = read_metadata(trees)
+    compacted = compact_revision(trees) if metadata.floor else 0
+    return Revisions(max(metadata.revision, compacted, _FIRST_REVISION), compacted)
 
 
 def leases_of(trees: Trees) -> list[tuple[int, LeaseRecord]]:
@@ -70,14 +70,14 @@ def buckets_of(trees: Trees, progress: Progress, *, has_permissions: bool) -> Bu
     names = (layout.FINISHED_COMPACTION, layout.SCHEDULED_COMPACTION) if revisions.compacted else ()
     return {
         **dict.fromkeys(layout.ETCD_BUCKETS, ()),
-        layout.KEY_BUCKET: _changes(trees, revisions, progress),
+        layout.KEY_BUCKET: _key_entries(trees, revisions, progress),
         layout.LEASE_BUCKET: (_lease_entry(lease, record) for lease, record in leases_of(trees)),
         layout.META_BUCKET: [(name, layout.revision_key(revisions.compacted)) for name in names],
         layout.OARLOCK_BUCKET: [(layout.PERMISSIONS, layout.PERMISSIONS_ON)] if has_permissions else [],
     }
 
 
-def _changes(trees: Trees, revisions: Revisions, progress: Progress) -> Iterator[Entry]:
+def _key_entries(trees: Trees, revisions: Revisions, progress: Progress) -> Iterator[Entry]:
     """Yields the entries of etcd's key bucket.
 
     They include every change at or after the compaction revision. An older version of a key is included only if it was

@@ -70,7 +70,7 @@ async def running_export(snapshot: BinaryIO, digest: str) -> AsyncIterator[Runni
     `digest` is the expected SHA-256 of `snapshot`.
     """
     try:
-        child, connection = await asyncio.to_thread(_start, snapshot, digest)
+        child, connection = await asyncio.to_thread(_start_child, snapshot, digest)
     except OSError as e:
         raise ExportFailed(f"the conversion process cannot be started: {e}") from e
     try:
@@ -79,20 +79,22 @@ async def running_export(snapshot: BinaryIO, digest: str) -> AsyncIterator[Runni
             yield RunningExport(child, output)
     finally:
         child.kill()
-        await asyncio.to_thread(_reap, child)
+        await asyncio.to_thread(_reap_child, child)
 
 
-def _start(snapshot: BinaryIO, digest: str) -> tuple[subprocess.Popen[bytes], socket.socket]:
-    ours, theirs = socket.socketpair()
+def _start_child(snapshot: BinaryIO, digest: str) -> tuple[subprocess.Popen[bytes], socket.socket]:
+    parent_socket, child_socket = socket.socketpair()
     command = [sys.executable, "-P", "-m", export_child.__name__, digest]  # -P excludes the working directory.
-    with theirs:
+    with child_socket:
         try:
-            return subprocess.Popen(command, stdin=snapshot, stdout=theirs.fileno(), stderr=subprocess.PIPE), ours
+            return subprocess.Popen(
+                command, stdin=snapshot, stdout=child_socket.fileno(), stderr=subprocess.PIPE
+            ), parent_socket
         except OSError:
-            ours.close()
+            parent_socket.close()
             raise
 
 
-def _reap(child: subprocess.Popen[bytes]) -> None:
+def _reap_child(child: subprocess.Popen[bytes]) -> None:
     with child:  # This closes the pipe and waits for the process.
         pass

@@ -14,13 +14,13 @@ from oarlock.cluster_versions import RANGES_SINCE
 from oarlock.etcd_snapshot.decoding import Change
 from oarlock.kv import KvMachine
 from oarlock.kv.encoding import (
-    BURIED,
     DIGEST_BYTES,
     DIGEST_MODULUS,
     LEASED,
     META,
     REVISION_BYTES,
     TOMBSTONE,
+    TOMBSTONE_META,
     escape,
     inverted,
     lease_of,
@@ -90,7 +90,7 @@ class ImportedStore:
         have been processed so far, and their total number.
         """
         self._flush()
-        with self._environment.changing() as (_, trees):
+        with self._environment.write_offline() as (_, trees):
             table = LeaseTable(trees)
             for lease, ttl_ms in leases.items():
                 table.grant(lease, ttl_ms)
@@ -100,10 +100,10 @@ class ImportedStore:
         visited = 0
         while last is not None:
             on_progress(visited, total)
-            with self._environment.changing() as (_, trees):
+            with self._environment.write_offline() as (_, trees):
                 last = self._index_batch(trees, leases, last)
             visited += BATCH_VERSIONS
-        with self._environment.changing() as (own, trees):
+        with self._environment.write_offline() as (own, trees):
             digest = (self._digest % DIGEST_MODULUS).to_bytes(DIGEST_BYTES, "big")
             write_metadata(trees, StoreMetadata(revision, floor, 0, 0, digest))
             write_position(trees.txn, own.state, _POSITION)
@@ -113,10 +113,10 @@ class ImportedStore:
         return self._orphaned
 
     def _flush(self) -> None:
-        with self._environment.changing() as (_, (txn, named)):
+        with self._environment.write_offline() as (_, (txn, named)):
             keys, revisions = txn.cursor(named[KEYS]), txn.cursor(named[REVISIONS])
             for revision, sub, deleted, key, value, create_revision, version, lease in self._batch:
-                meta, position = BURIED, pack_revision(revision, sub)
+                meta, position = TOMBSTONE_META, pack_revision(revision, sub)
                 if not deleted:
                     digest = version_digest(revision, create_revision, version, key, value, sub, lease)
                     meta = pack_meta(create_revision, version, digest, lease)

@@ -76,13 +76,13 @@ def import_snapshot(
     floor, violations = stored_compact_revision(reader), _Violations()
     if version.startswith(_VERSIONS_THAT_DISCARD_DELETIONS) and _lacks_changes(reader, floor):
         floor += 1
-    leases = _leases(reader, violations)
+    leases = _read_leases(reader, violations)
     revision, versions = max(1, floor), 0
     with ImportedStore(target) as store:
-        for change in _changes(reader, begin_step("converting the snapshot")):
+        for change in _read_changes(reader, begin_step("converting the snapshot")):
             revision = max(revision, change.revision)
             is_wanted = change.key and change.key.startswith(prefix)
-            if is_wanted and _fits(change, floor, violations) and not violations.count:
+            if is_wanted and _check_limits(change, floor, violations) and not violations.count:
                 store.add(change)
                 versions += 1
         if violations.count:
@@ -130,7 +130,7 @@ def _has_permissions(reader: SnapshotReader) -> bool:
     return in_etcd or reader.get(layout.OARLOCK_BUCKET, layout.PERMISSIONS) == layout.PERMISSIONS_ON
 
 
-def _leases(reader: SnapshotReader, violations: _Violations) -> dict[int, int]:
+def _read_leases(reader: SnapshotReader, violations: _Violations) -> dict[int, int]:
     """Returns the TTL of each lease in milliseconds. As in etcd, a TTL that is too short is set to the minimum."""
     leases, count = {}, 0
     for lease_key, record in reader.items(layout.LEASE_BUCKET):
@@ -145,7 +145,7 @@ def _leases(reader: SnapshotReader, violations: _Violations) -> dict[int, int]:
     return leases
 
 
-def _changes(reader: SnapshotReader, on_progress: Progress) -> Iterator[Change]:
+def _read_changes(reader: SnapshotReader, on_progress: Progress) -> Iterator[Change]:
     """Yields all changes in revision order.
 
     Progress is measured against the size of the file, so it stays below 100% if the file has unused space.
@@ -161,7 +161,7 @@ def _changes(reader: SnapshotReader, on_progress: Progress) -> Iterator[Change]:
         yield change
 
 
-def _fits(change: Change, floor: int, violations: _Violations) -> bool:
+def _check_limits(change: Change, floor: int, violations: _Violations) -> bool:
     """Returns True if the change is within the store's limits. Otherwise, records a violation.
 
     There is one exception. If an oversized key was deleted at or before the compaction revision, the function returns

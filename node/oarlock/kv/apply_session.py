@@ -40,25 +40,25 @@ from oarlock.kv.commands import (
 from oarlock.kv.comparisons import Column, column, grouped, holds_for_absent, holds_for_all
 from oarlock.kv.encoding import (
     AFTER_KEY,
-    BURIED,
     MAX_KEY_BYTES,
     MAX_VALUE_BYTES,
     META,
     REVISION_BYTES,
     TOMBSTONE,
+    TOMBSTONE_META,
     escape,
     lease_of,
     pack_meta,
     pack_record,
     pack_revision,
     pack_revisions,
-    pack_tombs,
+    pack_tombstones,
     revision_of,
     unescape,
     version_digest,
 )
 from oarlock.kv.key_ranges import ONE_KEY, escaped_bounds
-from oarlock.kv.leases import MAX_LEASES, belongs_to, token_of
+from oarlock.kv.leases import MAX_LEASES, may_use_lease, token_of
 from oarlock.machine import ApplyContext, Result, Status
 
 TxnWrite: TypeAlias = PutKey | DeleteKeys | SeeKey | bool
@@ -82,14 +82,14 @@ class KvSession(BaseSession):
     __slots__ = ("_rights",)
 
     def coordinate(self, operation: Operation, context: ApplyContext) -> Result | Work:
-        self._rights = context.rights
+        self._rights = context.permissions
         if isinstance(operation, Txn):
             return self._transact(operation, context.time_ms)
         if isinstance(operation, RevokeLease):
             found = self.leases.get(operation.lease)
             if operation.term not in (0, context.term) or found is None or operation.order not in (0, found.order):
                 return self._says(Status.LEASE_NOT_FOUND)
-            if not belongs_to(self._trees, operation.lease, context.rights):
+            if not may_use_lease(self._trees, operation.lease, context.permissions):
                 return self._says(Status.FORBIDDEN)
             return self._revoke(operation.lease, context.time_ms)
         if isinstance(operation, GrantLease):
@@ -100,7 +100,7 @@ class KvSession(BaseSession):
             return self._says(Status.CREATED, pack_number(operation.lease))
         if isinstance(operation, CheckpointLeases):
             for lease, order, remaining_ms in operation.remaining if operation.term == context.term else ():
-                self.leases.remain(lease, order, remaining_ms)
+                self.leases.checkpoint(lease, order, remaining_ms)
             return self._says(Status.OK)
         if isinstance(operation, Enter):
             return self._enter(operation, context.time_ms)
@@ -109,7 +109,7 @@ class KvSession(BaseSession):
         if isinstance(operation, Leave):
             return self._leave(operation, context.time_ms)
         assert isinstance(operation, Fenced)
-        holder = self.leases.first(operation.name)
+        holder = self.leases.holder(operation.name)
         if holder is None or holder.token != operation.token:
             return self._says(Status.STALE_FENCE)
         return self.apply(operation.payload, context)
@@ -120,7 +120,7 @@ class KvSession(BaseSession):
     def _refuses_lease(self, lease: int, *, new: bool) -> Result | None:
         if (self.leases.get(lease) is not None) == new:
             return self._says(Status.LEASE_EXISTS if new else Status.LEASE_NOT_FOUND)
-        if not new and not belongs_to(self._trees, lease, self._rights):
+        if not new and not may_use_lease(self._trees, lease, self._rights):
             return self._says(Status.FORBIDDEN)
         if new and self.leases.count >= MAX_LEASES:
             return self._says(Status.TOO_MANY_LEASES)
@@ -142,7 +142,7 @@ class KvSession(BaseSession):
         for step in steps:
             if isinstance(step, PutKey):
                 if step.ttl_ms:
-                    self.leases.grant(step.lease, step.ttl_ms, alone=True)
+                    self.leases.grant(step.lease, step.ttl_ms, single_key=True)
                 numbers.append(change.put(step.key, step.value, step.lease))
                 if step.ttl_ms:
                     numbers.append(step.lease)
@@ -153,7 +153,7 @@ class KvSession(BaseSession):
             else:
                 numbers.append(int(step))
         # Delete the leases that have no keys left. Work in chunks, because each deleted key may have had its own lease.
-        while self.leases.settle(PART):
+        while self.leases.delete_emptied(PART):
             yield
         return self._says(Status.OK, pack_numbers(numbers))
 
@@ -257,11 +257,11 @@ class KvSession(BaseSession):
 
     def _revoke(self, lease: int, time_ms: int) -> Work:
         change, count = RevisionWriter(self, time_ms), 0
-        while part := self.leases.take_keys(lease, PART):
+        while part := self.leases.detach_keys(lease, PART):
             change.bury(part)
             count += len(part)
             yield
-        self.leases.end(lease)
+        self.leases.delete(lease)
         return self._says(Status.OK, pack_number(count))
 
     # -- locks ------------------------------------------------------------------------------------------------------
@@ -272,42 +272,42 @@ class KvSession(BaseSession):
             return self._says(Status.INVALID)
         if (refused := self._refuses_lease(enter.lease, new=bool(enter.ttl_ms))) is not None:
             return refused
-        holder = self.leases.first(enter.name)
+        holder = self.leases.holder(enter.name)
         if holder is not None and holder.lease != enter.lease and not enter.waits:
             return self._says(Status.HELD, pack_numbers(holder))
         if enter.ttl_ms:
-            self.leases.grant(enter.lease, enter.ttl_ms if holder is None else enter.place_ms, alone=True)
+            self.leases.grant(enter.lease, enter.ttl_ms if holder is None else enter.place_ms, single_key=True)
         RevisionWriter(self, time_ms).put(key, enter.value, enter.lease)
-        self.leases.settle()
+        self.leases.delete_emptied()
         token = token_of(self._trees, enter.lease, key)
-        first = self.leases.first(enter.name)
+        first = self.leases.holder(enter.name)
         holds = first is not None and first.lease == enter.lease
         return self._says(Status.CREATED if holds else Status.OK, pack_numbers((token, enter.lease)))
 
     def _hold(self, hold: Hold, time_ms: int) -> Result:
         if len(hold.value or b"") > MAX_VALUE_BYTES:
             return self._says(Status.INVALID)
-        holder = self.leases.first(hold.name)
+        holder = self.leases.holder(hold.name)
         if holder is None or holder.token != hold.token:
             return self._says(Status.STALE_FENCE)
         lease = self.leases.get(holder.lease)
         if hold.ttl_ms and lease is not None:
-            self.leases.grant(holder.lease, hold.ttl_ms, alone=lease.alone)
+            self.leases.grant(holder.lease, hold.ttl_ms, single_key=lease.single_key)
         if hold.value is not None:
             RevisionWriter(self, time_ms).put(queue_key(hold.name, holder.lease), hold.value, holder.lease)
         return self._says(Status.OK, pack_number(holder.lease))
 
     def _leave(self, leave: Leave, time_ms: int) -> Work:
-        place = self.leases.place(leave.name, leave.token)
+        place = self.leases.queue_entry(leave.name, leave.token)
         if place is None:
             return self._says(Status.STALE_FENCE)
         key = queue_key(leave.name, place.lease)
         if leave.revision and self._current(escape(key))[0] != leave.revision:
             return self._says(Status.STALE_FENCE)
-        if leave.waits and self.leases.first(leave.name) == place:
+        if leave.waits and self.leases.holder(leave.name) == place:
             return self._says(Status.HELD)
         yield from RevisionWriter(self, time_ms).delete(DeleteKeys(key))
-        self.leases.settle()
+        self.leases.delete_emptied()
         return self._says(Status.OK)
 
 
@@ -355,8 +355,8 @@ class RevisionWriter:
             return
         session = self._session
         places, inverted = pack_revisions(*self._place(len(keys)), len(keys))
-        tombs = [(escaped + place, BURIED) for (escaped, _), place in zip(keys, inverted, strict=True)]
-        records = pack_tombs([unescape(escaped) for escaped, _ in keys])
+        tombs = [(escaped + place, TOMBSTONE_META) for (escaped, _), place in zip(keys, inverted, strict=True)]
+        records = pack_tombstones([unescape(escaped) for escaped, _ in keys])
         session._cursor.putmulti(tombs)
         session._appending.putmulti(list(zip(places, records, strict=True)), append=True)
         session._digest -= sum([int.from_bytes(digest, "big") for _, digest in keys])

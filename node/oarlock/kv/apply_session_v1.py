@@ -18,7 +18,6 @@ from oarlock.cluster_versions import TRANSACTIONS_SINCE
 from oarlock.kv import retention
 from oarlock.kv.commands import Compact, Delete, Operation, Put, decode_operation, pack_number
 from oarlock.kv.encoding import (
-    BURIED,
     DIGEST_BYTES,
     DIGEST_MODULUS,
     INVERSE,
@@ -27,6 +26,7 @@ from oarlock.kv.encoding import (
     META,
     REVISION_BYTES,
     TOMBSTONE,
+    TOMBSTONE_META,
     escape,
     lease_of,
     pack_record,
@@ -120,7 +120,7 @@ class BaseSession(SessionWithoutVersions):
             return Result(_PRECONDITION, self._revision, pack_number(current))
         if lease:
             self.leases.detach(lease, escaped)
-            self.leases.settle()
+            self.leases.delete_emptied()
         revision = self._advance(time_ms)
         version += 1
         if not current:
@@ -142,9 +142,9 @@ class BaseSession(SessionWithoutVersions):
             return Result(Status.NOT_FOUND, self._revision)
         if lease:
             self.leases.detach(lease, escaped)
-            self.leases.settle()
+            self.leases.delete_emptied()
         revision = self._advance(time_ms)
-        self._write(escaped, pack_revision(revision), BURIED, pack_record(TOMBSTONE, key, b""), b"", digest)
+        self._write(escaped, pack_revision(revision), TOMBSTONE_META, pack_record(TOMBSTONE, key, b""), b"", digest)
         return Result(_OK, revision)
 
     def _compact(self, compact: Compact) -> Result:

@@ -53,7 +53,7 @@ class RangeSession(KvSession):
         if context.cluster_version < RANGES_SINCE:
             return self._says(Status.INVALID)
         if isinstance(operation, RangeTxn):
-            self._rights = context.rights
+            self._rights = context.permissions
             if _is_conditional_put(operation):
                 return self._put_if(operation, context.time_ms)
             return self._transact_ranges(operation, context.time_ms)
@@ -77,7 +77,7 @@ class RangeSession(KvSession):
         if (rejection := self._rejection(put, {0})) is not None:
             return rejection
         version = self._put_step(put, RevisionWriter(self, time_ms), self._revision)
-        self.leases.settle()
+        self.leases.delete_emptied()
         return Result(_OK, self._revision, pack_numbers((1, version)))
 
     def _transact_ranges(self, txn: RangeTxn, time_ms: int) -> Work:
@@ -101,7 +101,7 @@ class RangeSession(KvSession):
                 numbers.append((yield from writer.delete(step)))
             elif isinstance(step, bool):
                 numbers.append(int(step))
-        while self.leases.settle(PART):
+        while self.leases.delete_emptied(PART):
             yield
         return self._says(Status.OK, pack_numbers(numbers))
 

@@ -89,23 +89,23 @@ class PreviewReader:
     """Reads the value previews for one response. Stops reading values once their total size exceeds `READ_BYTES`."""
 
     def __init__(self) -> None:
-        self._left = READ_BYTES
+        self._bytes_left = READ_BYTES
 
-    def summary(self, trees: Trees, key: bytes, found: bytes, meta: bytes) -> KeySummary:
+    def summary(self, trees: Trees, key: bytes, tree_key: bytes, meta: bytes) -> KeySummary:
         """Returns the summary of one version of `key`.
 
-        `found` is that version's LMDB key in the `keys` tree, and `meta` is its LMDB value.
+        `tree_key` is that version's LMDB key in the `keys` tree, and `meta` is its LMDB value.
         """
         flags, create_revision, version, _ = META.unpack_from(meta)
         preview = None
-        if not flags & TOMBSTONE and self._left > 0:
-            value = value_at(trees, found, key)
-            self._left -= len(value)
+        if not flags & TOMBSTONE and self._bytes_left > 0:
+            value = value_at(trees, tree_key, key)
+            self._bytes_left -= len(value)
             preview = Preview(len(value), value[:PREVIEW_BYTES])
-        return KeySummary(key, create_revision, revision_of(found), version, lease_of(meta), preview)
+        return KeySummary(key, create_revision, revision_of(tree_key), version, lease_of(meta), preview)
 
 
-def level(trees: Trees, prefix: bytes, start: bytes, limit: int, previews: PreviewReader) -> Level:
+def list_level(trees: Trees, prefix: bytes, start: bytes, limit: int, previews: PreviewReader) -> Level:
     """Lists the keys with `prefix`, beginning at `start`, like the entries of a directory.
 
     If a key has a slash after `prefix`, it is not listed itself. One `Group` stands for all keys that are the same up
@@ -116,33 +116,33 @@ def level(trees: Trees, prefix: bytes, start: bytes, limit: int, previews: Previ
     """
     entries: list[KeySummary | Group] = []
     examined = 0
-    passed: Counter[bytes] = Counter()  # the number of deleted keys in each group
+    deleted_counts: Counter[bytes] = Counter()  # the number of deleted keys in each group
     with trees.txn.cursor(trees.named[KEYS]) as cursor:
         valid = cursor.set_range(escape(max(prefix, start)))
         while valid:
-            found, meta = cursor.item()
-            key = unescape(found[:-REVISION_BYTES])
+            tree_key, meta = cursor.item()
+            key = unescape(tree_key[:-REVISION_BYTES])
             if not key.startswith(prefix):
                 break
             if examined == PAGE_STEPS:
                 return Level(entries, key, examined)
             deleted, group = bool(meta[0] & TOMBSTONE), key[: key.find(b"/", len(prefix)) + 1]
-            following = found[:-REVISION_BYTES] + AFTER_KEY
-            if deleted and (not group or passed[group] < MAX_DELETED_IN_GROUP):
-                passed[group] += 1
+            following = tree_key[:-REVISION_BYTES] + AFTER_KEY
+            if deleted and (not group or deleted_counts[group] < MAX_DELETED_IN_GROUP):
+                deleted_counts[group] += 1
             elif len(entries) == limit:
                 return Level(entries, group or key, examined)
             elif group:
                 entries.append(Group(group, may_be_empty=deleted))
                 following = escape(group[:-1] + b"0")  # "0" is the byte after the slash.
             else:
-                entries.append(previews.summary(trees, key, found, meta))
+                entries.append(previews.summary(trees, key, tree_key, meta))
             examined += 1
             valid = cursor.set_range(following)
     return Level(entries, None, examined)
 
 
-def versions(trees: Trees, key: bytes, before: int | None, limit: int) -> list[KeySummary]:
+def list_versions(trees: Trees, key: bytes, before: int | None, limit: int) -> list[KeySummary]:
     """Returns up to `limit` changes of a key before the revision `before`, newest first.
 
     The list ends with the version that was current at the compaction revision. Older versions are omitted even if this
@@ -154,12 +154,12 @@ def versions(trees: Trees, key: bytes, before: int | None, limit: int) -> list[K
         oldest = cursor.key() if cursor.set_range(escaped + end_of(floor)) else b""
         valid = cursor.set_range(escaped if before is None else escaped + end_of(before - 1))
         while valid and len(changes) < limit:
-            found, meta = cursor.item()
-            if not found.startswith(escaped):
+            tree_key, meta = cursor.item()
+            if not tree_key.startswith(escaped):
                 break
-            if revision_of(found) <= floor and (found != oldest or meta[0] & TOMBSTONE):
+            if revision_of(tree_key) <= floor and (tree_key != oldest or meta[0] & TOMBSTONE):
                 break
-            changes.append(previews.summary(trees, key, found, meta))
+            changes.append(previews.summary(trees, key, tree_key, meta))
             valid = cursor.next()
     return changes
 
@@ -172,23 +172,23 @@ def visible_lock_names(permissions: Permissions | None, prefix: bytes) -> list[N
     if permissions is None or permissions.admin:
         return [(prefix, prefix_end(prefix))]
     allowed = {*permissions.read, *permissions.write, *permissions.lock}
-    prefixes = {max(one, prefix) for one in allowed if one.startswith(prefix) or prefix.startswith(one)}
+    prefixes = {max(grant, prefix) for grant in allowed if grant.startswith(prefix) or prefix.startswith(grant)}
     # The permission to read "a/" covers the keys of the lock "a".
-    names = {one[:-1] for one in permissions.read if one.endswith(b"/") and one[:-1].startswith(prefix)}
-    ranges = [*((one, prefix_end(one)) for one in prefixes), *((name, name + b"\0") for name in names)]
-    return sorted(ranges, key=lambda one: one[0])
+    names = {grant[:-1] for grant in permissions.read if grant.endswith(b"/") and grant[:-1].startswith(prefix)}
+    ranges = [*((grant, prefix_end(grant)) for grant in prefixes), *((name, name + b"\0") for name in names)]
+    return sorted(ranges, key=lambda bounds: bounds[0])
 
 
-def locks(trees: Trees, ranges: Iterable[NameRange], start: bytes, limit: int) -> list[LockSummary]:
+def list_locks(trees: Trees, ranges: Iterable[NameRange], start: bytes, limit: int) -> list[LockSummary]:
     """Returns up to `limit` held locks whose names are in `ranges` and do not sort before `start`.
 
     `ranges` must be sorted by their lower bounds.
     """
-    found: list[LockSummary] = []
+    locks: list[LockSummary] = []
     previews = PreviewReader()
     with trees.txn.cursor(trees.named[QUEUES]) as queues, trees.txn.cursor(trees.named[KEYS]) as keys:
         for low, high in ranges:
-            while len(found) < limit and queues.set_range(escape(max(low, start))):
+            while len(locks) < limit and queues.set_range(escape(max(low, start))):
                 name = unescape(queues.key()[:-_QUEUE_ENTRY_BYTES])
                 if high is not None and name >= high:
                     break
@@ -196,6 +196,6 @@ def locks(trees: Trees, ranges: Iterable[NameRange], start: bytes, limit: int) -
                 key = queue_key(name, holder.lease)
                 keys.set_range(escape(key))  # Every queue entry has a key, whose newest version sorts first.
                 preview = previews.summary(trees, key, *keys.item()).preview
-                found.append(LockSummary(name, holder, preview, len(waiters)))
+                locks.append(LockSummary(name, holder, preview, len(waiters)))
                 start = name + b"\0"
-    return found
+    return locks

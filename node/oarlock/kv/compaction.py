@@ -52,20 +52,22 @@ _FREED = b"freed"
 
 
 def sweep_due(trees: Trees, limits: MaintenanceLimits = UNCONSTRAINED) -> bool:
-    target = _target(trees, limits)
+    target = _target_revision(trees, limits)
     return target > 0 and (not has_reached(trees, target) or swept_to(trees) < _sweep_end(trees, target, limits))
 
 
-def sweep(trees: Trees, enough: Callable[[], bool], limits: MaintenanceLimits = UNCONSTRAINED) -> None:
-    """Deletes compacted versions until none remain or `enough` returns True.
+def sweep(trees: Trees, should_stop: Callable[[], bool], limits: MaintenanceLimits = UNCONSTRAINED) -> None:
+    """Deletes compacted versions until none remain or `should_stop` returns True.
 
-    If there is anything to delete, each call makes progress, even if `enough` returns True from the start.
+    If there is anything to delete, each call makes progress, even if `should_stop` returns True from the start.
     """
-    target = _target(trees, limits)
+    target = _target_revision(trees, limits)
     if target == 0:
         return
-    if _visit(trees, _SWEPT, swept_to(trees), _sweep_end(trees, target, limits), _discard, enough):
-        _visit(trees, _FREED, _freed_to(trees), pack_revision(target, LAST_SUB), _free, enough)
+    if _visit_changes(trees, _SWEPT, swept_to(trees), _sweep_end(trees, target, limits), _discard_change, should_stop):
+        _visit_changes(
+            trees, _FREED, _freed_to(trees), pack_revision(target, LAST_SUB), _free_older_versions, should_stop
+        )
 
 
 def swept_to(trees: Trees) -> bytes:
@@ -95,7 +97,7 @@ def _freed_to(trees: Trees) -> bytes:
     return max(swept_to(trees), trees.txn.get(_FREED, b"", db=trees.named[KV]))
 
 
-def _target(trees: Trees, limits: MaintenanceLimits) -> int:
+def _target_revision(trees: Trees, limits: MaintenanceLimits) -> int:
     floor = read_metadata(trees).floor
     return floor if limits.pinned is None else min(floor, limits.pinned)
 
@@ -117,15 +119,15 @@ def _is_large(trees: Trees, revision: int) -> bool:
     return trees.txn.get(pack_revision(revision, LARGE_REVISION_CHANGES), db=trees.named[REVISIONS]) is not None
 
 
-def _visit(
+def _visit_changes(
     trees: Trees,
     record: bytes,
     position: bytes,
     end: bytes,
     step: Callable[[Trees, bytes, bytes], None],
-    enough: Callable[[], bool],
+    should_stop: Callable[[], bool],
 ) -> bool:
-    """Calls `step` for each change after `position` up to `end`, until `enough` returns True.
+    """Calls `step` for each change after `position` up to `end`, until `should_stop` returns True.
 
     Stores the position that was reached under the LMDB key `record`, and returns True if that position is `end`.
     """
@@ -138,13 +140,13 @@ def _visit(
                 break
             position = cursor.key()
             step(trees, position, cursor.value())
-            if enough():
+            if should_stop():
                 break
     trees.txn.put(record, position, db=trees.named[KV])
     return position == end
 
 
-def _discard(trees: Trees, position: bytes, change: bytes) -> None:
+def _discard_change(trees: Trees, position: bytes, change: bytes) -> None:
     """Deletes the version that a change superseded, and the change itself if it is a tombstone."""
     flags, key = record_key(change)
     escaped = escape(key)
@@ -154,7 +156,7 @@ def _discard(trees: Trees, position: bytes, change: bytes) -> None:
         trees.txn.delete(escaped + inverted(position), db=trees.named[KEYS])
 
 
-def _free(trees: Trees, position: bytes, change: bytes) -> None:
+def _free_older_versions(trees: Trees, position: bytes, change: bytes) -> None:
     """Deletes all versions of the changed key from revisions before the revision of `change`."""
     revision, _ = unpack_revision(position)
     _delete_versions(trees, escape(record_key(change)[1]), end_of(revision - 1))

@@ -38,21 +38,21 @@ def grouped(compares: Sequence[AnyCompare]) -> list[list[AnyCompare]]:
     return list(groups.values())
 
 
-def holds_for_all(compare: Compare | RangeCompare, found: Column) -> bool:
+def holds_for_all(compare: Compare | RangeCompare, fields: Column) -> bool:
     operand: Any = compare.operand
     if compare.operator == Operator.IN:
-        return isinstance(operand, tuple) and found.values.issubset(operand)
-    if type(found.least) is not type(operand):
+        return isinstance(operand, tuple) and fields.values.issubset(operand)
+    if type(fields.least) is not type(operand):
         return False
     match compare.operator:
         case Operator.EQ:
-            return bool(found.least == operand == found.greatest)
+            return bool(fields.least == operand == fields.greatest)
         case Operator.NE:
-            return operand not in found.values
+            return operand not in fields.values
         case Operator.GT:
-            return bool(found.least > operand)
+            return bool(fields.least > operand)
         case Operator.LT:
-            return bool(found.greatest < operand)
+            return bool(fields.greatest < operand)
     return False
 
 

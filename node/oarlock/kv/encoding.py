@@ -45,7 +45,7 @@ LEASED = 2
 
 META = struct.Struct(f">BQQ{DIGEST_BYTES}s")
 """The layout of a record in the `keys` tree: flags, create_revision, version (from 1), and the record's digest."""
-BURIED = META.pack(TOMBSTONE, 0, 0, bytes(DIGEST_BYTES))
+TOMBSTONE_META = META.pack(TOMBSTONE, 0, 0, bytes(DIGEST_BYTES))
 LAST_SUB: Final = (1 << 32) - 1
 
 _GROUP = 8
@@ -154,7 +154,7 @@ def pack_record(flags: int, key: bytes, value: bytes) -> bytes:
     return _RECORD.pack(flags, len(key)) + key + value
 
 
-def pack_tombs(keys: Iterable[bytes]) -> list[bytes]:
+def pack_tombstones(keys: Iterable[bytes]) -> list[bytes]:
     """Returns a tombstone record for each key, for the `revisions` tree."""
     head = _RECORD.pack
     return [head(TOMBSTONE, len(key)) + key for key in keys]

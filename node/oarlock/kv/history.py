@@ -61,27 +61,27 @@ def compact_revision(trees: Trees) -> int:
     return max(read_metadata(trees).floor, oldest_complete_revision(trees))
 
 
-def changes(trees: Trees, revision: int, sub: int, end: int, most: int) -> tuple[list[KeyChange], bool]:
+def changes(trees: Trees, revision: int, sub: int, end: int, limit: int) -> tuple[list[KeyChange], bool]:
     """Returns the changes after the position (`revision`, `sub`) up to revision `end`, and whether more remain.
 
-    One call returns at most `most` changes, and stops once their total size exceeds PART_BYTES.
+    One call returns at most `limit` changes, and stops once their total size exceeds PART_BYTES.
     """
-    found: list[KeyChange] = []
+    page: list[KeyChange] = []
     size = 0
     with trees.txn.cursor(trees.named[REVISIONS]) as cursor:
         valid = cursor.set_range(pack_revision(revision, sub) + b"\0")
         while valid:
             main, number = unpack_revision(cursor.key())
             if main > end:
-                return found, False
-            if len(found) >= most or size > PART_BYTES:
-                return found, True
+                return page, False
+            if len(page) >= limit or size > PART_BYTES:
+                return page, True
             record = cursor.value()
             flags, key = record_key(record)
-            found.append(KeyChange(main, number, key, bool(flags & TOMBSTONE), record))
+            page.append(KeyChange(main, number, key, bool(flags & TOMBSTONE), record))
             size += len(record)
             valid = cursor.next()
-    return found, False
+    return page, False
 
 
 def item_of(trees: Trees, change: KeyChange) -> KeyValue:
@@ -95,7 +95,7 @@ def item_of(trees: Trees, change: KeyChange) -> KeyValue:
     return KeyValue(change.key, value, create_revision, change.revision, version, lease_of(meta) if flags else 0)
 
 
-def before(trees: Trees, change: KeyChange) -> KeyValue | None:
+def previous_version(trees: Trees, change: KeyChange) -> KeyValue | None:
     """Returns the version that the change replaced, or None if that version never existed or was compacted."""
     return version_from(trees, change.key, inverted(pack_revision(change.revision, change.sub)) + b"\0")
 
@@ -105,7 +105,7 @@ def last_change(trees: Trees, key: bytes) -> tuple[int, bool]:
     escaped = escape(key)
     with trees.txn.cursor(trees.named[KEYS]) as cursor:
         if cursor.set_range(escaped):
-            found, meta = cursor.item()
-            if found.startswith(escaped):
-                return revision_of(found), bool(meta[0] & TOMBSTONE)
+            tree_key, meta = cursor.item()
+            if tree_key.startswith(escaped):
+                return revision_of(tree_key), bool(meta[0] & TOMBSTONE)
     return 0, False

@@ -48,10 +48,10 @@ class HistoryMeter:
             self._marks.popleft()
         changes_left, bytes_left, more = STEP_CHANGES, STEP_BYTES, True
         while more and changes_left:
-            found, more = history.changes(trees, *self._position, end, changes_left)
-            changes_left -= len(found)
-            for change in found:
-                bytes_left -= self._count(trees, change) + len(change.record)
+            changes, more = history.changes(trees, *self._position, end, changes_left)
+            changes_left -= len(changes)
+            for change in changes:
+                bytes_left -= self._count_change(trees, change) + len(change.record)
                 if bytes_left <= 0:
                     return
 
@@ -64,13 +64,13 @@ class HistoryMeter:
         fitting = (revision for revision, total in self._marks if self._total - total <= limit_bytes)
         return next(fitting, self._position[0])
 
-    def _count(self, trees: Trees, change: KeyChange) -> int:
+    def _count_change(self, trees: Trees, change: KeyChange) -> int:
         """Computes the cost of a change, which is the number of bytes that compacting it frees.
 
         Adds the cost to the total, and returns the cost.
         """
         record_bytes = 2 * len(change.key) + _RECORD_OVERHEAD_BYTES  # Both trees store the key.
-        superseded = history.before(trees, change)
+        superseded = history.previous_version(trees, change)
         cost = 0 if superseded is None else record_bytes + len(superseded.value)
         cost += record_bytes if change.deleted else 0
         self._total += cost

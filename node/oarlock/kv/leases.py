@@ -36,12 +36,14 @@ QUEUES = "queues"
 LEASE_TREES = (LEASES, LEASE_ORDER, LEASE_KEYS, QUEUES)
 
 MAX_LEASE_ID: Final = (1 << 64) - 1
-MAX_LOOKED_AT: Final = 256  # `belongs_to` checks at most this many keys of a lease against the caller's permissions.
+MAX_CHECKED_KEYS: Final = (
+    256  # `may_use_lease` checks at most this many keys of a lease against the caller's permissions.
+)
 MAX_LEASES: Final = 100_000
 """The maximum number of leases. It is fixed by the cluster version, because all members must use the same limit."""
 
-_HEAD = b"leases"
-_HEAD_STRUCT = struct.Struct(f">QQ{DIGEST_BYTES}s")
+_METADATA = b"leases"
+_METADATA_STRUCT = struct.Struct(f">QQ{DIGEST_BYTES}s")
 _LEASE = struct.Struct(">QQQ?")
 _NUMBER_BYTES = 8
 
@@ -50,7 +52,9 @@ class LeaseRecord(NamedTuple):
     order: int
     ttl_ms: int
     remaining_ms: int = 0  # the checkpointed TTL that the next leader grants, or 0 for the full `ttl_ms`
-    alone: bool = False  # True if the lease was created for a key. Such a lease is deleted when it loses its last key.
+    single_key: bool = (
+        False  # True if the lease was created for a key. Such a lease is deleted when it loses its last key.
+    )
 
 
 class LeaseMetadata(NamedTuple):
@@ -68,13 +72,13 @@ class QueueEntry(NamedTuple):
 
 def read_lease_metadata(trees: Trees) -> LeaseMetadata | None:
     """Returns the lease metadata, or None if no lease has ever been granted."""
-    data = trees.txn.get(_HEAD, db=trees.named[KV])
-    return None if data is None else LeaseMetadata._make(_HEAD_STRUCT.unpack(data))
+    data = trees.txn.get(_METADATA, db=trees.named[KV])
+    return None if data is None else LeaseMetadata._make(_METADATA_STRUCT.unpack(data))
 
 
 def lease_digest(trees: Trees) -> bytes:
     """Returns the leases' contribution to the state hash, which is empty until the first lease is granted."""
-    data = trees.txn.get(_HEAD, b"", trees.named[KV])
+    data = trees.txn.get(_METADATA, b"", trees.named[KV])
     return data[-DIGEST_BYTES:]
 
 
@@ -85,51 +89,51 @@ def get_lease(trees: Trees, lease: int) -> LeaseRecord | None:
 
 def list_leases(trees: Trees, after: int, limit: int) -> list[tuple[int, LeaseRecord]]:
     """Returns up to `limit` leases with IDs greater than `after`, sorted by ID."""
-    found: list[tuple[int, LeaseRecord]] = []
+    leases: list[tuple[int, LeaseRecord]] = []
     with trees.txn.cursor(trees.named[LEASES]) as cursor:
         valid = cursor.set_range(pack(after) + b"\0")
-        while valid and len(found) < limit:
-            found.append((unpack(cursor.key()), LeaseRecord._make(_LEASE.unpack(cursor.value()))))
+        while valid and len(leases) < limit:
+            leases.append((unpack(cursor.key()), LeaseRecord._make(_LEASE.unpack(cursor.value()))))
             valid = cursor.next()
-    return found
+    return leases
 
 
-def begun_after(trees: Trees, order: int, limit: int) -> list[tuple[int, int]]:
+def leases_granted_after(trees: Trees, order: int, limit: int) -> list[tuple[int, int]]:
     """Returns up to `limit` leases whose sequence number is greater than `order`, as (sequence number, lease ID).
 
     A lease gets the next sequence number each time it is granted.
     """
-    found: list[tuple[int, int]] = []
+    leases: list[tuple[int, int]] = []
     with trees.txn.cursor(trees.named[LEASE_ORDER]) as cursor:
         valid = cursor.set_range(pack(order + 1))
-        while valid and len(found) < limit:
-            found.append((unpack(cursor.key()), unpack(cursor.value())))
+        while valid and len(leases) < limit:
+            leases.append((unpack(cursor.key()), unpack(cursor.value())))
             valid = cursor.next()
-    return found
+    return leases
 
 
-def belongs_to(trees: Trees, lease: int, rights: Permissions | None) -> bool:
-    """Returns True if a caller with the permissions `rights` may use the lease.
+def may_use_lease(trees: Trees, lease: int, permissions: Permissions | None) -> bool:
+    """Returns True if a caller with the permissions `permissions` may use the lease.
 
     The caller needs permission to write or lock one of the lease's keys. If the lease has no keys, anyone who knows its
     ID may use it.
     """
-    if rights is None or rights.admin:
+    if permissions is None or permissions.admin:
         return True
-    keys = keys_of(trees, lease, MAX_LOOKED_AT)
-    return not keys or any(rights.may_lock(key) for key in keys)
+    keys = keys_of(trees, lease, MAX_CHECKED_KEYS)
+    return not keys or any(permissions.may_lock(key) for key in keys)
 
 
 def keys_of(trees: Trees, lease: int, limit: int, after: bytes = b"") -> list[bytes]:
     """Returns up to `limit` keys that are attached to the lease and sort after `after`, in key order."""
     start = pack(lease)
-    found: list[bytes] = []
+    keys: list[bytes] = []
     with trees.txn.cursor(trees.named[LEASE_KEYS]) as cursor:
         valid = cursor.set_range(start + (escape(after) + b"\0" if after else b""))
-        while valid and len(found) < limit and cursor.key().startswith(start):
-            found.append(unescape(cursor.key()[_NUMBER_BYTES:]))
+        while valid and len(keys) < limit and cursor.key().startswith(start):
+            keys.append(unescape(cursor.key()[_NUMBER_BYTES:]))
             valid = cursor.next()
-    return found
+    return keys
 
 
 def token_of(trees: Trees, lease: int, key: bytes) -> int:
@@ -140,21 +144,21 @@ def token_of(trees: Trees, lease: int, key: bytes) -> int:
 def queue_of(trees: Trees, name: bytes, limit: int = 1, token: int = 0) -> list[QueueEntry]:
     """Returns up to `limit` entries of a lock's queue, starting at `token`. The holder precedes the waiters."""
     start = escape(name)
-    found: list[QueueEntry] = []
+    entries: list[QueueEntry] = []
     with trees.txn.cursor(trees.named[QUEUES]) as cursor:
         valid = cursor.set_range(start + pack(token))
-        while valid and len(found) < limit and cursor.key().startswith(start):
+        while valid and len(entries) < limit and cursor.key().startswith(start):
             rest = cursor.key()[len(start) :]
-            found.append(QueueEntry(unpack(rest[:_NUMBER_BYTES]), unpack(rest[_NUMBER_BYTES:])))
+            entries.append(QueueEntry(unpack(rest[:_NUMBER_BYTES]), unpack(rest[_NUMBER_BYTES:])))
             valid = cursor.next()
-    return found
+    return entries
 
 
-def entry_before(trees: Trees, name: bytes, place: QueueEntry) -> QueueEntry | None:
-    """Returns the entry that precedes `place` in the queue, or None if `place` is first or is not in the queue."""
+def entry_before(trees: Trees, name: bytes, entry: QueueEntry) -> QueueEntry | None:
+    """Returns the entry that precedes `entry` in the queue, or None if `entry` is first or is not in the queue."""
     start = escape(name)
     with trees.txn.cursor(trees.named[QUEUES]) as cursor:
-        if not cursor.set_key(start + pack(place.token) + pack(place.lease)) or not cursor.prev():
+        if not cursor.set_key(start + pack(entry.token) + pack(entry.lease)) or not cursor.prev():
             return None
         if not cursor.key().startswith(start):
             return None
@@ -172,105 +176,105 @@ class LeaseTable:
         self._trees, self._txn, named = trees, trees.txn, trees.named
         self._leases, self._order_tree = named[LEASES], named[LEASE_ORDER]
         self._keys, self._queues = named[LEASE_KEYS], named[QUEUES]
-        head = read_lease_metadata(trees) or LeaseMetadata(0, 0, bytes(DIGEST_BYTES))
-        self.count, self._order = head.leases, head.order
-        self._digest = int.from_bytes(head.digest, "big")
+        metadata = read_lease_metadata(trees) or LeaseMetadata(0, 0, bytes(DIGEST_BYTES))
+        self.count, self._order = metadata.leases, metadata.order
+        self._digest = int.from_bytes(metadata.digest, "big")
         self._changed = False
-        self._left: set[int] = set()  # leases that have lost a key, for `settle` to check
+        self._maybe_empty: set[int] = set()  # leases that have lost a key, for `delete_emptied` to check
 
     def get(self, lease: int) -> LeaseRecord | None:
         return get_lease(self._trees, lease)
 
-    def grant(self, lease: int, ttl_ms: int, *, alone: bool = False) -> None:
+    def grant(self, lease: int, ttl_ms: int, *, single_key: bool = False) -> None:
         """Creates a lease, or restarts an existing lease with a new TTL. In both cases it gets a new `order` number."""
-        self.end(lease)
+        self.delete(lease)
         self._order += 1
         self.count += 1
         self._txn.put(pack(self._order), pack(lease), db=self._order_tree)
-        self._write(lease, LeaseRecord(self._order, ttl_ms, 0, alone))
+        self._write(lease, LeaseRecord(self._order, ttl_ms, 0, single_key))
 
-    def remain(self, lease: int, order: int, remaining_ms: int) -> None:
-        found = self.get(lease)
-        if found is not None and found.order == order:
-            self._forget(lease, found)
-            self._write(lease, found._replace(remaining_ms=min(remaining_ms, found.ttl_ms)))
+    def checkpoint(self, lease: int, order: int, remaining_ms: int) -> None:
+        record = self.get(lease)
+        if record is not None and record.order == order:
+            self._subtract_digest(lease, record)
+            self._write(lease, record._replace(remaining_ms=min(remaining_ms, record.ttl_ms)))
 
-    def end(self, lease: int) -> None:
+    def delete(self, lease: int) -> None:
         """Deletes the lease, but not its keys. The caller is responsible for deleting the keys."""
-        found = self.get(lease)
-        if found is not None:
-            self._forget(lease, found)
+        record = self.get(lease)
+        if record is not None:
+            self._subtract_digest(lease, record)
             self._txn.delete(pack(lease), db=self._leases)
-            self._txn.delete(pack(found.order), db=self._order_tree)
+            self._txn.delete(pack(record.order), db=self._order_tree)
             self.count -= 1
 
     def attach(self, lease: int, escaped: bytes, key: bytes, digest: bytes, revision: int) -> None:
         """Attaches the key's current version to the lease. A key that was already attached keeps its queue position."""
-        where = pack(lease) + escaped
+        tree_key = pack(lease) + escaped
         token = b""
         if key.endswith(b"/%x" % lease):
-            before = self._txn.get(where, b"", db=self._keys)
+            before = self._txn.get(tree_key, b"", db=self._keys)
             token = before[DIGEST_BYTES:] or pack(revision)
             name = key[: -len(queue_key(b"", lease))]
             self._txn.put(escape(name) + token + pack(lease), b"", db=self._queues)
-        self._txn.put(where, digest + token, db=self._keys)
+        self._txn.put(tree_key, digest + token, db=self._keys)
 
     def detach(self, lease: int, escaped: bytes) -> None:
-        """Detaches the key from the lease. The caller must call `settle` at the end of the command."""
-        where = pack(lease) + escaped
-        record = self._txn.get(where, b"", db=self._keys)
-        self._txn.delete(where, db=self._keys)
+        """Detaches the key from the lease. The caller must call `delete_emptied` at the end of the command."""
+        tree_key = pack(lease) + escaped
+        record = self._txn.get(tree_key, b"", db=self._keys)
+        self._txn.delete(tree_key, db=self._keys)
         self.leave_queue(lease, escaped, record)
-        self._left.add(lease)
+        self._maybe_empty.add(lease)
 
-    def settle(self, most: int = MAX_LEASES) -> bool:
+    def delete_emptied(self, limit: int = MAX_LEASES) -> bool:
         """Deletes each single-key lease that has no key left.
 
         A single-key lease is one that was created for just one key, such as a lock's key. This method checks at most
-        `most` leases, and returns True if others remain to be checked.
+        `limit` leases, and returns True if others remain to be checked.
         """
-        for _ in range(min(most, len(self._left))):
-            lease = self._left.pop()
-            found = self.get(lease)
-            if found is not None and found.alone and not keys_of(self._trees, lease, 1):
-                self.end(lease)
-        return bool(self._left)
+        for _ in range(min(limit, len(self._maybe_empty))):
+            lease = self._maybe_empty.pop()
+            record = self.get(lease)
+            if record is not None and record.single_key and not keys_of(self._trees, lease, 1):
+                self.delete(lease)
+        return bool(self._maybe_empty)
 
     def leave_queue(self, lease: int, escaped: bytes, record: bytes) -> None:
         if token := record[DIGEST_BYTES:]:
             name = unescape(escaped)[: -len(queue_key(b"", lease))]
             self._txn.delete(escape(name) + token + pack(lease), db=self._queues)
 
-    def take_keys(self, lease: int, most: int) -> list[tuple[bytes, bytes]]:
-        """Detaches up to `most` keys from the lease, and returns them as (escaped key, digest) pairs."""
+    def detach_keys(self, lease: int, limit: int) -> list[tuple[bytes, bytes]]:
+        """Detaches up to `limit` keys from the lease, and returns them as (escaped key, digest) pairs."""
         start = pack(lease)
-        found: list[tuple[bytes, bytes]] = []
+        keys: list[tuple[bytes, bytes]] = []
         with self._txn.cursor(self._keys) as cursor:
             cursor.set_range(start)
-            while len(found) < most:
-                where, record = cursor.item()
-                if where[:_NUMBER_BYTES] != start:
+            while len(keys) < limit:
+                tree_key, record = cursor.item()
+                if tree_key[:_NUMBER_BYTES] != start:
                     break
-                escaped = where[_NUMBER_BYTES:]
+                escaped = tree_key[_NUMBER_BYTES:]
                 if len(record) > DIGEST_BYTES:
                     self.leave_queue(lease, escaped, record)
-                found.append((escaped, record[:DIGEST_BYTES]))
+                keys.append((escaped, record[:DIGEST_BYTES]))
                 cursor.delete()  # This also moves the cursor to the next record.
-        return found
+        return keys
 
-    def first(self, name: bytes) -> QueueEntry | None:
+    def holder(self, name: bytes) -> QueueEntry | None:
         """Returns the entry that holds the lock, or None if the lock is free."""
-        places = queue_of(self._trees, name)
-        return places[0] if places else None
+        entries = queue_of(self._trees, name)
+        return entries[0] if entries else None
 
-    def place(self, name: bytes, token: int) -> QueueEntry | None:
-        places = queue_of(self._trees, name, 1, token)
-        return places[0] if places and places[0].token == token else None
+    def queue_entry(self, name: bytes, token: int) -> QueueEntry | None:
+        entries = queue_of(self._trees, name, 1, token)
+        return entries[0] if entries and entries[0].token == token else None
 
     def finish(self) -> None:
         if self._changed:
             digest = self._digest.to_bytes(DIGEST_BYTES, "big")
-            self._txn.put(_HEAD, _HEAD_STRUCT.pack(self.count, self._order, digest), db=self._trees.named[KV])
+            self._txn.put(_METADATA, _METADATA_STRUCT.pack(self.count, self._order, digest), db=self._trees.named[KV])
 
     def _write(self, lease: int, record: LeaseRecord) -> None:
         data = _LEASE.pack(*record)
@@ -278,7 +282,7 @@ class LeaseTable:
         self._digest = (self._digest + _digest(lease, data)) % DIGEST_MODULUS
         self._changed = True
 
-    def _forget(self, lease: int, record: LeaseRecord) -> None:
+    def _subtract_digest(self, lease: int, record: LeaseRecord) -> None:
         self._digest = (self._digest - _digest(lease, _LEASE.pack(*record))) % DIGEST_MODULUS
         self._changed = True
 

@@ -26,18 +26,18 @@ import msgspec
 from msgspec import Struct
 
 from oarlock.kv.commands import CheckpointLeases, RevokeLease, decode_operation, encode, pack_numbers, queue_key
-from oarlock.kv.leases import begun_after, belongs_to, get_lease, queue_of, read_lease_metadata
+from oarlock.kv.leases import get_lease, leases_granted_after, may_use_lease, queue_of, read_lease_metadata
 from oarlock.kv.pending_lease_changes import LeaseBacklog
 from oarlock.machine import Result, Status, Trees
 from oarlock.machine.permissions import Permissions
 
-MAX_LEARNED: Final = 5_000  # the maximum number of new leases that one call to `due_commands` loads
+MAX_LOADED: Final = 5_000  # the maximum number of new leases that one call to `due_commands` loads
 MAX_REVOKED: Final = 2_000
-AGAIN_SECONDS: Final = 1.0  # the delay before checking whether a proposed revocation has taken effect
-LONG_MS: Final = 60_000  # Only leases with a longer TTL than this are checkpointed.
-ROUND_SECONDS: Final = 60.0  # the interval between checkpoints
+RECHECK_SECONDS: Final = 1.0  # the delay before checking whether a proposed revocation has taken effect
+CHECKPOINT_ABOVE_MS: Final = 60_000  # Only leases with a longer TTL than this are checkpointed.
+CHECKPOINT_SECONDS: Final = 60.0  # the interval between checkpoints
 # If two calls to the lessor are further apart than this, the process was paused and could not read keepalives.
-LATE_SECONDS: Final = 0.5
+PAUSE_SECONDS: Final = 0.5
 
 
 class Renew(Struct, frozen=True, array_like=True, tag=1, gc=False):
@@ -65,12 +65,12 @@ _encoder = msgspec.msgpack.Encoder()
 _decoder: msgspec.msgpack.Decoder[LeaseRequest] = msgspec.msgpack.Decoder(LeaseRequest)
 
 
-def encode_lease_request(question: LeaseRequest) -> bytes:
-    return _encoder.encode(question)
+def encode_lease_request(request: LeaseRequest) -> bytes:
+    return _encoder.encode(request)
 
 
 class Expiry(NamedTuple):
-    at: float
+    deadline: float
     order: int
     ttl_ms: int
 
@@ -81,26 +81,30 @@ class Lessor:
 
     def start_term(self, term: int, now: float) -> None:
         self._term = term
-        self._looked_at = self._round_at = now
-        self._stood_still = 0.0  # total seconds of process pauses, which do not count against any lease
-        self._seen = 0  # the `order` (see leases.py) of the last lease that has been loaded
-        self._ends: dict[int, Expiry] = {}
-        # A heap of (deadline, lease ID). A deadline in the heap may be too early, so `_ends` is authoritative.
-        self._due: list[tuple[float, int]] = []
-        self._busy: dict[int, bytes] = {}  # the command in flight for each lease
+        self._last_call_at = self._checkpointed_at = now
+        self._paused_seconds = 0.0  # total seconds of process pauses, which do not count against any lease
+        self._loaded_order = 0  # the `order` (see leases.py) of the last lease that has been loaded
+        self._expiries: dict[int, Expiry] = {}
+        # A heap of (deadline, lease ID). A deadline in the heap may be too early, so `_expiries` is authoritative.
+        self._deadlines: list[tuple[float, int]] = []
+        self._in_flight: dict[int, bytes] = {}  # the command in flight for each lease
         self._backlog = LeaseBacklog()
-        self._shortened: dict[int, int] = {}  # the order of each renewed lease whose checkpoint must be cleared
-        self._round: list[int] = []  # the leases that the current checkpoint round has not visited yet
+        self._checkpoints_to_clear: dict[
+            int, int
+        ] = {}  # the order of each renewed lease whose checkpoint must be cleared
+        self._unvisited: list[int] = []  # the leases that the current checkpoint round has not visited yet
 
     def due_commands(self, trees: Trees, now: float) -> list[bytes]:
-        time = self._time(now)
-        self._learn(trees, time)
-        if not self._ends:
+        time = self._lease_time(now)
+        self._load_new_leases(trees, time)
+        if not self._expiries:
             return []
-        commands = self._expire(trees, time)
-        remaining = [(lease, order, 0) for lease, order in self._shortened.items() if lease not in self._busy]
-        self._shortened.clear()
-        remaining += self._visit(trees, time, now)
+        commands = self._revoke_expired(trees, time)
+        remaining = [
+            (lease, order, 0) for lease, order in self._checkpoints_to_clear.items() if lease not in self._in_flight
+        ]
+        self._checkpoints_to_clear.clear()
+        remaining += self._collect_checkpoints(trees, time, now)
         if remaining:
             commands.append(
                 self._propose(CheckpointLeases(self._term, tuple(remaining)), [lease for lease, *_ in remaining])
@@ -108,41 +112,45 @@ class Lessor:
         return commands
 
     def handle_request(
-        self, payload: bytes, trees: Trees, now: float, rights: Permissions | None = None, *, behind: bool = False
+        self, payload: bytes, trees: Trees, now: float, permissions: Permissions | None = None, *, behind: bool = False
     ) -> Result | None:
-        question = _decoder.decode(payload)
-        lease, name = question.lease, b""
-        if isinstance(question, Renew) and question.name:
-            name = question.name
+        request = _decoder.decode(payload)
+        lease, name = request.lease, b""
+        if isinstance(request, Renew) and request.name:
+            name = request.name
             holder = next(iter(queue_of(trees, name)), None)
-            if holder is None or holder.token != question.token:
+            if holder is None or holder.token != request.token:
                 return None if behind else Result(Status.STALE_FENCE, 0)
             lease = holder.lease
-        found = get_lease(trees, lease)
-        if found is None:
+        record = get_lease(trees, lease)
+        if record is None:
             return None if behind else Result(Status.LEASE_NOT_FOUND, 0)
-        time = self._time(now)
-        if isinstance(question, Renew):
-            if not belongs_to(trees, lease, rights):
+        time = self._lease_time(now)
+        if isinstance(request, Renew):
+            if not may_use_lease(trees, lease, permissions):
                 return None if behind else Result(Status.FORBIDDEN, 0)
             # The deadline is extended even if the response has to wait.
-            self._set(lease, Expiry(time + found.ttl_ms / 1000, found.order, found.ttl_ms))
-        if lease in self._busy:
+            self._set_expiry(lease, Expiry(time + record.ttl_ms / 1000, record.order, record.ttl_ms))
+        if lease in self._in_flight:
             return None
-        if behind and self._backlog.may_end(trees, lease, found):
+        if behind and self._backlog.may_end(trees, lease, record):
             return None
         if behind and name and self._backlog.may_remove(trees, lease, queue_key(name, lease)):
             return None
-        remaining_ms = self._backlog.remaining_ms(lease, found)
-        if isinstance(question, TimeLeft):
-            end = self._ends.get(lease)
-            whole_ms = remaining_ms or found.ttl_ms
-            left_ms = int((end.at - time) * 1000) if end is not None and end.order == found.order else whole_ms
-            return Result(Status.OK, 0, pack_numbers((found.ttl_ms, max(0, left_ms))))
+        remaining_ms = self._backlog.remaining_ms(lease, record)
+        if isinstance(request, TimeLeft):
+            expiry = self._expiries.get(lease)
+            initial_ms = remaining_ms or record.ttl_ms
+            left_ms = (
+                int((expiry.deadline - time) * 1000)
+                if expiry is not None and expiry.order == record.order
+                else initial_ms
+            )
+            return Result(Status.OK, 0, pack_numbers((record.ttl_ms, max(0, left_ms))))
         if remaining_ms:
-            self._shortened[lease] = found.order
+            self._checkpoints_to_clear[lease] = record.order
             return None
-        return Result(Status.OK, 0, pack_numbers((found.ttl_ms, lease) if name else (found.ttl_ms,)))
+        return Result(Status.OK, 0, pack_numbers((record.ttl_ms, lease) if name else (record.ttl_ms,)))
 
     def on_committed(self, payload: bytes, index: int, term: int) -> None:
         try:
@@ -154,11 +162,11 @@ class Lessor:
             # From here on, `_backlog` tracks the checkpoint. A request about these leases therefore does not have to
             # wait until the checkpoint is applied.
             for lease, *_ in command.remaining:
-                if self._busy.get(lease) == payload:
-                    del self._busy[lease]
+                if self._in_flight.get(lease) == payload:
+                    del self._in_flight[lease]
 
     def on_applied(self, index: int) -> None:
-        self._backlog.applied(index)
+        self._backlog.discard_applied(index)
 
     def on_settled(self, payload: bytes) -> None:
         command = decode_operation(payload)
@@ -166,21 +174,21 @@ class Lessor:
         leases = [command.lease] if isinstance(command, RevokeLease) else [lease for lease, *_ in command.remaining]
         for lease in leases:
             # Compare by identity, because a later command for the lease can have the same bytes.
-            if self._busy.get(lease) is payload:
-                del self._busy[lease]
+            if self._in_flight.get(lease) is payload:
+                del self._in_flight[lease]
 
-    def _time(self, now: float) -> float:
+    def _lease_time(self, now: float) -> float:
         """Returns the time on the lease clock, which does not advance while this process is paused."""
-        self._stood_still += max(0.0, now - self._looked_at - LATE_SECONDS)
-        self._looked_at = now
-        return now - self._stood_still
+        self._paused_seconds += max(0.0, now - self._last_call_at - PAUSE_SECONDS)
+        self._last_call_at = now
+        return now - self._paused_seconds
 
     def _propose(self, command: RevokeLease | CheckpointLeases, leases: list[int]) -> bytes:
         payload = encode(command)
-        self._busy.update(dict.fromkeys(leases, payload))
+        self._in_flight.update(dict.fromkeys(leases, payload))
         return payload
 
-    def _set(self, lease: int, end: Expiry) -> None:
+    def _set_expiry(self, lease: int, expiry: Expiry) -> None:
         """Sets a lease's deadline.
 
         Renewing a lease does not update the heap of deadlines. When the old deadline is reached, the lease is put back
@@ -188,72 +196,72 @@ class Lessor:
 
         A lease that was granted again needs a new heap entry, because its new TTL may be shorter.
         """
-        known = self._ends.get(lease)
-        if known is None or known.order != end.order:
-            heapq.heappush(self._due, (end.at, lease))
-        self._ends[lease] = end
+        previous = self._expiries.get(lease)
+        if previous is None or previous.order != expiry.order:
+            heapq.heappush(self._deadlines, (expiry.deadline, lease))
+        self._expiries[lease] = expiry
 
-    def _learn(self, trees: Trees, time: float) -> None:
+    def _load_new_leases(self, trees: Trees, time: float) -> None:
         """Loads the leases that were granted since the last call, and sets their deadlines.
 
         A deadline is `time` plus the remaining TTL from the lease's checkpoint. Without a checkpoint, the full TTL is
         used.
         """
-        head = read_lease_metadata(trees)
-        if head is None or head.order == self._seen:
+        metadata = read_lease_metadata(trees)
+        if metadata is None or metadata.order == self._loaded_order:
             return
-        begun = begun_after(trees, self._seen, MAX_LEARNED)
-        for order, lease in begun:
-            found = get_lease(trees, lease)
-            assert found is not None, "the lease order index refers to a missing lease"
-            at, known = time + (found.remaining_ms or found.ttl_ms) / 1000, self._ends.get(lease)
-            if known is not None and known.order == order:
-                at = max(at, known.at)
-            self._set(lease, Expiry(at, order, found.ttl_ms))
-        self._seen = begun[-1][0] if len(begun) == MAX_LEARNED else head.order
+        granted = leases_granted_after(trees, self._loaded_order, MAX_LOADED)
+        for order, lease in granted:
+            record = get_lease(trees, lease)
+            assert record is not None, "the lease order index refers to a missing lease"
+            deadline, previous = time + (record.remaining_ms or record.ttl_ms) / 1000, self._expiries.get(lease)
+            if previous is not None and previous.order == order:
+                deadline = max(deadline, previous.deadline)
+            self._set_expiry(lease, Expiry(deadline, order, record.ttl_ms))
+        self._loaded_order = granted[-1][0] if len(granted) == MAX_LOADED else metadata.order
 
-    def _expire(self, trees: Trees, time: float) -> list[bytes]:
+    def _revoke_expired(self, trees: Trees, time: float) -> list[bytes]:
         commands: list[bytes] = []
-        while self._due and self._due[0][0] <= time and len(commands) < MAX_REVOKED:
-            _, lease = heapq.heappop(self._due)
-            end = self._ends.get(lease)
-            if end is None:
+        while self._deadlines and self._deadlines[0][0] <= time and len(commands) < MAX_REVOKED:
+            _, lease = heapq.heappop(self._deadlines)
+            expiry = self._expiries.get(lease)
+            if expiry is None:
                 continue
-            if end.at > time:
-                heapq.heappush(self._due, (end.at, lease))
+            if expiry.deadline > time:
+                heapq.heappush(self._deadlines, (expiry.deadline, lease))
                 continue
             if get_lease(trees, lease) is None:
-                del self._ends[lease]
+                del self._expiries[lease]
                 continue
-            heapq.heappush(self._due, (time + AGAIN_SECONDS, lease))
-            if lease not in self._busy:
-                commands.append(self._propose(RevokeLease(lease, self._term, end.order), [lease]))
+            heapq.heappush(self._deadlines, (time + RECHECK_SECONDS, lease))
+            if lease not in self._in_flight:
+                commands.append(self._propose(RevokeLease(lease, self._term, expiry.order), [lease]))
         return commands
 
-    def _visit(self, trees: Trees, time: float, now: float) -> list[tuple[int, int, int]]:
+    def _collect_checkpoints(self, trees: Trees, time: float, now: float) -> list[tuple[int, int, int]]:
         """Examines the next few leases. Repeated calls examine every lease about once a minute.
 
-        The method forgets the deadline of each revoked lease. It returns the leases whose TTL is above LONG_MS, so that
-        the caller can write their remaining TTL to the log. Each item has the lease ID, the sequence number of the
-        lease's grant, and the remaining TTL in milliseconds.
+        The method forgets the deadline of each revoked lease. It returns the leases whose TTL is above
+        CHECKPOINT_ABOVE_MS, so that the caller can write their remaining TTL to the log. Each item has the lease ID,
+        the sequence number of the lease's grant, and the remaining TTL in milliseconds.
         """
-        if not self._round:
-            if now - self._round_at < ROUND_SECONDS:
+        if not self._unvisited:
+            if now - self._checkpointed_at < CHECKPOINT_SECONDS:
                 return []
-            self._round_at, self._round = now, list(self._ends)
-            if len(self._due) > 2 * len(self._ends) + MAX_LEARNED:
-                self._due = [(end.at, lease) for lease, end in self._ends.items()]
-                heapq.heapify(self._due)
+            self._checkpointed_at, self._unvisited = now, list(self._expiries)
+            if len(self._deadlines) > 2 * len(self._expiries) + MAX_LOADED:
+                self._deadlines = [(expiry.deadline, lease) for lease, expiry in self._expiries.items()]
+                heapq.heapify(self._deadlines)
         remaining = []
-        for _ in range(len(self._ends) // 100 + 1):
-            if not self._round:
+        for _ in range(len(self._expiries) // 100 + 1):
+            if not self._unvisited:
                 break
-            lease = self._round.pop()
-            end = self._ends.get(lease)
-            if end is None or lease in self._busy:
+            lease = self._unvisited.pop()
+            expiry = self._expiries.get(lease)
+            if expiry is None or lease in self._in_flight:
                 continue
             if get_lease(trees, lease) is None:
-                del self._ends[lease]
-            elif end.ttl_ms > LONG_MS and end.at > time:
-                remaining.append((lease, end.order, max(1, int((end.at - time) * 1000))))
+                del self._expiries[lease]
+            elif expiry.ttl_ms > CHECKPOINT_ABOVE_MS and expiry.deadline > time:
+                remaining.append((lease, expiry.order, max(1, int((expiry.deadline - time) * 1000))))
         return remaining

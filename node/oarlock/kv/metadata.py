@@ -11,11 +11,11 @@ from oarlock.machine import Trees
 
 KEYS = "keys"
 REVISIONS = "revisions"
-TRAIL = "trail"
+TIME_SAMPLES = "trail"
 KV = "kv"
-TREES = (KEYS, REVISIONS, TRAIL, KV)
+TREES = (KEYS, REVISIONS, TIME_SAMPLES, KV)
 
-_HEAD = b"head"
+_METADATA = b"head"
 _STRUCT = struct.Struct(f">QQqq{DIGEST_BYTES}s")
 
 
@@ -41,13 +41,13 @@ EMPTY = StoreMetadata(0, 0, 0, 0, bytes(DIGEST_BYTES))
 
 
 def read_metadata(trees: Trees) -> StoreMetadata:
-    data = trees.txn.get(_HEAD, None, trees.named[KV])
+    data = trees.txn.get(_METADATA, None, trees.named[KV])
     return EMPTY if data is None else StoreMetadata(*_STRUCT.unpack(data))
 
 
-def write_metadata(trees: Trees, head: StoreMetadata) -> None:
+def write_metadata(trees: Trees, metadata: StoreMetadata) -> None:
     trees.txn.put(
-        _HEAD,
-        _STRUCT.pack(head.revision, head.floor, head.changed_ms, head.sampled_ms, head.digest),
+        _METADATA,
+        _STRUCT.pack(metadata.revision, metadata.floor, metadata.changed_ms, metadata.sampled_ms, metadata.digest),
         db=trees.named[KV],
     )

@@ -45,7 +45,7 @@ MAX_KEYS: Final = 16  # `may_end` searches at most this many keys of a lease for
 
 class SubjectKind(Enum):
     REVOKE = auto()  # The revocation of a lease.
-    REMAIN = auto()  # A checkpoint of a lease with a given order. The value is the remaining TTL.
+    CHECKPOINT = auto()  # A checkpoint of a lease with a given order. The value is the remaining TTL.
     WRITE = auto()  # A write to a key. The value is the key's lease ID after the write, or 0.
     PREFIX = auto()  # The deletion of a prefix, or of a range of keys that all have this prefix.
     LEAVE = auto()  # The removal of the queue entry with a given token.
@@ -72,7 +72,7 @@ class LeaseBacklog:
             if subject[0] is SubjectKind.PREFIX and isinstance(subject[1], bytes):
                 self._prefix_lengths.add(len(subject[1]))
 
-    def applied(self, applied_index: int) -> None:
+    def discard_applied(self, applied_index: int) -> None:
         """Discards the commands up to `applied_index`."""
         while self._added and self._added[0][0] <= applied_index:
             index, subject, value = self._added.popleft()
@@ -84,21 +84,21 @@ class LeaseBacklog:
         if not self._added:
             self._prefix_lengths.clear()
 
-    def remaining_ms(self, lease: int, found: LeaseRecord) -> int:
+    def remaining_ms(self, lease: int, record: LeaseRecord) -> int:
         """Returns the remaining TTL that the lease's checkpoint will hold after all pending commands are applied.
 
         Returns 0 if the lease will have no checkpoint.
         """
-        return next(reversed(self._values.get((SubjectKind.REMAIN, lease, found.order), {})), found.remaining_ms)
+        return next(reversed(self._values.get((SubjectKind.CHECKPOINT, lease, record.order), {})), record.remaining_ms)
 
-    def may_end(self, trees: Trees, lease: int, found: LeaseRecord) -> bool:
+    def may_end(self, trees: Trees, lease: int, record: LeaseRecord) -> bool:
         """Returns True if a pending command may end the lease or change its TTL."""
         if (SubjectKind.REVOKE, lease) in self._values:
             return True
-        if not found.alone:
+        if not record.single_key:
             return False
         keys = keys_of(trees, lease, MAX_KEYS)
-        if any(self._differs((SubjectKind.HOLD, token_of(trees, lease, key)), found.ttl_ms) for key in keys):
+        if any(self._differs((SubjectKind.HOLD, token_of(trees, lease, key)), record.ttl_ms) for key in keys):
             return True
         return all(self.may_remove(trees, lease, key) for key in keys)
 
@@ -135,7 +135,7 @@ def _effects(operation: Operation, term: int, *, conditional: bool) -> Iterator[
             yield (SubjectKind.REVOKE, operation.lease), 0
         case CheckpointLeases() if operation.term == term:
             for lease, order, remaining_ms in operation.remaining:
-                yield (SubjectKind.REMAIN, lease, order), remaining_ms
+                yield (SubjectKind.CHECKPOINT, lease, order), remaining_ms
         case Enter():
             yield (SubjectKind.WRITE, queue_key(operation.name, operation.lease)), operation.lease
         case Hold() if operation.ttl_ms:

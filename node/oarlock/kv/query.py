@@ -85,28 +85,30 @@ def get(trees: Trees, key: bytes, revision: int | None = None, changes: int | No
     If `changes` is set to n, the read sees only the first n changes that were made at `revision`. Raises Compacted or
     FutureRevision.
     """
-    return version_from(trees, key, b"" if revision is None else _place(readable_metadata(trees), revision, changes))
+    return version_from(
+        trees, key, b"" if revision is None else _seek_suffix(readable_metadata(trees), revision, changes)
+    )
 
 
-def version_from(trees: Trees, key: bytes, place: bytes) -> KeyValue | None:
-    """Returns the version of a key that was current at `place`, which is a packed revision with inverted bits.
+def version_from(trees: Trees, key: bytes, position: bytes) -> KeyValue | None:
+    """Returns the version of a key that was current at `position`, which is a packed revision with inverted bits.
 
     Returns None if there is no such version, or if it is a tombstone.
     """
     escaped = escape(key)
     cursor = trees.txn.cursor(trees.named[KEYS])
-    if not cursor.set_range(escaped + place):
+    if not cursor.set_range(escaped + position):
         return None
-    found, meta = cursor.item()
-    if found[:-REVISION_BYTES] != escaped:
+    tree_key, meta = cursor.item()
+    if tree_key[:-REVISION_BYTES] != escaped:
         return None
     flags, create_revision, version, _ = META.unpack_from(meta)
     if flags & TOMBSTONE:
         return None
-    value = value_at(trees, found, key)
+    value = value_at(trees, tree_key, key)
     if flags:
-        return KeyValue(key, value, create_revision, revision_of(found), version, lease_of(meta))
-    return KeyValue(key, value, create_revision, revision_of(found), version)
+        return KeyValue(key, value, create_revision, revision_of(tree_key), version, lease_of(meta))
+    return KeyValue(key, value, create_revision, revision_of(tree_key), version)
 
 
 def list_page(
@@ -147,31 +149,31 @@ def range_page(
     """
     if not 0 < limit <= MAX_PAGE_KEYS:
         raise ValueError(f"the limit must be between 1 and {MAX_PAGE_KEYS:,}, but it is {limit}")
-    head = readable_metadata(trees)
+    metadata = readable_metadata(trees)
     if revision is None:
-        revision = head.revision
-    at_revision = _place(head, revision, changes)
+        revision = metadata.revision
+    at_revision = _seek_suffix(metadata, revision, changes)
     start, end = escaped_bounds(range_start, range_end)
     if after >= range_start:
         start = escape(after) + AFTER_KEY
     items: list[KeyValue] = []
     count = page_bytes = 0
-    passed = b""  # The last key that was fully processed, in escaped form. The next page starts after it.
+    last_processed = b""  # The last key that was fully processed, in escaped form. The next page starts after it.
 
     cursor = trees.txn.cursor(trees.named[KEYS])
     valid = cursor.set_range(start)
     for _ in range(PAGE_STEPS):
         if not valid:
             return Page(tuple(items), count, False, b"", revision)
-        found, meta = cursor.item()
-        if end is not None and found >= end:
+        tree_key, meta = cursor.item()
+        if end is not None and tree_key >= end:
             return Page(tuple(items), count, False, b"", revision)
-        escaped = found[:-REVISION_BYTES]
-        if found[-REVISION_BYTES:] < at_revision:  # This version is newer than the requested revision.
+        escaped = tree_key[:-REVISION_BYTES]
+        if tree_key[-REVISION_BYTES:] < at_revision:  # This version is newer than the requested revision.
             valid = cursor.set_range(escaped + at_revision)
-            found, meta = cursor.item()  # Both are empty if the cursor is not valid.
-            if not found.startswith(escaped):  # The key was created after the requested revision.
-                passed = escaped
+            tree_key, meta = cursor.item()  # Both are empty if the cursor is not valid.
+            if not tree_key.startswith(escaped):  # The key was created after the requested revision.
+                last_processed = escaped
                 continue
         flags, create_revision, version, _ = META.unpack_from(meta)
         if not flags & TOMBSTONE:
@@ -179,23 +181,23 @@ def range_page(
                 count += 1
             else:
                 key = unescape(escaped)
-                value = b"" if keys_only else value_at(trees, found, key)
+                value = b"" if keys_only else value_at(trees, tree_key, key)
                 page_bytes += len(key) + len(value)
                 if count and (count == limit or page_bytes > PAGE_BYTES):
                     break
                 lease = lease_of(meta) if flags else 0
-                items.append(KeyValue(key, value, create_revision, revision_of(found), version, lease))
+                items.append(KeyValue(key, value, create_revision, revision_of(tree_key), version, lease))
                 count += 1
-        passed = escaped
+        last_processed = escaped
         # Most keys have one version, so the next record is usually the next key, and `next` is cheaper than a seek.
         valid = cursor.next()
         if valid and cursor.key().startswith(escaped):
             valid = cursor.set_range(escaped + AFTER_KEY)
-    return Page(tuple(items), count, True, unescape(passed), revision)
+    return Page(tuple(items), count, True, unescape(last_processed), revision)
 
 
-def value_at(trees: Trees, found: bytes, key: bytes) -> bytes:
-    record = trees.txn.get(found[-REVISION_BYTES:].translate(INVERSE), None, trees.named[REVISIONS])
+def value_at(trees: Trees, tree_key: bytes, key: bytes) -> bytes:
+    record = trees.txn.get(tree_key[-REVISION_BYTES:].translate(INVERSE), None, trees.named[REVISIONS])
     assert record is not None, "a version in the keys tree has no record in the revisions tree"
     return record_value(record, key)
 
@@ -205,8 +207,8 @@ def readable_metadata(trees: Trees) -> StoreMetadata:
 
     For `PinnedTrees`, that revision can be lower than the compaction revision.
     """
-    head = read_metadata(trees)
-    return replace(head, floor=oldest_intact_revision(trees)) if isinstance(trees, PinnedTrees) else head
+    metadata = read_metadata(trees)
+    return replace(metadata, floor=oldest_intact_revision(trees)) if isinstance(trees, PinnedTrees) else metadata
 
 
 def check_revision(trees: Trees, revision: int) -> None:
@@ -214,20 +216,20 @@ def check_revision(trees: Trees, revision: int) -> None:
     _check_readable(readable_metadata(trees), revision)
 
 
-def _place(head: StoreMetadata, revision: int, changes: int | None) -> bytes:
+def _seek_suffix(metadata: StoreMetadata, revision: int, changes: int | None) -> bytes:
     """Returns the suffix to append to an escaped key in order to seek to its version at `revision`.
 
     `changes` has the same meaning as in `get`.
     """
     if changes is None:
-        _check_readable(head, revision)
+        _check_readable(metadata, revision)
         return end_of(revision)
-    _check_readable(head, revision - 1)  # The versions that this revision replaced must be readable too.
+    _check_readable(metadata, revision - 1)  # The versions that this revision replaced must be readable too.
     return invert_revision(revision, changes - 1) if changes else end_of(revision - 1)
 
 
-def _check_readable(head: StoreMetadata, revision: int) -> None:
-    if revision > head.revision:
-        raise FutureRevision(revision, head.revision)
-    if revision < head.floor:
-        raise Compacted(revision, head.floor)
+def _check_readable(metadata: StoreMetadata, revision: int) -> None:
+    if revision > metadata.revision:
+        raise FutureRevision(revision, metadata.revision)
+    if revision < metadata.floor:
+        raise Compacted(revision, metadata.floor)

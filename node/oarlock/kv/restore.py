@@ -55,28 +55,30 @@ def verify_content(trees: Trees, prefix: bytes) -> ContentSummary:
     content = sha256()
     newest = b""
     with txn.cursor(named[KEYS]) as cursor:
-        for found, meta in cursor:
+        for tree_key, meta in cursor:
             versions += 1
-            escaped, place = found[:-REVISION_BYTES], inverted(found[-REVISION_BYTES:])
-            flags, create_revision, version, counted = META.unpack_from(meta)
-            is_gone = flags & TOMBSTONE
-            key, record = unescape(escaped), txn.get(place, db=revisions)
-            if record is None or record_key(record) != (is_gone, key):
+            escaped, position = tree_key[:-REVISION_BYTES], inverted(tree_key[-REVISION_BYTES:])
+            flags, create_revision, version, stored_digest = META.unpack_from(meta)
+            is_deleted = flags & TOMBSTONE
+            key, record = unescape(escaped), txn.get(position, db=revisions)
+            if record is None or record_key(record) != (is_deleted, key):
                 raise StateDamaged(f"a version of the key {key!r} is missing")
-            if not is_gone:
+            if not is_deleted:
                 value, lease = record_value(record, key), lease_of(meta) if flags else 0
-                revision, sub = unpack_revision(place)
-                if version_digest(revision, create_revision, version, key, value, sub, lease) != counted:
+                revision, sub = unpack_revision(position)
+                if version_digest(revision, create_revision, version, key, value, sub, lease) != stored_digest:
                     raise StateDamaged(f"the key {key!r} does not match its digest")
             if escaped == newest:
                 continue
             newest = escaped
-            if is_gone:
+            if is_deleted:
                 continue
-            digest += int.from_bytes(counted, "big")
+            digest += int.from_bytes(stored_digest, "big")
             if lease:
                 leased += 1
-                if lease_keys is None or not txn.get(pack(lease) + escaped, b"", db=lease_keys).startswith(counted):
+                if lease_keys is None or not txn.get(pack(lease) + escaped, b"", db=lease_keys).startswith(
+                    stored_digest
+                ):
                     raise StateDamaged(f"the key {key!r} has a lease, but that lease does not list the key")
             if key.startswith(prefix):
                 keys += 1
@@ -95,14 +97,14 @@ def _stored_digest(trees: Trees) -> int:
 def _check_leases(trees: Trees, leased: int) -> None:
     """Verifies the lease trees. `leased` is the number of keys that are attached to a lease."""
     txn, named = trees
-    head = read_lease_metadata(trees)
-    counted = (0, bytes(DIGEST_BYTES)) if head is None else (head.leases, head.digest)
+    metadata = read_lease_metadata(trees)
+    expected = (0, bytes(DIGEST_BYTES)) if metadata is None else (metadata.leases, metadata.digest)
     with txn.cursor(named[LEASE_KEYS]) as cursor:
         queued = sum(len(record) > DIGEST_BYTES for _, record in cursor)
-    found = {name: txn.stat(named[name])["entries"] for name in (LEASES, LEASE_ORDER, LEASE_KEYS, QUEUES)}
-    if (found[LEASES], scan_lease_digest(trees)) != counted:
+    counts = {name: txn.stat(named[name])["entries"] for name in (LEASES, LEASE_ORDER, LEASE_KEYS, QUEUES)}
+    if (counts[LEASES], scan_lease_digest(trees)) != expected:
         raise StateDamaged("the leases do not match their digest")
-    if found != {LEASES: counted[0], LEASE_ORDER: counted[0], LEASE_KEYS: leased, QUEUES: queued}:
+    if counts != {LEASES: expected[0], LEASE_ORDER: expected[0], LEASE_KEYS: leased, QUEUES: queued}:
         raise StateDamaged("leases or lock queue entries are missing")
 
 
@@ -115,17 +117,17 @@ def prepare_restore(trees: Trees, later: Callable[[int], int], prefix: bytes) ->
     """
     leases = LeaseTable(trees)
     if prefix:
-        _keep_only(trees, leases, prefix)
-    for lease, found in list_leases(trees, 0, MAX_LEASES):
-        leases.remain(lease, found.order, 0)
+        _keep_only_prefix(trees, leases, prefix)
+    for lease, record in list_leases(trees, 0, MAX_LEASES):
+        leases.checkpoint(lease, record.order, 0)
     leases.finish()
-    head = read_metadata(trees)
-    revision = later(head.revision)
-    if revision != head.revision:
-        write_metadata(trees, replace(head, revision=revision, floor=revision))
+    metadata = read_metadata(trees)
+    revision = later(metadata.revision)
+    if revision != metadata.revision:
+        write_metadata(trees, replace(metadata, revision=revision, floor=revision))
 
 
-def _keep_only(trees: Trees, leases: LeaseTable, prefix: bytes) -> None:
+def _keep_only_prefix(trees: Trees, leases: LeaseTable, prefix: bytes) -> None:
     """Deletes all keys outside `prefix`, including their history. Then deletes every lease that has no keys."""
     txn, named = trees
     digest = _stored_digest(trees)
@@ -134,21 +136,21 @@ def _keep_only(trees: Trees, leases: LeaseTable, prefix: bytes) -> None:
     with txn.cursor(named[KEYS]) as cursor:
         valid = cursor.first()
         while valid:
-            found, meta = cursor.item()
-            escaped = found[:-REVISION_BYTES]
-            if start <= found and unescape(escaped).startswith(prefix):
+            tree_key, meta = cursor.item()
+            escaped = tree_key[:-REVISION_BYTES]
+            if start <= tree_key and unescape(escaped).startswith(prefix):
                 valid = end_key is not None and cursor.set_range(escape(end_key))
                 continue
-            flags, _, _, counted = META.unpack_from(meta)
+            flags, _, _, stored_digest = META.unpack_from(meta)
             if escaped != newest and not flags & TOMBSTONE:
-                digest -= int.from_bytes(counted, "big")
+                digest -= int.from_bytes(stored_digest, "big")
                 if flags:
                     leases.detach(lease_of(meta), escaped)
             newest = escaped
-            txn.delete(inverted(found[-REVISION_BYTES:]), db=named[REVISIONS])
+            txn.delete(inverted(tree_key[-REVISION_BYTES:]), db=named[REVISIONS])
             valid = cursor.delete() and bool(cursor.key())
     for lease, _ in list_leases(trees, 0, MAX_LEASES):
         if not keys_of(trees, lease, 1):
-            leases.end(lease)
+            leases.delete(lease)
     stored = (digest % DIGEST_MODULUS).to_bytes(DIGEST_BYTES, "big")
     write_metadata(trees, replace(read_metadata(trees), digest=stored))

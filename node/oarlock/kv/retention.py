@@ -14,7 +14,7 @@ The samples are part of the replicated state, and there are at most RETAIN_MS / 
 from __future__ import annotations
 
 from oarlock.kv.history_size import HistoryMeter
-from oarlock.kv.metadata import TRAIL, StoreMetadata
+from oarlock.kv.metadata import TIME_SAMPLES, StoreMetadata
 from oarlock.machine import Trees
 
 RETAIN_MS = 300_000
@@ -24,7 +24,7 @@ MIN_EXTENDED_BYTES = 16 << 20
 
 
 def add_sample(trees: Trees, time_ms: int, revision: int) -> None:
-    tree = trees.named[TRAIL]
+    tree = trees.named[TIME_SAMPLES]
     trees.txn.put(_pack(time_ms), _pack(revision), db=tree)
     with trees.txn.cursor(tree) as cursor:
         # A sample is obsolete once the next sample is at least RETAIN_MS old, because `_expired_revision` uses the
@@ -35,7 +35,7 @@ def add_sample(trees: Trees, time_ms: int, revision: int) -> None:
 
 
 def due_floor(
-    trees: Trees, head: StoreMetadata, time_ms: int, keep_revisions: int | None, meter: HistoryMeter
+    trees: Trees, metadata: StoreMetadata, time_ms: int, keep_revisions: int | None, meter: HistoryMeter
 ) -> int | None:
     """Returns the revision to compact to at cluster time `time_ms`, or None if no compaction is due.
 
@@ -43,15 +43,15 @@ def due_floor(
     """
     if keep_revisions is None:
         return None
-    expired = _expired_revision(trees, head, time_ms)
+    expired = _expired_revision(trees, metadata, time_ms)
     # Rounding down lets one compaction cover many writes. Otherwise, the leader would propose one every second.
     step = max(1, keep_revisions // 100)
-    floor = max(head.floor, (head.revision - keep_revisions) // step * step)
+    floor = max(metadata.floor, (metadata.revision - keep_revisions) // step * step)
     if floor < expired:
         meter.measure(trees, floor, expired)
         floor = max(floor, meter.floor_within(extended_history_limit(keep_revisions)))
     floor = min(floor, expired)
-    return floor if floor > head.floor else None
+    return floor if floor > metadata.floor else None
 
 
 def extended_history_limit(keep_revisions: int) -> int:
@@ -59,16 +59,16 @@ def extended_history_limit(keep_revisions: int) -> int:
     return max(MIN_EXTENDED_BYTES, keep_revisions * BYTES_PER_KEPT_REVISION)
 
 
-def _expired_revision(trees: Trees, head: StoreMetadata, time_ms: int) -> int:
+def _expired_revision(trees: Trees, metadata: StoreMetadata, time_ms: int) -> int:
     """Returns the revision that the store had five minutes (RETAIN_MS) before `time_ms`.
 
     Revisions are only sampled, so the result can be too low, but it is never too high.
     """
     oldest_ms = time_ms - RETAIN_MS
-    if head.changed_ms <= oldest_ms:
-        return head.revision
+    if metadata.changed_ms <= oldest_ms:
+        return metadata.revision
     expired = 0
-    with trees.txn.cursor(trees.named[TRAIL]) as cursor:
+    with trees.txn.cursor(trees.named[TIME_SAMPLES]) as cursor:
         for sample_ms, revision in cursor:
             if _unpack(sample_ms) > oldest_ms:
                 break

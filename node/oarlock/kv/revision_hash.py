@@ -29,9 +29,9 @@ class RevisionHasher:
     def step(self, trees: Trees) -> bool:
         """Hashes up to PAGE_STEPS more keys, and returns True when done. Raises Compacted or FutureRevision."""
         check_revision(trees, self.revision)
-        head = read_metadata(trees)
-        if head.revision == self.revision:
-            self.value = int.from_bytes(head.digest, "big") % _HASH_MODULUS
+        metadata = read_metadata(trees)
+        if metadata.revision == self.revision:
+            self.value = int.from_bytes(metadata.digest, "big") % _HASH_MODULUS
             return True
         at_revision = end_of(self.revision)
         with trees.txn.cursor(trees.named[KEYS]) as cursor:

@@ -29,10 +29,10 @@ STATE, RECORDS, EXPIRY = "_state", "_records", "_expiry"
 _FORMAT = b"format"
 _MACHINE = b"machine"
 _POSITION = b"position"
-_PLACED = b"placed"
-_KEPT = b"kept"
+_CONFIGURATION = b"placed"
+_RESULT_BYTES = b"kept"
 _ORIGIN = b"origin"
-_WRITTEN = b"written"
+_LAST_WRITE = b"written"
 _OLD_CALLS_END = b"old calls end"
 
 
@@ -68,7 +68,7 @@ class ClassOrigin(NamedTuple):
     state_hash: str = ""
 
 
-UNPLACED = PlacedConfiguration(0, 0, Configuration())
+EMPTY_CONFIGURATION = PlacedConfiguration(0, 0, Configuration())
 """The cluster configuration that an empty state starts with. It has no members."""
 
 _encoder = msgspec.msgpack.Encoder()
@@ -82,7 +82,7 @@ def create(txn: lmdb.Transaction[bytes], tree: Tree, machine: str) -> None:
     txn.put(_FORMAT, str(FORMAT).encode(), db=tree)
     txn.put(_MACHINE, machine.encode(), db=tree)
     write_position(txn, tree, StatePosition())
-    write_placed(txn, tree, UNPLACED)
+    write_configuration(txn, tree, EMPTY_CONFIGURATION)
 
 
 def machine_of(txn: lmdb.Transaction[bytes], tree: Tree) -> str:
@@ -95,13 +95,15 @@ def check(txn: lmdb.Transaction[bytes], tree: Tree, machine: str) -> bool:
 
     Raises WrongState or a subclass if they do not match.
     """
-    found = txn.get(_FORMAT, db=tree)
-    if found is None:
+    stored_format = txn.get(_FORMAT, db=tree)
+    if stored_format is None:
         return False
-    if found != str(FORMAT).encode():
-        newer = found.isdigit() and int(found) > FORMAT
-        kind = NewerState if newer else WrongState
-        raise kind(f"the state has format {found.decode(errors='replace')}, but this program supports format {FORMAT}")
+    if stored_format != str(FORMAT).encode():
+        newer = stored_format.isdigit() and int(stored_format) > FORMAT
+        error_type = NewerState if newer else WrongState
+        raise error_type(
+            f"the state has format {stored_format.decode(errors='replace')}, but this program supports format {FORMAT}"
+        )
     name = machine_of(txn, tree)
     if name != machine:
         raise OtherMachine(
@@ -122,28 +124,28 @@ def write_position(txn: lmdb.Transaction[bytes], tree: Tree, position: StatePosi
     txn.put(_POSITION, _encoder.encode(position), db=tree)
 
 
-def read_kept(txn: lmdb.Transaction[bytes], tree: Tree) -> int:
+def read_result_bytes(txn: lmdb.Transaction[bytes], tree: Tree) -> int:
     """Returns the total size of the results in idempotency records.
 
     The size is tracked only if the state machine keeps results larger than `idempotency.MAX_BODY_BYTES`.
     """
-    return int.from_bytes(txn.get(_KEPT, b"", db=tree), "big")
+    return int.from_bytes(txn.get(_RESULT_BYTES, b"", db=tree), "big")
 
 
-def write_kept(txn: lmdb.Transaction[bytes], tree: Tree, kept_bytes: int) -> None:
-    txn.put(_KEPT, kept_bytes.to_bytes(8, "big"), db=tree)
+def write_result_bytes(txn: lmdb.Transaction[bytes], tree: Tree, kept_bytes: int) -> None:
+    txn.put(_RESULT_BYTES, kept_bytes.to_bytes(8, "big"), db=tree)
 
 
-def read_written(txn: lmdb.Transaction[bytes], tree: Tree) -> int:
+def read_last_write_ms(txn: lmdb.Transaction[bytes], tree: Tree) -> int:
     """Returns the wall time that the leader recorded for the last command, in Unix milliseconds, or 0 if it is unknown.
 
     The time is meant for tools that read the state file offline, and is not part of the state hash.
     """
-    return int.from_bytes(txn.get(_WRITTEN, b"", db=tree), "big")
+    return int.from_bytes(txn.get(_LAST_WRITE, b"", db=tree), "big")
 
 
-def write_written(txn: lmdb.Transaction[bytes], tree: Tree, wall_ms: int) -> None:
-    txn.put(_WRITTEN, wall_ms.to_bytes(8, "big"), db=tree)
+def write_last_write_ms(txn: lmdb.Transaction[bytes], tree: Tree, wall_ms: int) -> None:
+    txn.put(_LAST_WRITE, wall_ms.to_bytes(8, "big"), db=tree)
 
 
 def read_old_calls_end(txn: lmdb.Transaction[bytes], tree: Tree) -> int:
@@ -171,18 +173,18 @@ def write_origin(txn: lmdb.Transaction[bytes], tree: Tree, origin: ClassOrigin) 
     txn.put(_ORIGIN, _encoder.encode(origin), db=tree)
 
 
-def read_placed(txn: lmdb.Transaction[bytes], tree: Tree) -> PlacedConfiguration:
-    data = txn.get(_PLACED, db=tree)
+def read_configuration(txn: lmdb.Transaction[bytes], tree: Tree) -> PlacedConfiguration:
+    data = txn.get(_CONFIGURATION, db=tree)
     if data is None:
         raise WrongState("the state file does not contain a cluster configuration")
     return _placed_decoder.decode(data)
 
 
-def write_placed(txn: lmdb.Transaction[bytes], tree: Tree, placed: PlacedConfiguration) -> None:
-    txn.put(_PLACED, _encoder.encode(placed), db=tree)
+def write_configuration(txn: lmdb.Transaction[bytes], tree: Tree, placed: PlacedConfiguration) -> None:
+    txn.put(_CONFIGURATION, _encoder.encode(placed), db=tree)
 
 
-def placed_digest(placed: PlacedConfiguration) -> bytes:
+def configuration_digest(placed: PlacedConfiguration) -> bytes:
     """Returns the configuration's contribution to the state hash.
 
     The configuration is hashed separately because it rarely changes and can be large. It may contain thousands of
@@ -191,15 +193,15 @@ def placed_digest(placed: PlacedConfiguration) -> bytes:
     return blake2b(_encoder.encode(placed), digest_size=16).digest()
 
 
-def state_hash(position: StatePosition, placed_digest: bytes, head: StateSummary, access: bytes = b"") -> str:
+def state_hash(position: StatePosition, configuration_digest: bytes, summary: StateSummary, access: bytes = b"") -> str:
     """Returns a digest of all replicated state, as 32 hexadecimal digits.
 
     The digest is equal on all members at the same applied index (safety rule 26, state hash comparison). The digests of
     the state machine and of the idempotency records are maintained incrementally, so only a short summary is hashed.
-    `access` is the authentication state's contribution to the hash (see `AuthState.hashed`).
+    `access` is the authentication state's contribution to the hash (see `AuthState.hash_input`).
 
     Members that run different versions of Oarlock compare this hash, so all versions must compute it in the same way.
     Adding a field to one of the hashed structs changes the hash, even if the field has its default value.
     """
-    summary = _encoder.encode((position, placed_digest, head.revision, head.digest)) + access
-    return blake2b(summary, digest_size=16).hexdigest()
+    encoded = _encoder.encode((position, configuration_digest, summary.revision, summary.digest)) + access
+    return blake2b(encoded, digest_size=16).hexdigest()

@@ -22,7 +22,7 @@ from oarlock.cluster_versions import AUTH_SINCE, WRITE_TIME_SINCE
 from oarlock.machine import applied_metadata
 from oarlock.machine.auth import AuthSession, AuthState
 from oarlock.machine.command import Command, Result, Status, decode_batch
-from oarlock.machine.errors import CannotApply, UnknownEntry, wanting_room
+from oarlock.machine.errors import CannotApply, UnknownEntry, convert_space_errors
 from oarlock.machine.idempotency import MAX_BODY_BYTES, SWEEP_AFTER_COMMAND, SWEEP_AFTER_ENTRY, IdempotencyTable
 from oarlock.machine.interface import ApplyContext, StateMachine, StateSummary, Tree, Trees
 from oarlock.raft.types import Configuration, Entry, EntryKind, PlacedConfiguration
@@ -64,7 +64,7 @@ class ApplyJob:
     UnknownEntry. It also stops before an entry that activates a new version of a custom state machine, because the
     member must record the state hash at exactly that point (see `ClassOrigin`).
 
-    The callback `over` is called once, with the committed state, or with None if the job was aborted.
+    The callback `on_end` is called once, with the committed state, or with None if the job was aborted.
     """
 
     def __init__(
@@ -75,7 +75,7 @@ class ApplyJob:
         named: Mapping[str, Tree],
         before: AppliedState,
         entries: Sequence[Entry],
-        over: Callable[[AppliedState | None], None],
+        on_end: Callable[[AppliedState | None], None],
     ) -> None:
         position = before.position
         for expected, entry in enumerate(entries, position.index + 1):
@@ -88,10 +88,10 @@ class ApplyJob:
         self._own = own
         self._before = before
         self._entries = entries
-        self._over = over
+        self._on_end = on_end
         self._trees = Trees(txn, named)
         self._session = machine.begin(self._trees)
-        self._keeps_much = machine.kept_result_bytes > MAX_BODY_BYTES
+        self._keeps_large_results = machine.kept_result_bytes > MAX_BODY_BYTES
         self._records = IdempotencyTable(
             txn=txn,
             records=own.records,
@@ -99,7 +99,7 @@ class ApplyJob:
             count=position.records,
             digest=position.records_digest,
             body_bytes=machine.kept_result_bytes,
-            kept_bytes=applied_metadata.read_kept(txn, own.state) if self._keeps_much else 0,
+            kept_bytes=applied_metadata.read_result_bytes(txn, own.state) if self._keeps_large_results else 0,
         )
         self._access = AuthSession(txn, own.state, before.access)
         self._position = position
@@ -107,8 +107,8 @@ class ApplyJob:
         self._activation_index = 0  # the index of this job's entry that activates execution on the leader
         self._placed = before.placed
         self._results: list[list[Result]] = []
-        self._unknown: UnknownEntry | None = None
-        self._work = self._steps()
+        self._unknown_entry: UnknownEntry | None = None
+        self._work = self._apply_entries()
         self._state = "running"
 
     def run(self, budget_seconds: float, clock: Callable[[], float]) -> bool:
@@ -121,12 +121,12 @@ class ApplyJob:
             raise RuntimeError(f"cannot run an apply job that is {self._state}")
         deadline = clock() + budget_seconds
         try:
-            with wanting_room:
+            with convert_space_errors:
                 for _ in self._work:
                     if clock() >= deadline:
                         return False
-            if self._unknown is not None and not self._results:
-                raise self._unknown
+            if self._unknown_entry is not None and not self._results:
+                raise self._unknown_entry
         except BaseException:
             self.abort()
             raise
@@ -144,15 +144,15 @@ class ApplyJob:
         if self._state != "done":
             raise RuntimeError(f"cannot commit an apply job that is {self._state}")
         try:
-            with wanting_room:
+            with convert_space_errors:
                 self._session.finish()
                 applied_metadata.write_position(self._txn, self._own.state, self._position)
                 if self._written_ms > 0 and self._position.cluster_version >= WRITE_TIME_SINCE:
-                    applied_metadata.write_written(self._txn, self._own.state, self._written_ms)
-                if self._keeps_much:
-                    applied_metadata.write_kept(self._txn, self._own.state, self._records.kept_bytes)
+                    applied_metadata.write_last_write_ms(self._txn, self._own.state, self._written_ms)
+                if self._keeps_large_results:
+                    applied_metadata.write_result_bytes(self._txn, self._own.state, self._records.kept_bytes)
                 if self._placed is not self._before.placed:
-                    applied_metadata.write_placed(self._txn, self._own.state, self._placed)
+                    applied_metadata.write_configuration(self._txn, self._own.state, self._placed)
                 head, origin = self._machine.head(self._trees), self._before.origin
                 if head.class_version != self._before.head.class_version:
                     before = applied_metadata.state_hash(self._before.position, b"", self._before.head)
@@ -167,7 +167,7 @@ class ApplyJob:
             self.abort()
             raise
         self._state = "committed"
-        self._over(AppliedState(self._position, self._placed, head, origin, self._access.now, old_calls_end))
+        self._on_end(AppliedState(self._position, self._placed, head, origin, self._access.state, old_calls_end))
         return self._results
 
     def abort(self) -> None:
@@ -176,9 +176,9 @@ class ApplyJob:
             self._state = "aborted"
             self._work.close()
             self._txn.abort()
-            self._over(None)
+            self._on_end(None)
 
-    def _steps(self) -> Generator[None, None, None]:
+    def _apply_entries(self) -> Generator[None, None, None]:
         """Yields after each command, after each entry, and within long commands. `run` can pause only at a yield."""
         for entry in self._entries:
             version, placed = self._position.cluster_version, self._placed
@@ -187,39 +187,39 @@ class ApplyJob:
             try:
                 if entry.kind == EntryKind.COMMANDS:
                     batch = decode_batch(entry.data)
-                    whole = ApplyContext(entry.index, entry.term, time_ms, batch.wall_ms, version)
+                    unrestricted = ApplyContext(entry.index, entry.term, time_ms, batch.wall_ms, version)
                     self._written_ms = batch.wall_ms
-                    limited: dict[int, ApplyContext | None] = {}  # by token number
+                    token_contexts: dict[int, ApplyContext | None] = {}  # by token number
                     for command in batch.commands:
-                        context, known = whole, None
-                        if self._access.now.on:
-                            if command.by not in limited:
-                                limited[command.by] = self._limited(command.by, whole)
-                            found = limited[command.by]
-                            if found is None:
+                        context, result = unrestricted, None
+                        if self._access.state.on:
+                            if command.by not in token_contexts:
+                                token_contexts[command.by] = self._context_for_token(command.by, unrestricted)
+                            token_context = token_contexts[command.by]
+                            if token_context is None:
                                 # An invalid token is rejected even if an idempotency record exists for the command.
-                                known = self._refused(command.by)
+                                result = self._reject_token(command.by)
                             else:
-                                context = found
-                        if known is None and command.key:
-                            known = self._remembered(command, context)
-                        if known is None:
+                                context = token_context
+                        if result is None and command.key:
+                            result = self._stored_result(command, context)
+                        if result is None:
                             if not command.of_access:
-                                done = self._session.apply(command.payload, context)
+                                outcome = self._session.apply(command.payload, context)
                             else:
-                                limited.clear()
-                                done = self._change_access(command, whole)
-                            known = done if isinstance(done, Result) else (yield from done)
+                                token_contexts.clear()
+                                outcome = self._change_access(command, unrestricted)
+                            result = outcome if isinstance(outcome, Result) else (yield from outcome)
                             if command.key:
-                                self._remember(command, known, context)
-                        results.append(known)
+                                self._store_result(command, result, context)
+                        results.append(result)
                         yield
                 elif entry.kind == EntryKind.CONFIGURATION:
                     placed = PlacedConfiguration(entry.index, entry.term, _configuration_decoder.decode(entry.data))
                 elif entry.kind == EntryKind.VERSION:
                     version = _version_decoder.decode(entry.data)
                     if version > self._machine.version:
-                        self._unknown = UnknownEntry(entry, f"it raises the cluster version to {version}")
+                        self._unknown_entry = UnknownEntry(entry, f"it raises the cluster version to {version}")
                         return
                     if self._position.cluster_version < self._machine.executes_since <= version:
                         self._activation_index = entry.index
@@ -229,13 +229,13 @@ class ApplyJob:
                     context = ApplyContext(entry.index, entry.term, time_ms, 0, version)
                     yield from self._session.upgrade(entry.data, context)
                 elif entry.kind != EntryKind.NOOP:
-                    self._unknown = UnknownEntry(entry, f"it has the unknown kind {entry.kind}")
+                    self._unknown_entry = UnknownEntry(entry, f"it has the unknown kind {entry.kind}")
                     return
             except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
-                self._unknown = UnknownEntry(entry, f"its data cannot be decoded ({error})")
+                self._unknown_entry = UnknownEntry(entry, f"its data cannot be decoded ({error})")
                 return
             except CannotApply as error:
-                self._unknown = UnknownEntry(entry, str(error))
+                self._unknown_entry = UnknownEntry(entry, str(error))
                 return
             records = self._records
             records.sweep(time_ms, SWEEP_AFTER_ENTRY)
@@ -246,32 +246,32 @@ class ApplyJob:
             )
             yield
 
-    def _limited(self, by: int, whole: ApplyContext) -> ApplyContext | None:
-        """Returns a copy of the context `whole` that has only the permissions of the token with the number `by`.
+    def _context_for_token(self, by: int, unrestricted: ApplyContext) -> ApplyContext | None:
+        """Returns a copy of the context `unrestricted` that has only the permissions of the token with the number `by`.
 
         Returns None if that token is not valid.
         """
-        access = self._access.now
-        if access.rejects(by, whole.wall_ms):
+        access = self._access.state
+        if access.rejects(by, unrestricted.wall_ms):
             return None
-        return msgspec.structs.replace(whole, rights=access.permissions_of(by))
+        return msgspec.structs.replace(unrestricted, permissions=access.permissions_of(by))
 
-    def _refused(self, by: int) -> Result:
-        return Result(int(self._access.now.rejection(by)), 0)
+    def _reject_token(self, by: int) -> Result:
+        return Result(int(self._access.state.rejection(by)), 0)
 
     def _change_access(self, command: Command, context: ApplyContext) -> Result:
         if context.cluster_version < AUTH_SINCE:
             return Result(Status.INVALID, 0)
         return self._access.apply(command, context.index, context.wall_ms)
 
-    def _remembered(self, command: Command, context: ApplyContext) -> Result | None:
+    def _stored_result(self, command: Command, context: ApplyContext) -> Result | None:
         """Returns None if the command's idempotency key is new. Otherwise returns the stored result or a rejection.
 
         See safety rule 30 (idempotency records).
         """
-        return self._records.answer(command, context.time_ms, context.wall_ms)
+        return self._records.lookup(command, context.time_ms, context.wall_ms)
 
-    def _remember(self, command: Command, result: Result, context: ApplyContext) -> None:
+    def _store_result(self, command: Command, result: Result, context: ApplyContext) -> None:
         if result.status not in TRANSIENT:
-            self._records.keep(command, result, context.time_ms)
+            self._records.store(command, result, context.time_ms)
             self._records.sweep(context.time_ms, SWEEP_AFTER_COMMAND)

@@ -38,7 +38,7 @@ NO_SECRET: Final = b""
 
 A client uses such a token by presenting a TLS certificate whose common name is the token's name.
 """
-_HEAD: Final = b"access"
+_METADATA: Final = b"access"
 _TOKENS: Final = b"token/"
 _MODULUS: Final = 1 << 128
 
@@ -85,8 +85,8 @@ class SwitchAuth(Struct, frozen=True, array_like=True, tag=3):
 AuthChange: TypeAlias = IssueToken | RevokeToken | SwitchAuth
 
 _encoder = msgspec.msgpack.Encoder()
-_changes: msgspec.msgpack.Decoder[AuthChange] = msgspec.msgpack.Decoder(AuthChange)
-_tokens = msgspec.msgpack.Decoder(Token)
+_change_decoder: msgspec.msgpack.Decoder[AuthChange] = msgspec.msgpack.Decoder(AuthChange)
+_token_decoder = msgspec.msgpack.Decoder(Token)
 
 
 def encode_change(change: AuthChange) -> bytes:
@@ -115,21 +115,21 @@ class AuthState:
     def find(self, secret: bytes, wall_ms: int) -> Token | None:
         """Returns the token for a secret of the form `NAME.SECRET`, or None if it is unknown or has expired."""
         token = self.tokens.get(secret.rpartition(b".")[0].decode("ascii", "replace"))
-        if token is None or not hmac.compare_digest(digest_of(secret), token.digest) or _is_over(token, wall_ms):
+        if token is None or not hmac.compare_digest(digest_of(secret), token.digest) or _is_expired(token, wall_ms):
             return None
         return token
 
     def find_certified(self, common_name: str, wall_ms: int) -> Token | None:
         """Returns the certificate token with this name, or None if there is none or it has expired."""
         token = self.tokens.get(common_name)
-        return token if token is not None and token.digest == NO_SECRET and not _is_over(token, wall_ms) else None
+        return token if token is not None and token.digest == NO_SECRET and not _is_expired(token, wall_ms) else None
 
     def rejects(self, by: int, wall_ms: int) -> bool:
         """Returns True if authentication is enabled and `by` is neither MEMBER nor the number of a valid token."""
         if not self.on or by == MEMBER:
             return False
         token = self.numbers.get(by)
-        return token is None or _is_over(token, wall_ms)
+        return token is None or _is_expired(token, wall_ms)
 
     def rejection(self, by: int) -> Status:
         """Returns the status for a command whose sender `by` is not authorized. Call it only if `rejects` is True.
@@ -144,65 +144,65 @@ class AuthState:
         """Returns the permissions of token number `by`, or None if the caller is unrestricted."""
         return self.numbers[by].rights if self.on and by != MEMBER else None
 
-    def signed(self, by: int, payload: bytes, key: str = "", fingerprint: bytes = b"") -> Command:
+    def build_command(self, by: int, payload: bytes, key: str = "", fingerprint: bytes = b"") -> Command:
         """Wraps a payload in a `Command` for the log. The token number `by` is recorded only if authentication is
         enabled."""
         return Command(payload, key, fingerprint, by) if self.on else Command(payload, key, fingerprint)
 
     @property
-    def hashed(self) -> bytes:
+    def hash_input(self) -> bytes:
         """The bytes that the authentication state adds to the state hash. They are empty until the first change."""
         if not self.switched_at and not self.last:
             return b""
         return _encoder.encode((self.on, self.switched_at, self.last, self.digest.to_bytes(16, "big")))
 
 
-def _is_over(token: Token, wall_ms: int) -> bool:
+def _is_expired(token: Token, wall_ms: int) -> bool:
     return 0 < token.expires_ms <= wall_ms
 
 
 def read_auth_state(txn: lmdb.Transaction[bytes], tree: Tree) -> AuthState:
-    head = txn.get(_HEAD, db=tree)
-    if head is None:
+    metadata = txn.get(_METADATA, db=tree)
+    if metadata is None:
         return AuthState()
-    on, switched_at, last = msgspec.msgpack.decode(head, type=tuple[bool, int, int])
-    found: list[Token] = []
+    on, switched_at, last = msgspec.msgpack.decode(metadata, type=tuple[bool, int, int])
+    tokens: list[Token] = []
     digest = 0
     with txn.cursor(tree) as cursor:
         valid = cursor.set_range(_TOKENS)
         while valid and cursor.key().startswith(_TOKENS):
-            found.append(_tokens.decode(cursor.value()))
+            tokens.append(_token_decoder.decode(cursor.value()))
             digest = (digest + _digest(cursor.value())) % _MODULUS
             valid = cursor.next()
-    by_name, by_number = {token.name: token for token in found}, {token.number: token for token in found}
-    former = frozenset(number for token in found for number in token.former)
+    by_name, by_number = {token.name: token for token in tokens}, {token.number: token for token in tokens}
+    former = frozenset(number for token in tokens for number in token.former)
     return AuthState(on, switched_at, last, digest, by_name, by_number, former)
 
 
 class AuthSession:
     """Applies changes to the authentication state within one write transaction."""
 
-    __slots__ = ("_tree", "_txn", "now")
+    __slots__ = ("_tree", "_txn", "state")
 
     def __init__(self, txn: lmdb.Transaction[bytes], tree: Tree, before: AuthState) -> None:
-        self._txn, self._tree, self.now = txn, tree, before
+        self._txn, self._tree, self.state = txn, tree, before
 
     def apply(self, command: Command, index: int, wall_ms: int) -> Result:
         """Applies an `AuthChange`. An invalid payload returns INVALID instead of raising an exception."""
         try:
-            change = _changes.decode(command.payload)
+            change = _change_decoder.decode(command.payload)
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
             return Result(Status.INVALID, 0)
-        now = self.now
+        state = self.state
         issue = change if isinstance(change, IssueToken) else change.issue if isinstance(change, SwitchAuth) else None
         if issue is not None and not (0 < len(issue.name.encode()) <= MAX_NAME_BYTES and issue.ttl_ms >= 0):
             return Result(Status.INVALID, 0)
-        if command.by != MEMBER and not (now.on and now.numbers[command.by].rights.admin):
+        if command.by != MEMBER and not (state.on and state.numbers[command.by].rights.admin):
             return Result(Status.FORBIDDEN, 0)
         if isinstance(change, IssueToken):
             return self._issue(change, wall_ms)
         if isinstance(change, RevokeToken):
-            if change.name not in now.tokens:
+            if change.name not in state.tokens:
                 return Result(Status.NOT_FOUND, 0)
             self._revoke(change.name)
             return Result(Status.OK, 0)
@@ -210,51 +210,51 @@ class AuthSession:
             issued = self._issue(msgspec.structs.replace(change.issue, replace=True), wall_ms)
             if issued.status not in (Status.CREATED, Status.OK):
                 return issued
-        if change.on != self.now.on:
-            self.now = replace(self.now, on=change.on, switched_at=index)
-            self._write_head()
+        if change.on != self.state.on:
+            self.state = replace(self.state, on=change.on, switched_at=index)
+            self._write_metadata()
         return Result(Status.OK, 0)
 
     def _issue(self, issue: IssueToken, wall_ms: int) -> Result:
-        for token in [token for token in self.now.tokens.values() if _is_over(token, wall_ms)]:
+        for token in [token for token in self.state.tokens.values() if _is_expired(token, wall_ms)]:
             self._revoke(token.name)
-        known, former = self.now.tokens.get(issue.name), tuple[int, ...]()
-        if known is not None:
-            same = known.digest == issue.digest and known.rights == issue.rights
-            if same and not (issue.replace and (issue.ttl_ms or known.expires_ms)):
-                return _numbered(Status.OK, known.number)
+        existing, former = self.state.tokens.get(issue.name), tuple[int, ...]()
+        if existing is not None:
+            is_identical = existing.digest == issue.digest and existing.rights == issue.rights
+            if is_identical and not (issue.replace and (issue.ttl_ms or existing.expires_ms)):
+                return _token_result(Status.OK, existing.number)
             if not issue.replace:
-                return _numbered(Status.TOKEN_EXISTS, known.number)
-            if known.digest == issue.digest:
-                former = (*known.former, known.number)[-MAX_FORMER:]
+                return _token_result(Status.TOKEN_EXISTS, existing.number)
+            if existing.digest == issue.digest:
+                former = (*existing.former, existing.number)[-MAX_FORMER:]
             self._revoke(issue.name)
-        if len(self.now.tokens) >= MAX_TOKENS:
+        if len(self.state.tokens) >= MAX_TOKENS:
             return Result(Status.TOO_MANY_TOKENS, 0)
-        number = self.now.last + 1
+        number = self.state.last + 1
         expires_ms = wall_ms + issue.ttl_ms if issue.ttl_ms else 0
         token = Token(issue.name, number, issue.digest, issue.rights, expires_ms, former)
         data = _encoder.encode(token)
         self._txn.put(_TOKENS + issue.name.encode(), data, db=self._tree)
-        self.now = replace(_with(self.now, token, data), last=number)
-        self._write_head()
-        return _numbered(Status.CREATED, number)
+        self.state = replace(_with_token(self.state, token, data), last=number)
+        self._write_metadata()
+        return _token_result(Status.CREATED, number)
 
     def _revoke(self, name: str) -> None:
-        now, key = self.now, _TOKENS + name.encode()
+        state, key = self.state, _TOKENS + name.encode()
         data = self._txn.get(key, b"", db=self._tree)
         self._txn.delete(key, db=self._tree)
-        tokens, numbers = dict(now.tokens), dict(now.numbers)
-        gone = tokens.pop(name)
-        del numbers[gone.number]
-        digest, former = (now.digest - _digest(data)) % _MODULUS, now.former.difference(gone.former)
-        self.now = replace(now, digest=digest, tokens=tokens, numbers=numbers, former=former)
+        tokens, numbers = dict(state.tokens), dict(state.numbers)
+        revoked = tokens.pop(name)
+        del numbers[revoked.number]
+        digest, former = (state.digest - _digest(data)) % _MODULUS, state.former.difference(revoked.former)
+        self.state = replace(state, digest=digest, tokens=tokens, numbers=numbers, former=former)
 
-    def _write_head(self) -> None:
-        now = self.now
-        self._txn.put(_HEAD, _encoder.encode((now.on, now.switched_at, now.last)), db=self._tree)
+    def _write_metadata(self) -> None:
+        state = self.state
+        self._txn.put(_METADATA, _encoder.encode((state.on, state.switched_at, state.last)), db=self._tree)
 
 
-def void_tokens(txn: lmdb.Transaction[bytes], tree: Tree) -> None:
+def delete_tokens(txn: lmdb.Transaction[bytes], tree: Tree) -> None:
     """Deletes all tokens. Their numbers are never reused. Does not change whether authentication is enabled."""
     with txn.cursor(tree) as cursor:
         cursor.set_range(_TOKENS)
@@ -262,7 +262,7 @@ def void_tokens(txn: lmdb.Transaction[bytes], tree: Tree) -> None:
             cursor.delete()
 
 
-def _with(access: AuthState, token: Token, data: bytes) -> AuthState:
+def _with_token(access: AuthState, token: Token, data: bytes) -> AuthState:
     tokens, numbers = {**access.tokens, token.name: token}, {**access.numbers, token.number: token}
     digest, former = (access.digest + _digest(data)) % _MODULUS, access.former.union(token.former)
     return replace(access, digest=digest, tokens=tokens, numbers=numbers, former=former)
@@ -272,5 +272,5 @@ def _digest(data: bytes) -> int:
     return int.from_bytes(blake2b(data, digest_size=16).digest(), "big")
 
 
-def _numbered(status: Status, number: int) -> Result:
+def _token_result(status: Status, number: int) -> Result:
     return Result(int(status), 0, number.to_bytes(8, "big"))

@@ -109,9 +109,11 @@ def encode_batch(batch: Batch) -> bytes:
     can then decode the batch.
     """
     commands = batch.commands
-    if [one for one in commands if one.by or one.of_access]:
+    if [command for command in commands if command.by or command.of_access]:
         return _encoder.encode(batch)
-    return _encoder.encode((batch.wall_ms, [(one.payload, one.key, one.fingerprint) for one in commands]))
+    return _encoder.encode(
+        (batch.wall_ms, [(command.payload, command.key, command.fingerprint) for command in commands])
+    )
 
 
 def decode_batch(data: bytes) -> Batch:

@@ -34,16 +34,16 @@ from oarlock.machine import applied_metadata
 from oarlock.machine.applied_metadata import EXPIRY, RECORDS, STATE, Applied
 from oarlock.machine.apply import AppliedState, ApplyJob, OwnTrees
 from oarlock.machine.auth import AuthState, read_auth_state
-from oarlock.machine.errors import EnvironmentClosed, NewerState, StateOutOfSpace, WrongState, wanting_room
+from oarlock.machine.errors import EnvironmentClosed, NewerState, StateOutOfSpace, WrongState, convert_space_errors
 from oarlock.machine.interface import UNCONSTRAINED, MaintenanceLimits, StateMachine, Tree, Trees
 from oarlock.machine.map_size import map_bytes
 from oarlock.machine.thread_reader import ThreadReader
 from oarlock.raft.types import Entry, PlacedConfiguration
 
 _LOCK_BYTES = 1 << 14
-_LEAST_MAP_BYTES = 1 << 20  # LMDB enlarges the map to fit the file's content.
+_MIN_MAP_BYTES = 1 << 20  # LMDB enlarges the map to fit the file's content.
 # 1/8 of the map is reserved for deletes, and for entries that are committed before the member starts rejecting puts.
-_KEPT_SHARE = 8
+_RESERVED_SHARE = 8
 _META_PAGES = 2
 
 _OWN_TREES = (STATE, RECORDS, EXPIRY)
@@ -93,30 +93,30 @@ class Environment:
 
     def __init__(self, env: lmdb.Environment, machine: StateMachine) -> None:
         self.machine = machine
-        self._own = own = OwnTrees(*(_tree(env, name) for name in _OWN_TREES))
+        self._own = own = OwnTrees(*(_open_tree(env, name) for name in _OWN_TREES))
         self._env = env
         with env.begin(write=True) as txn:
             if not applied_metadata.check(txn, own.state, machine.name):
                 applied_metadata.create(txn, own.state, machine.name)
-        self._named: Mapping[str, Tree] = {name: _tree(env, name) for name in machine.trees}
+        self._named: Mapping[str, Tree] = {name: _open_tree(env, name) for name in machine.trees}
         with env.begin() as txn:
             trees = Trees(txn, self._named)
             machine.check(trees)
-            placed = applied_metadata.read_placed(txn, own.state)
+            placed = applied_metadata.read_configuration(txn, own.state)
             origin = applied_metadata.read_origin(txn, own.state)
             access = read_auth_state(txn, own.state)
             position = applied_metadata.read_position(txn, own.state)
             old_calls_end = applied_metadata.read_old_calls_end(txn, own.state)
-            self._now = AppliedState(position, placed, machine.head(trees), origin, access, old_calls_end)
-        self._placed_digest = applied_metadata.placed_digest(placed)
-        self.revision = self._now.head.revision  # Every response reads this value, so it is a plain attribute.
+            self._committed = AppliedState(position, placed, machine.head(trees), origin, access, old_calls_end)
+        self._configuration_digest = applied_metadata.configuration_digest(placed)
+        self.revision = self._committed.head.revision  # Every response reads this value, so it is a plain attribute.
         if self.cluster_version > machine.version:
             raise NewerState(
                 f"the state has cluster version {self.cluster_version}, but this program supports versions up to"
                 f" {machine.version}"
             )
         self._job: ApplyJob | None = None
-        self.shared: Trees | None = None  # see `sharing`
+        self.shared: Trees | None = None  # see `share_reader`
         self._thread_readers: set[ThreadReader] = set()
         self._lock = threading.Lock()  # Guards the next two fields, because copies run in the snapshot thread.
         self._copies = 0
@@ -131,10 +131,10 @@ class Environment:
 
         Raises WrongState, NewerState, CannotApply or StateOutOfSpace, or lmdb.Error if the file cannot be read.
         """
-        clash = [name for name in machine.trees if name.startswith("_")]
-        if clash:
-            raise ValueError(f"tree names must not start with an underscore: {clash}")
-        with wanting_room:
+        reserved_names = [name for name in machine.trees if name.startswith("_")]
+        if reserved_names:
+            raise ValueError(f"tree names must not start with an underscore: {reserved_names}")
+        with convert_space_errors:
             _reserve_lock(path)
             env = lmdb.open(
                 str(path),
@@ -170,7 +170,7 @@ class Environment:
 
     @property
     def applied(self) -> Applied:
-        return self._now.position.applied
+        return self._committed.position.applied
 
     @property
     def placed(self) -> PlacedConfiguration:
@@ -178,11 +178,11 @@ class Environment:
 
         The log may already contain a newer configuration.
         """
-        return self._now.placed
+        return self._committed.placed
 
     @property
     def cluster_version(self) -> int:
-        return self._now.position.cluster_version
+        return self._committed.position.cluster_version
 
     @property
     def class_version(self) -> int:
@@ -190,11 +190,11 @@ class Environment:
 
         A version counts even if its migration failed.
         """
-        return self._now.head.class_version
+        return self._committed.head.class_version
 
     @property
     def origin(self) -> applied_metadata.ClassOrigin:
-        return self._now.origin
+        return self._committed.origin
 
     @property
     def old_calls_end(self) -> int:
@@ -203,12 +203,12 @@ class Environment:
         Before that index, every member executed every command. The value is 0 if the cluster has never made this
         switch, or if no class version was active before the switch.
         """
-        return self._now.old_calls_end
+        return self._committed.old_calls_end
 
     @property
     def access(self) -> AuthState:
         """The authentication state. Every change produces a new object, so callers can compare it by identity."""
-        return self._now.access
+        return self._committed.access
 
     @property
     def free_bytes(self) -> int:
@@ -218,16 +218,16 @@ class Environment:
         """
         info, page_bytes = self._env.info(), self._env.stat()["psize"]
         size = info["map_size"]
-        return max(0, size - size // _KEPT_SHARE - (info["last_pgno"] + 1) * page_bytes)
+        return max(0, size - size // _RESERVED_SHARE - (info["last_pgno"] + 1) * page_bytes)
 
     @property
     def idempotency_records(self) -> int:
         """The number of idempotency records, at most `idempotency.MAX_RECORDS` (safety rule 33, bounded resources)."""
-        return self._now.position.records
+        return self._committed.position.records
 
     @property
     def idempotency_digest(self) -> bytes:
-        return self._now.position.records_digest
+        return self._committed.position.records_digest
 
     @property
     def state_hash(self) -> str:
@@ -235,8 +235,10 @@ class Environment:
 
         It is equal on all members at the same applied index (rule 26, state hash comparison).
         """
-        now = self._now
-        return applied_metadata.state_hash(now.position, self._placed_digest, now.head, now.access.hashed)
+        state = self._committed
+        return applied_metadata.state_hash(
+            state.position, self._configuration_digest, state.head, state.access.hash_input
+        )
 
     def begin(self, entries: Sequence[Entry]) -> ApplyJob:
         """Starts a job that applies committed entries. Only one job can be open at a time.
@@ -245,10 +247,10 @@ class Environment:
         """
         if self._job is not None:
             raise RuntimeError("the previous apply job has been neither committed nor aborted")
-        with wanting_room:
+        with convert_space_errors:
             txn = self._env.begin(write=True)
         try:
-            self._job = ApplyJob(self.machine, txn, self._own, self._named, self._now, entries, self._job_over)
+            self._job = ApplyJob(self.machine, txn, self._own, self._named, self._committed, entries, self._on_job_end)
         except BaseException:
             txn.abort()
             raise
@@ -263,12 +265,14 @@ class Environment:
 
         Closing the environment also closes the view.
         """
-        reader = ThreadReader(Trees(self._env.begin(), self._named), self._own, self._now, self._thread_readers.discard)
+        reader = ThreadReader(
+            Trees(self._env.begin(), self._named), self._own, self._committed, self._thread_readers.discard
+        )
         self._thread_readers.add(reader)
         return reader
 
     @contextmanager
-    def sharing(self) -> Iterator[None]:
+    def share_reader(self) -> Iterator[None]:
         """Opens one read transaction and publishes it as `shared`, so that all readers can use the same transaction.
 
         `shared` is valid until the `with` block exits or an apply job ends. The block must not contain an `await`.
@@ -292,12 +296,12 @@ class Environment:
             if not self.machine.maintenance_due(trees, limits):
                 return False
         deadline = clock() + budget_seconds
-        with wanting_room, self._env.begin(write=True) as txn:
+        with convert_space_errors, self._env.begin(write=True) as txn:
             trees = Trees(txn, self._named)
             self.machine.maintain(trees, lambda: clock() >= deadline, limits)
             return self.machine.maintenance_due(trees, limits)
 
-    def pages(self) -> PageUsage:
+    def page_usage(self) -> PageUsage:
         """Returns the space usage from LMDB's statistics. The few pages of LMDB's free list are counted as free."""
         with self._env.begin() as txn:
             trees = [self._env.stat(), *(txn.stat(tree) for tree in (*self._own, *self._named.values()))]
@@ -307,12 +311,12 @@ class Environment:
         return PageUsage(max(0, all_pages - used) * page, used * page, sweeping)
 
     @contextmanager
-    def changing(self) -> Iterator[tuple[OwnTrees, Trees]]:
+    def write_offline(self) -> Iterator[tuple[OwnTrees, Trees]]:
         """Opens a write transaction on all trees, for offline changes that bypass the log (see restore.py).
 
         Reopen the environment afterward, because its properties still report the old state. Raises StateOutOfSpace.
         """
-        with wanting_room, self._env.begin(write=True) as txn:
+        with convert_space_errors, self._env.begin(write=True) as txn:
             yield self._own, Trees(txn, self._named)
 
     def copy_to(self, path: Path) -> StateContent:
@@ -329,7 +333,7 @@ class Environment:
                 raise EnvironmentClosed("the environment is closed")
             self._copies += 1
         try:
-            with wanting_room:
+            with convert_space_errors:
                 # Unlike `copyfd`, LMDB's `copy` would bypass the page cache, and would keep its read transaction open
                 # until the data is on disk.
                 handle = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
@@ -344,8 +348,8 @@ class Environment:
         finally:
             with self._lock:
                 self._copies -= 1
-                last = self._closing and not self._copies
-            if last:
+                should_close = self._closing and not self._copies
+            if should_close:
                 self._env.close()
 
     def close(self) -> None:
@@ -358,16 +362,16 @@ class Environment:
             if self._closing:
                 return
             self._closing = True
-            last = not self._copies
-        if last:
+            should_close = not self._copies
+        if should_close:
             self._env.close()
 
-    def _job_over(self, committed: AppliedState | None) -> None:
+    def _on_job_end(self, committed: AppliedState | None) -> None:
         self._job = self.shared = None
         if committed is not None:
-            if committed.placed is not self._now.placed:
-                self._placed_digest = applied_metadata.placed_digest(committed.placed)
-            self._now = committed
+            if committed.placed is not self._committed.placed:
+                self._configuration_digest = applied_metadata.configuration_digest(committed.placed)
+            self._committed = committed
             self.revision = committed.head.revision
 
 
@@ -389,7 +393,7 @@ def contents(path: Path) -> StateContent:
     Raises WrongState, lmdb.Error or OSError.
     """
     with lmdb.open(
-        str(path), map_size=_LEAST_MAP_BYTES, subdir=False, readonly=True, lock=False, max_dbs=1, lib_version=1
+        str(path), map_size=_MIN_MAP_BYTES, subdir=False, readonly=True, lock=False, max_dbs=1, lib_version=1
     ) as env:
         try:
             tree = env.open_db(STATE.encode(), create=False)
@@ -397,8 +401,10 @@ def contents(path: Path) -> StateContent:
             raise WrongState("the file does not contain an Oarlock state") from None
         with env.begin() as txn:
             position = applied_metadata.read_position(txn, tree)
-            return StateContent(position.applied, applied_metadata.read_placed(txn, tree), position.cluster_version)
+            return StateContent(
+                position.applied, applied_metadata.read_configuration(txn, tree), position.cluster_version
+            )
 
 
-def _tree(env: lmdb.Environment, name: str) -> Tree:
+def _open_tree(env: lmdb.Environment, name: str) -> Tree:
     return env.open_db(name.encode())

@@ -16,8 +16,8 @@ from oarlock.raft.types import Entry
 class UnknownEntry(Exception):
     """This member cannot apply `entry`, so it stops at the preceding entry (safety rule 34, mixed versions)."""
 
-    def __init__(self, entry: Entry, why: str) -> None:
-        super().__init__(f"this member cannot apply log entry {entry.index} of term {entry.term}: {why}")
+    def __init__(self, entry: Entry, reason: str) -> None:
+        super().__init__(f"this member cannot apply log entry {entry.index} of term {entry.term}: {reason}")
         self.entry = entry
 
 
@@ -32,8 +32,8 @@ class NewerState(WrongState):
 class StateDamaged(WrongState):
     """The content of the file differs from what was written to it."""
 
-    def __init__(self, why: str) -> None:
-        super().__init__(f"the file is damaged ({why}); use an intact copy or a different backup")
+    def __init__(self, reason: str) -> None:
+        super().__init__(f"the file is damaged ({reason}); use an intact copy or a different backup")
 
 
 class CannotApply(Exception):
@@ -64,7 +64,7 @@ class StateOutOfSpace(Exception):
 
 _MDB_SHORT_WRITE = -30772
 _MDB_MAP_FULL = -30792
-_NO_ROOM = frozenset(
+_EXHAUSTION_CODES = frozenset(
     (
         *(errno.ENOSPC, errno.EDQUOT, errno.EFBIG, _MDB_SHORT_WRITE),
         *(errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.EAGAIN),
@@ -79,12 +79,12 @@ def out_of_space(error: BaseException) -> bool:
     LMDB 1.0 usually reports a full disk with its "short write" error, so that error counts too.
     """
     if isinstance(error, OSError):
-        return error.errno in _NO_ROOM
+        return error.errno in _EXHAUSTION_CODES
     # An error has no code if it comes from the Python binding rather than from LMDB.
-    return isinstance(error, lmdb.Error) and getattr(error, "code", None) in _NO_ROOM
+    return isinstance(error, lmdb.Error) and getattr(error, "code", None) in _EXHAUSTION_CODES
 
 
-class _WantingRoom:
+class _SpaceErrorConverter:
     """A context manager that converts resource exhaustion errors into StateOutOfSpace.
 
     It runs for each log entry, so it must be cheap. It is written as a class, which costs a third as much as a
@@ -102,13 +102,13 @@ class _WantingRoom:
         if error is None or not out_of_space(error):
             return
         if isinstance(error, lmdb.MapFullError):
-            why = (
+            reason = (
                 "the state has outgrown the address space that is available on this host; "
                 "delete keys, or use a host with a larger address space"
             )
         else:
-            why = str(error)
-        raise StateOutOfSpace(why) from error
+            reason = str(error)
+        raise StateOutOfSpace(reason) from error
 
 
-wanting_room = _WantingRoom()
+convert_space_errors = _SpaceErrorConverter()

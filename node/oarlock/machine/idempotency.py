@@ -116,10 +116,10 @@ class IdempotencyTable:
     def digest_bytes(self) -> bytes:
         return self._digest.to_bytes(_DIGEST_BYTES, "big")
 
-    def answer(self, command: Command, time_ms: int, wall_ms: int) -> Result | None:
+    def lookup(self, command: Command, time_ms: int, wall_ms: int) -> Result | None:
         """Looks up the command's idempotency key. Returns the stored result or a rejection if the command must not run.
 
-        Returns None if the caller should apply the command. The caller must then pass the command's result to `keep`.
+        Returns None if the caller should apply the command. The caller must then pass the command's result to `store`.
         """
         key = command.key.encode()
         if len(key) > MAX_KEY_BYTES:
@@ -133,14 +133,14 @@ class IdempotencyTable:
                 return Result(record.status, record.revision, record.body)
             self._remove(key, data, record.expires_ms)
         # If a UUIDv7 key is older than LIFETIME_MS, it may have been used for a write whose record has expired.
-        made_ms = uuid7_ms(command.key)
-        if made_ms is not None and made_ms + LIFETIME_MS < wall_ms:
-            return Result(Status.KEY_EXPIRED, 0, (wall_ms - made_ms).to_bytes(8, "big"))
+        created_ms = uuid7_ms(command.key)
+        if created_ms is not None and created_ms + LIFETIME_MS < wall_ms:
+            return Result(Status.KEY_EXPIRED, 0, (wall_ms - created_ms).to_bytes(8, "big"))
         if self.count >= MAX_RECORDS or (self._counts_bytes and self.kept_bytes >= MAX_KEPT_BYTES):
             return Result(Status.KEYS_FULL, 0)
         return None
 
-    def keep(self, command: Command, result: Result, time_ms: int) -> None:
+    def store(self, command: Command, result: Result, time_ms: int) -> None:
         key = command.key.encode()
         expires_ms = time_ms + LIFETIME_MS
         body = result.body if len(result.body) <= self._body_bytes else b""
@@ -151,11 +151,11 @@ class IdempotencyTable:
         self.count += 1
         self._digest = (self._digest + _digest(key, data)) % _MODULUS
 
-    def sweep(self, time_ms: int, most: int) -> None:
-        """Removes up to `most` expired records, the oldest first."""
+    def sweep(self, time_ms: int, limit: int) -> None:
+        """Removes up to `limit` expired records, the oldest first."""
         if not self.count:
             return
-        for _ in range(most):
+        for _ in range(limit):
             if not self._oldest.first():
                 return
             item = self._oldest.key()
@@ -182,9 +182,9 @@ def has_record(txn: lmdb.Transaction[bytes], records: Tree, key: str, time_ms: i
 
 
 def rejects_new_key(key: str, wall_ms: int, records: int, kept_bytes: int) -> bool:
-    """Returns True if `IdempotencyTable.answer` would reject a key that has no record."""
-    made_ms = uuid7_ms(key)
-    is_old = made_ms is not None and made_ms + LIFETIME_MS < wall_ms
+    """Returns True if `IdempotencyTable.lookup` would reject a key that has no record."""
+    created_ms = uuid7_ms(key)
+    is_old = created_ms is not None and created_ms + LIFETIME_MS < wall_ms
     return is_old or len(key.encode()) > MAX_KEY_BYTES or records >= MAX_RECORDS or kept_bytes >= MAX_KEPT_BYTES
 
 

@@ -69,7 +69,7 @@ class ApplyContext(Struct, frozen=True, gc=False):
 
     `time_ms` is cluster time, which is used for lifetimes (safety rule 28, cluster time). `wall_ms` is the leader's
     wall clock, which can jump in either direction, so a state machine should use it only for display. `cluster_version`
-    is the version that is active at this entry (safety rule 34, mixed versions). `rights` holds the client's
+    is the version that is active at this entry (safety rule 34, mixed versions). `permissions` holds the client's
     permissions, or None if the client is unrestricted.
     """
 
@@ -78,7 +78,7 @@ class ApplyContext(Struct, frozen=True, gc=False):
     time_ms: int
     wall_ms: int
     cluster_version: int
-    rights: Permissions | None = None
+    permissions: Permissions | None = None
 
 
 class StateSummary(NamedTuple):
@@ -147,13 +147,13 @@ class LeaderState(Protocol):
         """
 
     def handle_request(
-        self, payload: bytes, trees: Trees, now: float, rights: Permissions | None = None, *, behind: bool = False
+        self, payload: bytes, trees: Trees, now: float, permissions: Permissions | None = None, *, behind: bool = False
     ) -> Result | None:
         """Handles a leader-only request, such as a keepalive, that arrived while this member was the leader.
 
-        Returns None if the caller should retry shortly. `rights` holds the client's permissions, or None if the client
-        is unrestricted. `behind` is True if some commands were committed before the request arrived, but are not yet
-        applied in `trees`. Each of those commands has already been passed to this object's `on_committed` method.
+        Returns None if the caller should retry shortly. `permissions` holds the client's permissions, or None if the
+        client is unrestricted. `behind` is True if some commands were committed before the request arrived, but are not
+        yet applied in `trees`. Each of those commands has already been passed to this object's `on_committed` method.
         """
 
     def on_committed(self, payload: bytes, index: int, term: int) -> None:

@@ -15,10 +15,10 @@ import mmap
 from contextlib import ExitStack
 
 MAX_BYTES = 1 << 40
-LEAST_BYTES = 1 << 28
+MIN_BYTES = 1 << 28
 # The maps that can be open at once: the current state, its replacement, and an earlier state that is still being
 # copied.
-AT_ONCE = 3
+OPEN_MAPS = 3
 OTHER_BYTES = 1 << 29  # reserved for the heap and for threads
 
 
@@ -26,15 +26,16 @@ OTHER_BYTES = 1 << 29  # reserved for the heap and for threads
 def map_bytes() -> int:
     """Returns the size for LMDB's memory map.
 
-    The size is the largest power of two, up to MAX_BYTES, for which the process can hold AT_ONCE maps at the same time.
+    The size is the largest power of two, up to MAX_BYTES, for which the process can hold OPEN_MAPS maps at the same
+    time.
 
-    Raises MemoryError if that size is less than LEAST_BYTES.
+    Raises MemoryError if that size is less than MIN_BYTES.
     """
     size = MAX_BYTES
     while not _fits(size):
         size //= 2
-        if size < LEAST_BYTES:
-            needed = (AT_ONCE * LEAST_BYTES + OTHER_BYTES) >> 20
+        if size < MIN_BYTES:
+            needed = (OPEN_MAPS * MIN_BYTES + OTHER_BYTES) >> 20
             raise MemoryError(
                 f"this process cannot reserve {needed} MiB of address space for its state; raise the limit (ulimit -v)"
             )
@@ -44,14 +45,14 @@ def map_bytes() -> int:
 def _fits(size: int) -> bool:
     """Returns True if the process has enough address space for memory maps of `size` bytes.
 
-    There must be space for AT_ONCE such maps, and for OTHER_BYTES of heap and threads.
+    There must be space for OPEN_MAPS such maps, and for OTHER_BYTES of heap and threads.
 
     This function creates the maps temporarily but never touches their pages, so it uses no memory.
     """
-    with ExitStack() as held:
+    with ExitStack() as maps:
         try:
-            for length in (*(size,) * AT_ONCE, OTHER_BYTES):
-                held.enter_context(mmap.mmap(-1, length, mmap.MAP_PRIVATE | mmap.MAP_ANONYMOUS, mmap.PROT_READ))
+            for length in (*(size,) * OPEN_MAPS, OTHER_BYTES):
+                maps.enter_context(mmap.mmap(-1, length, mmap.MAP_PRIVATE | mmap.MAP_ANONYMOUS, mmap.PROT_READ))
         except (OSError, OverflowError):  # OverflowError means that the length is too large for a 32-bit host.
             return False
     return True

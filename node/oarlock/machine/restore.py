@@ -14,9 +14,9 @@ from __future__ import annotations
 from pathlib import Path
 from typing import NamedTuple
 
-from oarlock.machine.applied_metadata import StatePosition, read_position, write_placed, write_position
+from oarlock.machine.applied_metadata import StatePosition, read_position, write_configuration, write_position
 from oarlock.machine.apply import OwnTrees
-from oarlock.machine.auth import void_tokens
+from oarlock.machine.auth import delete_tokens
 from oarlock.machine.environment import Environment, StateContent
 from oarlock.machine.errors import CannotRestore
 from oarlock.machine.idempotency import LIFETIME_MS
@@ -75,16 +75,16 @@ def restore(
         jumped = first_revision(number, jump, written_seconds=before.written_ms / 1000, now_seconds=wall_seconds)
         first = number if keep_revision else jumped
         if first > MAX_REVISION:
-            why = "check this host's clock, and choose a smaller revision bump or minimum revision"
-            raise CannotRestore(f"the new cluster would start at revision {first}, which is too large; {why}")
+            reason = "check this host's clock, and choose a smaller revision bump or minimum revision"
+            raise CannotRestore(f"the new cluster would start at revision {first}, which is too large; {reason}")
         return first
 
     later(before.head.revision)
     is_old = 0 < before.written_ms < wall_seconds * 1000 - LIFETIME_MS
     environment = Environment.open(path, machine)
     try:
-        with environment.changing() as (own, trees):
-            position, placed = _renew(
+        with environment.write_offline() as (own, trees):
+            position, placed = _reset_metadata(
                 own, trees, configuration, keep_tokens=keep_tokens, keep_records=not prefix and not is_old
             )
             machine.prepare_restore(trees, later, prefix)
@@ -105,7 +105,7 @@ def restore(
     )
 
 
-def _renew(
+def _reset_metadata(
     own: OwnTrees, trees: Trees, configuration: Configuration, *, keep_tokens: bool, keep_records: bool
 ) -> tuple[StatePosition, PlacedConfiguration]:
     txn = trees.txn
@@ -117,9 +117,9 @@ def _renew(
         txn.drop(own.records, delete=False)
         txn.drop(own.expiry, delete=False)
     if not keep_tokens:
-        void_tokens(txn, own.state)
+        delete_tokens(txn, own.state)
     position = StatePosition(index, term, before.time_ms, before.cluster_version, *records)
     placed = PlacedConfiguration(index, term, configuration)
     write_position(txn, own.state, position)
-    write_placed(txn, own.state, placed)
+    write_configuration(txn, own.state, placed)
     return position, placed

@@ -57,7 +57,7 @@ class ThreadReader:
         txn = self.trees.txn
         with self.lock:
             if self._kept_bytes is None:
-                self._kept_bytes = applied_metadata.read_kept(txn, self._own.state)
+                self._kept_bytes = applied_metadata.read_result_bytes(txn, self._own.state)
             if idempotency.has_record(txn, self._own.records, command.key, time_ms):
                 return True
         records = self._state.position.records + new_records

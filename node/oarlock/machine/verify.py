@@ -24,15 +24,15 @@ from lmdb.verify import VerifyError
 from oarlock.machine import applied_metadata
 from oarlock.machine.applied_metadata import EXPIRY, RECORDS, STATE
 from oarlock.machine.auth import AuthState, read_auth_state
-from oarlock.machine.errors import NewerState, StateDamaged, WrongState, wanting_room
+from oarlock.machine.errors import NewerState, StateDamaged, WrongState, convert_space_errors
 from oarlock.machine.idempotency import scan_records
 from oarlock.machine.interface import ContentSummary, Inspector, StateSummary, Tree, Trees
 from oarlock.machine.page_check import page_problems
 from oarlock.raft.types import PlacedConfiguration
 
 # LMDB cannot open a file twice in one process, and several callers may read the newest snapshot concurrently.
-_one_at_a_time = threading.Lock()
-_LEAST_MAP_BYTES = 1 << 20  # LMDB enlarges the map to fit the file's content.
+_open_lock = threading.Lock()
+_MIN_MAP_BYTES = 1 << 20  # LMDB enlarges the map to fit the file's content.
 _MAX_TREES = 32
 _COMPRESSED = {b"\x1f\x8b": "gunzip", b"\x28\xb5": "unzstd", b"\xfd7": "unxz", b"BZ": "bunzip2", b"PK": "unzip"}
 FOREIGN = "the file is not an Oarlock snapshot, or it is truncated; create a backup with `oarlock snapshot save`"
@@ -40,7 +40,7 @@ FOREIGN = "the file is not an Oarlock snapshot, or it is truncated; create a bac
 
 class StateReport(NamedTuple):
     machine: str
-    written_ms: int  # See `applied_metadata.read_written`.
+    written_ms: int  # See `applied_metadata.read_last_write_ms`.
     position: applied_metadata.StatePosition
     placed: PlacedConfiguration
     head: StateSummary
@@ -59,13 +59,13 @@ def inspect(path: Path, machine: Inspector, prefix: bytes = b"") -> StateReport:
 
 def inspect_any(path: Path, machine_of: Callable[[str], Inspector], prefix: bytes = b"") -> StateReport:
     """Works like `inspect`, but calls `machine_of` to select the state machine by the name recorded in the file."""
-    with _reading(path) as env:
-        own = _trees(env, (STATE, RECORDS, EXPIRY))
+    with _open_verified(path) as env:
+        own = _open_trees(env, (STATE, RECORDS, EXPIRY))
         if STATE not in own:
             raise WrongState(FOREIGN)
         with env.begin() as txn:
             machine = machine_of(applied_metadata.machine_of(txn, own[STATE]))
-        named = _trees(env, machine.trees)
+        named = _open_trees(env, machine.trees)
         with env.begin() as txn:
             return _inspect(Trees(txn, named), own, machine, prefix)
 
@@ -75,8 +75,8 @@ def summary_of(path: Path, machine: Inspector) -> StateSummary:
 
     Raises StateDamaged or OSError.
     """
-    with _one_at_a_time, _opened(path) as env:
-        named = _trees(env, machine.trees)
+    with _open_lock, _open_read_only(path) as env:
+        named = _open_trees(env, machine.trees)
         with env.begin() as txn:
             return machine.head(Trees(txn, named))
 
@@ -87,8 +87,8 @@ def opened_state(path: Path, machine: Inspector) -> Iterator[tuple[Trees, AuthSt
 
     Raises WrongState, StateOutOfSpace or OSError.
     """
-    with _opened(path) as env:
-        state, named = _trees(env, (STATE,))[STATE], _trees(env, machine.trees)
+    with _open_read_only(path) as env:
+        state, named = _open_trees(env, (STATE,))[STATE], _open_trees(env, machine.trees)
         with env.begin() as txn:
             applied_metadata.check(txn, state, machine.name)
             yield Trees(txn, named), read_auth_state(txn, state)
@@ -109,27 +109,27 @@ def _inspect(trees: Trees, own: Mapping[str, Tree], machine: Inspector, prefix: 
         raise StateDamaged("the idempotency records do not match their digest")
     machine.check(trees)
     content = machine.verify_content(trees, prefix)
-    written_ms, placed = applied_metadata.read_written(txn, tree), applied_metadata.read_placed(txn, tree)
+    written_ms, placed = applied_metadata.read_last_write_ms(txn, tree), applied_metadata.read_configuration(txn, tree)
     return StateReport(
         machine.name, written_ms, position, placed, machine.head(trees), read_auth_state(txn, tree), content
     )
 
 
 @contextmanager
-def _reading(path: Path) -> Iterator[lmdb.Environment]:
+def _open_verified(path: Path) -> Iterator[lmdb.Environment]:
     _check_pages(path)
-    with _opened(path) as env:
+    with _open_read_only(path) as env:
         yield env
 
 
 @contextmanager
-def _opened(path: Path) -> Iterator[lmdb.Environment]:
+def _open_read_only(path: Path) -> Iterator[lmdb.Environment]:
     try:
         with (
-            wanting_room,
+            convert_space_errors,
             lmdb.open(
                 os.fsencode(path),  # LMDB would encode a str as UTF-8, regardless of the file name's encoding.
-                map_size=_LEAST_MAP_BYTES,
+                map_size=_MIN_MAP_BYTES,
                 subdir=False,
                 readonly=True,
                 lock=False,
@@ -157,7 +157,7 @@ def _check_pages(path: Path) -> None:
         raise StateDamaged(problems[0])
 
 
-def _trees(env: lmdb.Environment, names: Sequence[str]) -> dict[str, Tree]:
+def _open_trees(env: lmdb.Environment, names: Sequence[str]) -> dict[str, Tree]:
     """Opens the named trees, and skips any that the file does not contain."""
     named = {}
     for name in names:

@@ -23,7 +23,7 @@ from typing import NamedTuple
 from oarlock.machine.apply import ApplyJob
 from oarlock.machine.command import Result
 from oarlock.machine.environment import Environment
-from oarlock.machine.errors import StateOutOfSpace, wanting_room
+from oarlock.machine.errors import StateOutOfSpace, convert_space_errors
 from oarlock.machine.interface import MaintenanceLimits
 from oarlock.raft.types import Entry, SnapshotMeta
 from oarlock.runtime.replica.state_hash_comparison import job_length
@@ -270,7 +270,7 @@ class Applier:
         """
         while True:
             try:
-                with wanting_room:
+                with convert_space_errors:
                     environment = await self._swap(meta)
             except StateOutOfSpace as e:
                 if self._closed:

@@ -393,7 +393,7 @@ class Driver:
         if turn.readable:
             index = self.environment.applied.index
             questions = []
-            with self.environment.sharing():
+            with self.environment.share_reader():
                 for waiter in turn.readable:
                     if waiter.__class__ is PendingLeaderRequest:
                         questions.append(waiter.asked)

@@ -97,7 +97,7 @@ def _wanted_bytes(node: NodeState) -> int:
     if driver is None or driver.halted:
         return wanted
     awaited = driver.core.awaited_snapshot
-    return wanted + (2 * awaited.size_bytes if awaited is not None else driver.environment.pages().copy)
+    return wanted + (2 * awaited.size_bytes if awaited is not None else driver.environment.page_usage().copy)
 
 
 async def discard_quarantines(node: NodeState, wanted_bytes: int) -> None:
@@ -141,7 +141,9 @@ def _can_spare_ballast(driver: Driver, free_bytes: int) -> bool:
     if driver.disk_full or driver.core.awaited_snapshot is not None:  # The log or the download needs the space.
         return False
     settings = driver.settings
-    return ballast_fits(free_bytes, settings.ballast_bytes, settings.segment_bytes, driver.environment.pages().copy)
+    return ballast_fits(
+        free_bytes, settings.ballast_bytes, settings.segment_bytes, driver.environment.page_usage().copy
+    )
 
 
 async def _keep_log_short(disk: DiskUsage, driver: Driver) -> None:
@@ -206,7 +208,7 @@ def _judge_space(driver: Driver, disk_bytes: int, address_bytes: int) -> None:
 
     If a member has run into a full disk, it counts as low on space regardless of what the file system reports.
     """
-    settings, reports, pages = driver.settings, driver.replica.reports, driver.environment.pages()
+    settings, reports, pages = driver.settings, driver.replica.reports, driver.environment.page_usage()
     bound, needed = settings.low_space_bytes, 2 * settings.segment_bytes + pages.copy
     stuck = driver.disk_full or bool(driver.applying_blocked) or driver.maintenance_blocked
     low = stuck or is_low(disk_bytes, pages.spare, needed, bound, was_low=reports.low_on_space)
@@ -229,7 +231,7 @@ def _set_state_budget(disk: DiskUsage, driver: Driver) -> None:
 
     If the state exceeds any member's budget, the leader compacts all history older than five minutes.
     """
-    reports, pages = driver.replica.reports, driver.environment.pages()
+    reports, pages = driver.replica.reports, driver.environment.page_usage()
     file_bytes = pages.copy + pages.spare
     on_disk = state_budget(disk.free_bytes, file_bytes + disk.wal_bytes, driver.settings.low_space_bytes)
     in_address_space = (file_bytes + driver.environment.free_bytes) // 2
@@ -282,7 +284,7 @@ def _propose_housekeeping(reported: ReportedProblems, driver: Driver) -> None:
     """
     if driver.core.role is not Role.LEADER or driver.replica.writes.draining or not driver.chore.done():
         return
-    keep_revisions, state_bytes = driver.settings.keep_revisions, driver.environment.pages().copy
+    keep_revisions, state_bytes = driver.settings.keep_revisions, driver.environment.page_usage().copy
     short_of_space = NOBODY if keep_revisions == 0 else driver.replica.reports.first_over_budget(state_bytes)
     with driver.environment.reader() as trees:
         payload = driver.machine.housekeeping(trees, driver.core.next_time_ms, 0 if short_of_space else keep_revisions)
@@ -300,7 +302,7 @@ def _propose_housekeeping(reported: ReportedProblems, driver: Driver) -> None:
         chore: asyncio.Future[Result] = driver.loop.create_future()
         chore.add_done_callback(_decided)
         try:
-            driver.submit(driver.environment.access.signed(MEMBER, payload), chore, grows=False)
+            driver.submit(driver.environment.access.build_command(MEMBER, payload), chore, grows=False)
         except RequestError as e:
             log.debug("housekeeping_delayed", why=e.message)
         else:

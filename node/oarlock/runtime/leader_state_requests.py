@@ -99,7 +99,7 @@ class LeaderRequests:
         access = driver.environment.access
         for payload in payloads:
             try:
-                driver.submit(access.signed(MEMBER, payload), OwnCommandWaiter(keeper, payload), grows=False)
+                driver.submit(access.build_command(MEMBER, payload), OwnCommandWaiter(keeper, payload), grows=False)
             except RequestError:
                 keeper.on_settled(payload)
 

@@ -330,7 +330,7 @@ class Node(NodeState):
         `by` identifies the authentication token of the client that sent the command. Omit `by` for a command that the
         member itself issues.
         """
-        return self.propose_command(self.auth.state.signed(by, payload, key, fingerprint), grows=grows)
+        return self.propose_command(self.auth.state.build_command(by, payload, key, fingerprint), grows=grows)
 
     def propose_command(self, command: Command, *, grows: bool) -> asyncio.Future[Result]:
         future: asyncio.Future[Result] = self.loop.create_future()

@@ -46,7 +46,7 @@ class Browsing:
         with WaitingClient(disconnect, self._queue) as client:
             while True:
                 with self._node.environment.reader() as trees:
-                    part = browsing.level(trees, prefix, start, limit - len(entries), previews)
+                    part = browsing.list_level(trees, prefix, start, limit - len(entries), previews)
                 entries += part.entries
                 examined += part.examined
                 if part.next_start is None or part.examined < PAGE_STEPS or examined >= MAX_EXAMINED:
@@ -58,7 +58,7 @@ class Browsing:
         context.caller.check_read(key)
         await self._consensus.wait_until_fresh(context, LINEARIZABLE)
         with self._node.environment.reader() as trees:
-            changes = browsing.versions(trees, key, before, limit + 1)
+            changes = browsing.list_versions(trees, key, before, limit + 1)
             return KeyHistory(changes[:limit], len(changes) > limit, read_metadata(trees).floor)
 
     async def locks(
@@ -68,5 +68,5 @@ class Browsing:
         await self._consensus.wait_until_fresh(context, LINEARIZABLE)
         ranges = browsing.visible_lock_names(context.caller.permissions, prefix)
         with self._node.environment.reader() as trees:
-            found = browsing.locks(trees, ranges, start, limit + 1)
+            found = browsing.list_locks(trees, ranges, start, limit + 1)
         return found[:limit], found[limit].name if len(found) > limit else None

@@ -7,7 +7,7 @@ from typing import Final
 
 from oarlock.kv import result_number
 from oarlock.kv.commands import GrantLease, RevokeLease, encode, numbers_of
-from oarlock.kv.leases import begun_after, belongs_to, keys_of, list_leases
+from oarlock.kv.leases import keys_of, leases_granted_after, list_leases, may_use_lease
 from oarlock.kv.lessor import Renew, TimeLeft, encode_lease_request
 from oarlock.machine import Result, Status
 from oarlock.service.consensus import Consensus, check_version
@@ -59,7 +59,7 @@ class Leases:
         if not with_keys:
             return LeaseDetails(lease, ttl_ms, remaining_ms, [], more_keys=False)
         with self._node.environment.reader() as trees:
-            if not belongs_to(trees, lease, context.caller.permissions):
+            if not may_use_lease(trees, lease, context.caller.permissions):
                 raise error_for(Result(int(Status.FORBIDDEN), 0))
             keys = keys_of(trees, lease, PAGE_SIZE + 1)
         return LeaseDetails(lease, ttl_ms, remaining_ms, keys[:PAGE_SIZE], more_keys=len(keys) > PAGE_SIZE)
@@ -89,7 +89,7 @@ class Leases:
         context.caller.check_admin()
         await self._consensus.wait_until_fresh(context, freshness)
         with self._node.environment.reader() as trees:
-            return begun_after(trees, after, PAGE_SIZE)
+            return leases_granted_after(trees, after, PAGE_SIZE)
 
 
 def _renewed(lease: int, result: Result) -> LeaseGrant:

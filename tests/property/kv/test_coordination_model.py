@@ -95,7 +95,9 @@ def check(environment: Environment, model: Model, states: list[dict[bytes, KeyVa
             for key in KEYS:
                 assert get(trees, key, revision) == state.get(key)
         now = states[-1]
-        assert {n: (lease.ttl_ms, lease.alone, lease.order) for n, lease in list_leases(trees, 0, 9)} == model.leases
+        assert {
+            n: (lease.ttl_ms, lease.single_key, lease.order) for n, lease in list_leases(trees, 0, 9)
+        } == model.leases
         for lease in LEASES:
             assert keys_of(trees, lease, 99) == sorted(key for key, item in now.items() if item.lease == lease)
         for name in (b"a", b"b"):

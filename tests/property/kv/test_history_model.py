@@ -72,7 +72,7 @@ class Run:
             return
         with self.driver.environment.reader() as trees:
             found, _ = history.changes(trees, self.revision, LAST_SUB, self.revision + 1, 100)
-            self.changes += [(change, history.before(trees, change)) for change in found]
+            self.changes += [(change, history.previous_version(trees, change)) for change in found]
             self.states.append(list_page(trees).items)
             self.hashes.append(int.from_bytes(read_metadata(trees).digest[-4:], "big"))
 
@@ -106,7 +106,7 @@ class Run:
             if change.revision >= complete and not change.deleted:
                 assert history.item_of(trees, change).mod_revision == change.revision
             if change.revision >= history.oldest_revision_with_previous(trees):
-                assert history.before(trees, change) == previous
+                assert history.previous_version(trees, change) == previous
 
     def check_that_a_complete_sweep_leaves_no_garbage(self) -> None:
         self.pins = []

@@ -24,8 +24,8 @@ def cluster(request: pytest.FixtureRequest) -> Iterator[Cluster]:
 @pytest.fixture
 def short_minute(monkeypatch: pytest.MonkeyPatch) -> None:
     """Leases above 2 s are checkpointed every 2 s. test_lease_time.py covers the real interval."""
-    monkeypatch.setattr(lessor, "LONG_MS", 2000)
-    monkeypatch.setattr(lessor, "ROUND_SECONDS", 2.0)
+    monkeypatch.setattr(lessor, "CHECKPOINT_ABOVE_MS", 2000)
+    monkeypatch.setattr(lessor, "CHECKPOINT_SECONDS", 2.0)
 
 
 def keepalive(cluster: Cluster, member: Process, lease: str) -> Call:
@@ -61,7 +61,7 @@ def test_pause_of_the_only_member_does_not_count_against_a_lease(pause: float) -
             cluster.pause(member, pause)
         cluster.sleep(0.5)
         remaining = cluster.call(member, "GET", f"/v1/leases/{lease}").json["remaining_seconds"]
-        assert 3.5 - 2 * lessor.LATE_SECONDS - 0.1 <= remaining <= 3.5 + LATE
+        assert 3.5 - 2 * lessor.PAUSE_SECONDS - 0.1 <= remaining <= 3.5 + LATE
         check_expiry(cluster, "key", cluster.now + remaining - 0.1, start + 6 + 2 * pause + LATE)
         start = cluster.now
         cluster.lease_key("later", 2)

@@ -139,7 +139,7 @@ class Model:
     def tick(self, seconds: float = STEP) -> None:
         proposed = self.leaders.tick(seconds)
         for left in self.leases.values():
-            left.least -= min(seconds, lessor.LATE_SECONDS)
+            left.least -= min(seconds, lessor.PAUSE_SECONDS)
             left.most -= STEP
         for expiry in (one for one in proposed if isinstance(one, RevokeLease)):
             assert self.leases[expiry.lease].least <= ROUNDING, "a lease expires early"
@@ -198,7 +198,7 @@ def test_a_keepalive_between_two_ticks_gives_the_full_ttl(leaders: Leaders, stat
 
 
 @pytest.mark.parametrize(
-    "count", [lessor.MAX_REVOKED + 1, lessor.MAX_LEARNED, lessor.MAX_LEARNED + 1, 2 * lessor.MAX_LEARNED + 1]
+    "count", [lessor.MAX_REVOKED + 1, lessor.MAX_LOADED, lessor.MAX_LOADED + 1, 2 * lessor.MAX_LOADED + 1]
 )
 def test_more_leases_than_one_tick_handles_all_expire_on_time(leaders: Leaders, count: int) -> None:
     leaders.apply(*(GrantLease(lease, 3000) for lease in range(1, count + 1)))
@@ -232,7 +232,7 @@ def test_a_checkpoint_of_the_previous_ttl_does_not_shorten_the_new_one(leaders: 
 
 def test_leases_still_expire_after_many_others_were_revoked(leaders: Leaders) -> None:
     """The leader rebuilds its queue of deadlines when most entries belong to revoked leases."""
-    others = range(2, lessor.MAX_LEARNED + 100)
+    others = range(2, lessor.MAX_LOADED + 100)
     leaders.apply(GrantLease(1, 200_000), *(GrantLease(lease, 3_600_000) for lease in others))
     leaders.run(1)
     leaders.apply(*map(RevokeLease, others))

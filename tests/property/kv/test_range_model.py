@@ -86,7 +86,7 @@ def holds_outside_the_log(trees: Trees, compare: RangeCompare) -> bool:
 def check_store(trees: Trees, model: Model) -> None:
     check_range(trees, model.now, b"\0", b"\0")
     assert scan_digest(trees) == read_metadata(trees).digest
-    assert {lease: (one.ttl_ms, one.alone, one.order) for lease, one in list_leases(trees, 0, 9)} == model.leases
+    assert {lease: (one.ttl_ms, one.single_key, one.order) for lease, one in list_leases(trees, 0, 9)} == model.leases
     for lease in LEASES:
         assert keys_of(trees, lease, 99) == sorted(key for key, item in model.now.items() if item.lease == lease)
     assert queue_of(trees, b"b", 99) == model.queue(b"b")

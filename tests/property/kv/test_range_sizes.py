@@ -30,7 +30,7 @@ from oarlock.kv.commands import (
     encode,
 )
 from oarlock.kv.encoding import LAST_SUB
-from oarlock.kv.leases import MAX_LOOKED_AT, belongs_to, keys_of, list_leases, queue_of
+from oarlock.kv.leases import MAX_CHECKED_KEYS, keys_of, list_leases, may_use_lease, queue_of
 from oarlock.kv.metadata import KEYS
 from oarlock.machine import Environment, Trees
 from oarlock.machine.permissions import Permissions
@@ -90,14 +90,14 @@ class Store:
                 changes += part
             found = [(one.key, None if one.deleted else history.item_of(trees, one)) for one in changes]
             assert found == self.model.changes
-            assert [history.before(trees, one) for one in changes] == [before.get(one.key) for one in changes]
+            assert [history.previous_version(trees, one) for one in changes] == [before.get(one.key) for one in changes]
 
     def check(self) -> None:
         """Compares keys and leases, then replays the log without slices, then verifies a backup's digests."""
         model, environment = self.model, self.driver.environment
         with environment.reader() as trees:
             assert listed(trees) == [item for _, item in sorted(model.now.items())]
-            leases = {number: (one.ttl_ms, one.alone, one.order) for number, one in list_leases(trees, 0, ALL)}
+            leases = {number: (one.ttl_ms, one.single_key, one.order) for number, one in list_leases(trees, 0, ALL)}
             assert leases == model.leases
             leased = sorted((item.lease, name) for name, item in model.now.items() if item.lease)
             assert [(lease, name) for lease in leases for name in keys_of(trees, lease, ALL)] == leased
@@ -216,13 +216,13 @@ def test_a_long_lock_queue_keeps_its_order(store: Store) -> None:
     store.check()
 
 
-@pytest.mark.parametrize("foreign", [0, 1, MAX_LOOKED_AT - 1])
+@pytest.mark.parametrize("foreign", [0, 1, MAX_CHECKED_KEYS - 1])
 def test_a_lease_belongs_to_the_writer_of_one_of_its_first_keys(store: Store, foreign: int) -> None:
     store.apply(GrantLease(1, 5000))
-    store.put(*map(key, range(foreign)), *(b"mine/%d" % number for number in range(MAX_LOOKED_AT)), lease=1)
+    store.put(*map(key, range(foreign)), *(b"mine/%d" % number for number in range(MAX_CHECKED_KEYS)), lease=1)
     with store.driver.environment.reader() as trees:
-        assert belongs_to(trees, 1, Permissions(write=(b"mine/",)))
-        assert not belongs_to(trees, 1, Permissions(write=(b"other/",)))
+        assert may_use_lease(trees, 1, Permissions(write=(b"mine/",)))
+        assert not may_use_lease(trees, 1, Permissions(write=(b"other/",)))
 
 
 @pytest.mark.parametrize("prefix", [b"", PREFIX])

@@ -65,7 +65,7 @@ class Oracles:
         core, environment = driver.replica.core, driver.environment
         state, log, disk = core._state, core._state.log, core._state.durability
         quick = (core, state.term, state.vote, state.role, state.commit, state.applied, log.last_index, log.last_term,
-                 log.start_index, disk.durable_index, environment._now.position.index, state.leader,
+                 log.start_index, disk.durable_index, environment._committed.position.index, state.leader,
                  state.configurations.latest, disk.durable_sequence)  # fmt: skip
         if self._quick.get(process.name) == quick:
             return

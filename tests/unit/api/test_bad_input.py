@@ -31,11 +31,11 @@ async def nothing_changes(member: RunningMember) -> AsyncIterator[None]:
     """Whatever is sent: the state is what it was, the member answers, and the request was counted."""
     assert member.node.driver is not None
     environment, before = member.node.driver.environment, member.node.status()
-    head = environment._now.head
+    head = environment._committed.head
     counted = sum(member.counts.requests.values())
     yield
     after = member.node.status()
-    assert environment._now.head == head
+    assert environment._committed.head == head
     assert (after.state, after.placed, after.cluster_id) == (before.state, before.placed, before.cluster_id)
     assert sum(member.counts.requests.values()) > counted
     assert (await member.client.get("/v1/kv/kept")).content == b"kept"

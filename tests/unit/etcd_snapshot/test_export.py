@@ -64,7 +64,7 @@ def test_revision_whose_deletions_were_swept_cannot_be_watched_in_etcd(driver: D
 
 def test_backup_from_before_leases_existed_is_exported(driver: Driver) -> None:
     driver.command(encode_put(b"a", b"old value"))
-    with driver.environment.changing() as (_, trees):
+    with driver.environment.write_offline() as (_, trees):
         for name in LEASE_TREES:
             trees.txn.drop(trees.named[name])
     backup = backup_of(driver)

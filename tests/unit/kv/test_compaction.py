@@ -25,7 +25,7 @@ from oarlock.kv import (
 )
 from oarlock.kv.commands import Compact, decode_operation
 from oarlock.kv.machine import scan_digest
-from oarlock.kv.metadata import KEYS, REVISIONS, TRAIL, read_metadata
+from oarlock.kv.metadata import KEYS, REVISIONS, TIME_SAMPLES, read_metadata
 from oarlock.machine import Environment, StateOutOfSpace, Status
 
 
@@ -254,7 +254,7 @@ def test_number_of_retention_samples_is_bounded(kv: Driver) -> None:
         kv.time_ms += retention.SAMPLE_MS
         kv.command(encode_put(b"a", b"v"))
     with kv.environment.reader() as trees:
-        samples = trees.txn.stat(trees.named[TRAIL])["entries"]
+        samples = trees.txn.stat(trees.named[TIME_SAMPLES])["entries"]
     assert samples == retention.RETAIN_MS // retention.SAMPLE_MS + 1
 
 

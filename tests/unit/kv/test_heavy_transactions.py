@@ -64,13 +64,13 @@ def test_one_key_anywhere_in_a_large_prefix_decides_a_comparison(driver: Driver,
 
 def test_leases_of_a_deleted_prefix_are_revoked_in_slices(driver: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
     driver.commands(*[encode(Txn((), (PutKey(b"p/%d" % lease, b"", lease, 1000),))) for lease in range(1, KEYS + 1)])
-    ended, end = [0], LeaseTable.end
+    ended, end = [0], LeaseTable.delete
 
     def counted(leases: LeaseTable, lease: int) -> None:
         ended[-1] += 1
         end(leases, lease)
 
-    monkeypatch.setattr(LeaseTable, "end", counted)
+    monkeypatch.setattr(LeaseTable, "delete", counted)
     job = driver.environment.begin([driver.batch(encode(Txn((), (DeleteKeys(b"p/", prefix=True),))))])
     while not job.run(0.5, TickingClock()):
         ended.append(0)

@@ -201,7 +201,7 @@ def test_lessor_forgets_a_revoked_lease(driver: Driver) -> None:
     leader.look()
     driver.command(encode(RevokeLease(LEASE)))
     leader.wait(70)
-    assert leader.lessor._ends == {}
+    assert leader.lessor._expiries == {}
 
 
 def test_a_reused_id_expires_by_its_new_ttl_if_a_keepalive_precedes_the_next_look(driver: Driver) -> None:

@@ -65,10 +65,10 @@ def test_a_new_file_is_an_empty_state(kv: Driver) -> None:
 def test_shared_view_is_closed_after_its_block_and_by_a_commit(kv: Driver) -> None:
     """Rule 25; and no read gets an older state than the one that its answer names."""
     environment = kv.environment
-    with environment.sharing():
+    with environment.share_reader():
         assert environment.shared is not None
     assert environment.shared is None
-    with environment.sharing():
+    with environment.share_reader():
         kv.command(encode_put(b"k", b"v"))
         assert environment.shared is None
 
@@ -78,14 +78,14 @@ def test_page_counts_predict_the_size_of_a_copy(kv: Driver, tmp_path: Path) -> N
     for n in range(30):
         kv.command(encode_put(b"hot", bytes(100_000)))
         kv.command(encode_put(b"k%d" % n, b"x" * n * 50))
-    full = kv.environment.pages()
+    full = kv.environment.page_usage()
     kv.environment.copy_to(tmp_path / "full.mdb")
     assert full.copy == (tmp_path / "full.mdb").stat().st_size > 3_000_000
     assert not full.sweeping
     kv.command(encode_compact(60))
-    assert kv.environment.pages().sweeping
+    assert kv.environment.page_usage().sweeping
     kv.maintain()
-    swept = kv.environment.pages()
+    swept = kv.environment.page_usage()
     kv.environment.copy_to(tmp_path / "swept.mdb")
     assert swept.copy == (tmp_path / "swept.mdb").stat().st_size < 300_000
     assert not swept.sweeping
@@ -373,7 +373,7 @@ def test_state_hash_is_stable_across_releases() -> None:
     """Rules 26 and 34: during an upgrade members of two versions compare it. A field more in one of these structs
     changes it: whatever is to be covered anew counts only from a cluster version on that all members speak."""
     position = applied_metadata.StatePosition(7, 2, 1000, 1, 3, bytes(range(16)))
-    placed = applied_metadata.placed_digest(PlacedConfiguration(5, 2, JOINT))
+    placed = applied_metadata.configuration_digest(PlacedConfiguration(5, 2, JOINT))
     assert placed.hex() == "a72125597d88f5353eb8295af2f99dc1"
     assert (
         applied_metadata.state_hash(position, placed, StateSummary(9, bytes(16))) == "eac0af2d18e57a764b52169c74f66b92"

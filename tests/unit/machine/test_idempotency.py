@@ -139,7 +139,7 @@ def test_full_table_rejects_new_keys_and_evicts_none(counter: Driver, monkeypatc
     counter.time_ms += idempotency.LIFETIME_MS
     counter.noop()
     assert counter.environment.idempotency_records == 0
-    assert counter.environment._now.position.records_digest == bytes(16)  # the sum of none
+    assert counter.environment._committed.position.records_digest == bytes(16)  # the sum of none
     assert counter.command(keyed("k3")).status == Status.OK
 
 

@@ -118,10 +118,10 @@ def test_state_that_is_ahead_of_the_log_is_not_compared(member: Crashed) -> None
 
 def test_state_file_with_the_position_of_an_earlier_transaction_does_not_prevent_a_start(member: Crashed) -> None:
     """After a power loss, each page can be valid although the pages belong to different transactions."""
-    with member.driver.environment.changing() as (own, trees):
+    with member.driver.environment.write_offline() as (own, trees):
         earlier = applied_metadata.read_position(trees.txn, own.state)
     member.driver.command(member._payload)
-    with member.driver.environment.changing() as (own, trees):
+    with member.driver.environment.write_offline() as (own, trees):
         applied_metadata.write_position(trees.txn, own.state, earlier)
     member.crash()
     member.start(bank())

@@ -140,13 +140,13 @@ def test_a_new_version_builds_rebuilds_and_deletes_an_index():
     with LocalMember(first := version(1)) as member:
         for key, word in enumerate(["pear", "fig", "banana"]):
             member.do(first.put, key, word)
-        plain = member._environment._now.head.digest[:16]
+        plain = member._environment._committed.head.digest[:16]
         for number, function, expected in ((2, len, [1, 0, 2]), (3, str.upper, [2, 1, 0])):
             member.upgrade(version(number, order=Index("words", function)))
             with member.read() as state:
                 assert list(state.order) == expected
         member.upgrade(version(4))
-        assert member._environment._now.head.digest[:16] == plain
+        assert member._environment._committed.head.digest[:16] == plain
 
 
 def test_a_version_is_not_activated_if_the_rows_violate_its_unique_index():

@@ -118,9 +118,9 @@ def test_a_failing_timer_changes_nothing_is_removed_and_does_not_delay_others(se
 
 
 def test_a_pending_timer_is_part_of_the_state_digest(seats):
-    before = seats._environment._now.head.digest[:16]
+    before = seats._environment._committed.head.digest[:16]
     seats.do(Seats.schedule, 5, "a")
-    assert seats._environment._now.head.digest[:16] != before
+    assert seats._environment._committed.head.digest[:16] != before
 
 
 @pytest.mark.parametrize(("seconds", "seat", "why"), [(1, 5, "seat"), (1e300, "a", "at most 1,000 years")])

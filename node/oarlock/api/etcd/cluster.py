@@ -68,7 +68,7 @@ class ClusterService:
                 await self._first_revision.catch_up()
             if node.leader and self._first_revision.is_due:
                 await self._first_revision.create()
-        pages, status = node.environment.pages(), node.status()
+        pages, status = node.environment.page_usage(), node.status()
         own_id = member_id(status.node_id)
         errors = [f"memberID:{own_id} alarm:{pb.AlarmType.Name(alarm)} " for alarm in active_alarms(status)]
         if status.leader is None:

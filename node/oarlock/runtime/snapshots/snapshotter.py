@@ -135,7 +135,7 @@ class Snapshotter:
         safety rule 20 (snapshot scheduling).
         """
         owner, settings, newest = self._owner, self._owner.settings, self.newest
-        pages = owner.environment.pages()
+        pages = owner.environment.page_usage()
         if self._taking is not None or self._checking is not None or owner.host.monotonic() < self._not_before:
             return
         self._blocked_rounds = self._blocked_rounds + 1 if owner.maintenance_blocked else 0
@@ -318,7 +318,7 @@ class Snapshotter:
 
         Without this check, writing the snapshot would fill the disk and then fail.
         """
-        need = self._owner.environment.pages().copy
+        need = self._owner.environment.page_usage().copy
         free = await self._in_thread(self._owner.host.files.free_bytes, path.parent)
         if free < need:
             raise RequestError("out_of_space", f"a snapshot needs {need} bytes, but only {free} bytes are free")

@@ -138,7 +138,7 @@ def recover(
             wal.append([Frame(hard_state, (), snapshot)])
         with contextlib.suppress(OSError):  # Housekeeping tries again, and reports the failure.
             if ballast_bytes and ballast_fits(
-                directory.free_bytes(), ballast_bytes, segment_bytes, environment.pages().copy
+                directory.free_bytes(), ballast_bytes, segment_bytes, environment.page_usage().copy
             ):
                 reserve_space(directory.ballast, environment.path, ballast_bytes)
         unless_whole.pop_all()

@@ -76,8 +76,8 @@ def check_replay(replay: Environment, entries: Sequence[Entry], before: StateRep
         job = replay.begin(entries[start : start + min(JOB_ENTRIES, index - applied)])
         job.run(1.0, lambda: 0.0)  # This clock never advances, so the job runs to completion.
         job.commit()
-    placed = applied_metadata.placed_digest(before.placed)
-    if replay.state_hash == applied_metadata.state_hash(before.position, placed, before.head, before.access.hashed):
+    placed = applied_metadata.configuration_digest(before.placed)
+    if replay.state_hash == applied_metadata.state_hash(before.position, placed, before.head, before.access.hash_input):
         return True
     if not _contradicts(replay, before):
         return False

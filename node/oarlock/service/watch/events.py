@@ -44,7 +44,7 @@ class Event:
 
     def previous(self) -> KeyValue | None:
         """Returns the version that the change replaced, or None if there was none or it has been compacted."""
-        return history.before(self._reader.trees, self.change)
+        return history.previous_version(self._reader.trees, self.change)
 
 
 class EventBatch:
