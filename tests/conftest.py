@@ -16,13 +16,19 @@ from hypothesis import HealthCheck, settings
 from tools.ci import rotation
 
 OMITTED_MARKERS = {"quick": ("slow", "long"), "ci": ("long",), "long": ()}
-CHAOS, ETCD = Path(__file__).parent / "chaos", Path(__file__).parent / "etcd"
+TESTS = Path(__file__).parent
+CHAOS, ETCD = TESTS / "chaos", TESTS / "etcd"
 
 collect_ignore = ["console"]  # These tests have their own pytest.ini, which applies only to `pytest tests/console`.
 
 # Some tiers run at the lowest priority, so the duration of an example says nothing about the code.
 settings.register_profile(
     "default", derandomize=True, database=None, deadline=None, suppress_health_check=[HealthCheck.too_slow]
+)
+
+# A failed assertion in a directory's support module shows its values, as it does in a test.
+pytest.register_assert_rewrite(
+    *(".".join(path.relative_to(TESTS.parent).with_suffix("").parts) for path in TESTS.rglob("*support.py"))
 )
 
 gc.set_threshold(20_000)  # Importing and collecting tests creates many long-lived objects.

@@ -8,8 +8,7 @@ from typing import Any
 import pytest
 from tests.apiserver.conftest import Port
 from tests.apiserver.server import ApiServer
-from tests.apiserver.test_backups import S3, SPEC, TAKEN, available, backup, ends
-from tests.apiserver.test_contract import cluster, manifest, refused
+from tests.apiserver.support import S3, SPEC, TAKEN, available, backup, cluster, ends, manifest, refused
 
 from oarlock_operator import names
 from oarlock_operator.backups.job_manifest import RESOURCES

@@ -5,11 +5,9 @@ from __future__ import annotations
 import asyncio
 import random
 from datetime import UTC, datetime, timedelta
-from typing import Any
 
 from tests.apiserver.conftest import Port
-from tests.apiserver.test_contract import cluster, manifest, refused
-from tests.apiserver.test_watch import Passes, until
+from tests.apiserver.support import S3, SPEC, TAKEN, Passes, available, backup, cluster, ends, manifest, refused, until
 
 from oarlock_operator import names
 from oarlock_operator.backups.job_protocol import BackupManifest, JobOutcome, JobProgress
@@ -18,42 +16,6 @@ from oarlock_operator.k8s.client import Manifest
 from oarlock_operator.manager import watches
 from oarlock_operator.manager.loops import Loops
 from oarlock_operator.metrics import Metrics
-
-S3 = {"bucket": "backups", "endpoint": "http://127.0.0.1:1", "credentialsSecretName": "s3"}
-SPEC: dict[str, Any] = {"cluster": {"name": "demo"}, "destination": {"s3": S3}}
-TAKEN = {"backup": "b", "uid": "u", "cluster": "demo", "file": "f", "size_bytes": 9, "sha256": "a", "index": 2**40}
-TAKEN |= {"term": 3, "cluster_id": "c", "version": "1", "source": "s", "taken_at": "t"}
-
-
-def backup(real: Port, name: str = "one", **more: Any) -> Manifest:
-    return manifest(real, names.API_VERSION, names.BACKUP_KIND, name, spec={**SPEC, **more})
-
-
-async def ends(real: Port, name: str, outcome: JobOutcome) -> None:
-    """The Job, and its pod with these last words."""
-    job = await real.kube.get("batch/v1", "Job", real.namespace, name)
-    assert job is not None, f"there is no Job {name}"
-    stamp = job["metadata"]["creationTimestamp"]
-    owner = {"apiVersion": "batch/v1", "kind": "Job", "name": name, "uid": job["metadata"]["uid"]}
-    containers = [{"name": "backup", "image": "a:1"}]
-    meta = {"labels": job["spec"]["template"]["metadata"]["labels"], "ownerReferences": [owner]}
-    await real.kube.create(manifest(real, "v1", "Pod", f"{name}-x", metadata=meta, spec={"containers": containers}))
-    ended = {"terminated": {"exitCode": 0, "message": outcome.model_dump_json(exclude_defaults=True)}}
-    told = {"name": "backup", "image": "a:1", "imageID": "a", "ready": False, "restartCount": 0, "state": ended}
-    status: Manifest = {"phase": "Succeeded", "containerStatuses": [told]}
-    await real.kube.apply(manifest(real, "v1", "Pod", f"{name}-x", status=status), subresource="status")
-    times = {"lastProbeTime": stamp, "lastTransitionTime": stamp}
-    done = [{"type": kind, "status": "True", **times} for kind in ("SuccessCriteriaMet", "Complete")]
-    status = {"startTime": stamp, "completionTime": stamp, "succeeded": 1, "conditions": done}
-    await real.kube.apply(manifest(real, "batch/v1", "Job", name, status=status), subresource="status")
-
-
-async def available(real: Port, name: str = "demo", cluster_id: str = "c") -> None:
-    """Writes the status of the RaftCluster as its own loop would."""
-    said = {"type": "Available", "status": "True", "reason": "QuorumHealthy", "message": "", "observedGeneration": 1}
-    status: Manifest = {"conditions": [{**said, "lastTransitionTime": "2026-01-01T00:00:00Z"}]}
-    status |= {"bootstrap": {"seed": f"{name}-0", "nodeID": f"{name}-0-a", "clusterID": cluster_id}}
-    await real.kube.apply(manifest(real, names.API_VERSION, names.KIND, name, status=status), subresource="status")
 
 
 async def test_scheduled_backup_is_created_and_its_result_is_recorded(real: Port) -> None:

@@ -9,7 +9,7 @@ from datetime import UTC, datetime
 import pytest
 from tests.apiserver.conftest import Port
 from tests.apiserver.server import ApiServer
-from tests.apiserver.test_contract import cluster, live, manifest, pod, reference, refused
+from tests.apiserver.support import cluster, live, manifest, pod, reference, refused
 from tests.support.process_cluster import free_ports
 
 from oarlock_operator import names

@@ -9,56 +9,18 @@ from typing import Any
 
 import pytest
 from tests.apiserver.conftest import Port
+from tests.apiserver.support import becomes, cluster, live, manifest, pod, reference, refused
 
 from oarlock_operator import names
-from oarlock_operator.k8s.client import KubeError, Manifest
+from oarlock_operator.k8s.client import Manifest
 
 CLAIM_SPEC = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
 ANOTHER = "0a0a0a0a-0000-0000-0000-000000000000"  # uid of no object
 PORTS = [{"name": "client", "port": 2379, "protocol": "TCP", "targetPort": 2379}]
 
 
-def manifest(port: Port, api: str, kind: str, name: str = "demo", /, **more: Any) -> Manifest:
-    meta = {"name": name, "namespace": port.namespace, **more.pop("metadata", {})}
-    return {"apiVersion": api, "kind": kind, "metadata": meta, **more}
-
-
 def service(port: Port, **spec: Any) -> Manifest:
     return manifest(port, "v1", "Service", spec={"ports": PORTS, "selector": {"a": "b"}, **spec})
-
-
-def cluster(port: Port, replicas: int = 3, **more: Any) -> Manifest:
-    return manifest(port, names.API_VERSION, names.KIND, spec={"replicas": replicas}, **more)
-
-
-def reference(live: Manifest, **changed: str) -> Manifest:
-    """What of an object names it in a deletion."""
-    meta = {key: live["metadata"][key] for key in ("name", "namespace", "uid", "resourceVersion")}
-    return {"apiVersion": live["apiVersion"], "kind": live["kind"], "metadata": meta | changed}
-
-
-async def pod(port: Port, name: str = "demo-0", *, ready: bool = True) -> Manifest:
-    """On a node, so that it ends only when its kubelet says so."""
-    spec = {"nodeName": "node-0", "containers": [{"name": "oarlock", "image": "a:1"}]}
-    await port.kube.create(manifest(port, "v1", "Pod", name, metadata={"labels": {"a": "b"}}, spec=spec))
-    return await becomes(port, name, ready=ready)
-
-
-async def becomes(port: Port, name: str, *, ready: bool) -> Manifest:
-    conditions = [{"type": "Ready", "status": "True" if ready else "False"}]
-    status = {"phase": "Running", "conditions": conditions}
-    said = manifest(port, "v1", "Pod", name, status=status)
-    return await port.kube.apply(said, manager="kubelet", subresource="status")
-
-
-async def live(port: Port, like: Manifest) -> Manifest | None:
-    return await port.kube.get(like["apiVersion"], like["kind"], port.namespace, like["metadata"]["name"])
-
-
-async def refused(call: Any, *statuses: int) -> None:
-    with pytest.raises(KubeError) as error:
-        await call
-    assert error.value.status in statuses, error.value
 
 
 # ---- reads

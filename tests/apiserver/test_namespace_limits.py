@@ -3,24 +3,17 @@
 from __future__ import annotations
 
 import pathlib
-from dataclasses import replace
 
 import pytest
 from tests.apiserver.conftest import Port
 from tests.apiserver.server import ApiServer
-from tests.apiserver.test_pods import asking
-from tests.apiserver.test_rendered import assert_accepted
+from tests.apiserver.support import DEFAULT, MERGE, asking, assert_accepted, first_pod, requests
 from tests.charts.rendering import CLUSTER, OPERATOR, manifests
 
 from oarlock_operator.controller import observe
 from oarlock_operator.controller.namespace_limits import new_defaults
 from oarlock_operator.k8s.client import KubeError, Manifest
-from oarlock_operator.planner import pod_templates
-from oarlock_operator.resources.statefulset import sample_pod
 from oarlock_operator.state.observed import ObservedState
-
-MERGE = {"content-type": "application/merge-patch+json"}
-DEFAULT = {"cpu": "100m", "memory": "128Mi"}
 
 
 def add_quota(server: ApiServer, port: Port, hard: Manifest, *, counted: bool = True) -> None:
@@ -29,17 +22,6 @@ def add_quota(server: ApiServer, port: Port, hard: Manifest, *, counted: bool = 
     server.make(quotas, {"metadata": {"name": "quota"}, "spec": {"hard": hard}})
     status = {"status": {"hard": hard, "used": dict.fromkeys(hard, "0") if counted else {}}}
     server.http.patch(f"{quotas}/quota/status", json=status, headers=MERGE).raise_for_status()
-
-
-async def first_pod(port: Port, **spec: Manifest) -> Manifest:
-    """Returns the first pod of a new cluster as the API server admits it. Raises KubeError if it is rejected."""
-    world = ObservedState(observe.cluster(await port.kube.apply(asking(port, **spec))), default_image="a:1")
-    world = replace(world, new_defaults=await new_defaults(port.kube, world))
-    return await port.kube.create(sample_pod("demo", port.namespace, pod_templates.rendered(world)), dry_run=True)
-
-
-def requests(pod: Manifest) -> Manifest:
-    return dict(pod["spec"]["containers"][0]["resources"].get("requests", {}))
 
 
 @pytest.mark.parametrize(

@@ -11,9 +11,7 @@ import pytest
 import yaml
 from tests.apiserver.conftest import ROOT, Port
 from tests.apiserver.server import ApiServer
-from tests.apiserver.test_namespace_limits import DEFAULT, MERGE, first_pod, requests
-from tests.apiserver.test_pods import asking
-from tests.apiserver.test_rendered import assert_accepted
+from tests.apiserver.support import DEFAULT, MERGE, asking, assert_accepted, first_pod, requests
 from tests.charts.rendering import CLUSTER, OPERATOR, manifests, template
 from tests.e2e.cluster import until
 from tests.e2e.shell import Shell

@@ -10,7 +10,7 @@ import pytest
 import yaml
 from tests.apiserver.conftest import Port
 from tests.apiserver.server import ApiServer
-from tests.apiserver.test_contract import cluster, refused
+from tests.apiserver.support import asking, cluster, refused
 from tests.support.releases import RELEASED, extract
 
 from oarlock_operator import crd, names
@@ -52,11 +52,6 @@ OLD: Manifest = {  # as the oldest release had it, each field
     "minReadySeconds": 0,
     "snapshots": {"entries": 100, "intervalSeconds": 30},
 }
-
-
-def asking(port: Port, **spec: Any) -> Manifest:
-    made = cluster(port)
-    return {**made, "spec": {**made["spec"], **spec}}
 
 
 @pytest.mark.parametrize(

@@ -21,6 +21,7 @@ import yaml
 from tests.apiserver import schema_values
 from tests.apiserver.conftest import Port
 from tests.apiserver.server import ApiServer
+from tests.apiserver.support import assert_accepted, pod_of
 from tests.charts.rendering import CLUSTER, OPERATOR, template
 from tests.e2e.cluster import until
 
@@ -36,8 +37,6 @@ from oarlock_operator.resources import client_secrets, pdb
 from oarlock_operator.state.observed import Cluster, ObservedState
 
 SEEDS = range(int(os.environ.get("OARLOCK_RENDER_SEEDS", "16")))
-APPLY = {"content-type": "application/apply-patch+yaml"}
-DRY_RUN = {"dryRun": "All", "fieldManager": "test", "fieldValidation": "Strict", "force": "true"}
 VERSIONS = ("0.2.0", "0.2.0+c3a9aec1b2c3", "0.2.0-rc.1+" + "a." * 40 + "1", "0.2.0-rc.10+" + "a." * 40 + "1")
 
 
@@ -67,38 +66,6 @@ def namespace(server: ApiServer, rng: random.Random) -> str:
     name = schema_values.name(rng, 63, schema_values.NUMBERS)
     assert server.http.post("/api/v1/namespaces", json={"metadata": {"name": name}}).status_code in (201, 409)
     return name
-
-
-def assert_accepted(server: ApiServer, manifest: Manifest, text: str = "") -> None:
-    """Sends the object, and the pod that its controller would create, as a dry run with strict validation.
-
-    `text` is its YAML. The API server must parse that itself, because Python and Go disagree about what is a string.
-    """
-    text = text or json.dumps(manifest)
-    api, meta, kind = manifest["apiVersion"], manifest["metadata"], manifest["kind"].lower()
-    inside = f"/namespaces/{meta['namespace']}" if "namespace" in meta else ""
-    plural = kind.removesuffix("y") + "ies" if kind.endswith("y") else f"{kind}s"
-    path = f"/{'apis' if '/' in api else 'api'}/{api}{inside}/{plural}/{meta['name']}"
-    response = server.http.patch(path, params=DRY_RUN, headers=APPLY, content=text)
-    assert response.is_success, f"{response.text}\n{text[:5000]}"
-    if kind == "service":  # Kubernetes 1.33 is stricter about these names than the version that runs here.
-        assert re.fullmatch("[a-z][-a-z0-9]*", meta["name"])
-    if kind in ("statefulset", "job", "deployment"):
-        assert_accepted(server, pod_of(response.json()))
-
-
-def pod_of(controller: Manifest) -> Manifest:
-    name, pod = controller["metadata"]["name"], controller["spec"]["template"]
-    meta = {**pod["metadata"], "name": f"{name[:57]}-bcdfg", "namespace": controller["metadata"]["namespace"]}
-    spec = pod["spec"]
-    if controller["kind"] == "StatefulSet":
-        last = names.pod(name, 9)  # The highest ordinal is that of a temporary member in a cluster of nine.
-        labels = {"controller-revision-hash": f"{name}-{'b' * 10}", "statefulset.kubernetes.io/pod-name": last}
-        meta |= {"name": last, "labels": meta["labels"] | labels}
-        data = {"name": "data", "persistentVolumeClaim": {"claimName": names.claim(name, 9)}}
-        spec = spec | {"hostname": last, "subdomain": controller["spec"]["serviceName"]}
-        spec["volumes"] = [data, *spec["volumes"]]
-    return {"apiVersion": "v1", "kind": "Pod", "metadata": meta, "spec": spec}
 
 
 async def create(kube: Kube, kind: str, namespace: str, name: str, spec: Manifest) -> Manifest:

@@ -4,31 +4,18 @@ from __future__ import annotations
 
 import asyncio
 import pathlib
-from collections.abc import Callable
 from typing import Any
 
 import httpx
+from tests.apiserver.process_support import DEFINITIONS, install, until
 from tests.apiserver.server import ApiServer
-from tests.operator.manager.test_shutdown import ends, operator
+from tests.operator.manager.support import ends, operator
 from tests.support.process_cluster import free_ports
 from tools.kube.prepare import kubeconfig
 
-from oarlock_operator import crd, names
+from oarlock_operator import names
 
-DEFINITIONS = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
 RBAC = "/apis/rbac.authorization.k8s.io/v1"
-
-
-async def until(true: Callable[[], Any], seconds: float = 120) -> None:
-    async with asyncio.timeout(seconds):
-        while not await asyncio.to_thread(true):  # noqa: ASYNC110  # it polls another process
-            await asyncio.sleep(0.2)
-
-
-async def install(own: ApiServer) -> None:
-    for plural, definition in crd.DEFINITIONS.items():
-        assert own.http.post(DEFINITIONS, json=definition()).status_code in (201, 409)
-        await until(lambda plural=plural: own.http.get(f"/apis/{names.API_VERSION}/{plural}").is_success)
 
 
 async def uninstall(own: ApiServer, plural: str) -> None:

@@ -20,8 +20,7 @@ import yaml
 from tests.apiserver.conftest import NUMBERS
 from tests.apiserver.server import ApiServer
 from tests.e2e.shell import Shell
-from tests.operator.kubectl.test_latest_backup import SPEC, entry, put
-from tests.operator.kubectl.test_restore import AVAILABLE
+from tests.operator.kubectl.support import AVAILABLE, SPEC, entry, put
 
 from oarlock_kubectl.kubectl import Kubectl
 from oarlock_operator import names

@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 from tests.apiserver.conftest import Port
 from tests.apiserver.server import ApiServer
-from tests.apiserver.test_contract import cluster
-from tests.operator.manager.test_shutdown import ends, operator
+from tests.apiserver.support import cluster
+from tests.operator.manager.support import ends, operator
 
 
 async def holder(port: Port) -> Any:

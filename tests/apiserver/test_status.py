@@ -8,11 +8,10 @@ from typing import Any
 
 import pytest
 from tests.apiserver.conftest import Port
+from tests.apiserver.process_support import install, until
 from tests.apiserver.server import ApiServer
-from tests.apiserver.test_contract import cluster, manifest
-from tests.apiserver.test_restart import install, until
-from tests.apiserver.test_users import raftuser
-from tests.operator.manager.test_shutdown import ends, operator
+from tests.apiserver.support import cluster, manifest, raftuser
+from tests.operator.manager.support import ends, operator
 
 from oarlock_operator import names
 from oarlock_operator.controller import reconcile_errors

@@ -8,8 +8,7 @@ from dataclasses import replace
 from datetime import UTC, datetime
 
 from tests.apiserver.conftest import Port
-from tests.apiserver.test_contract import cluster, manifest, refused
-from tests.apiserver.test_watch import Passes, until
+from tests.apiserver.support import Passes, cluster, raftuser, refused, until
 from tests.operator.builders import NAME, answer, configuration, world
 from tests.operator.fake.auth import Book
 
@@ -18,7 +17,6 @@ from oarlock_operator import names
 from oarlock_operator.api.spec import Auth
 from oarlock_operator.controller.auth import AuthReconciler
 from oarlock_operator.diagnosis.diagnose import diagnose
-from oarlock_operator.k8s.client import Manifest
 from oarlock_operator.manager import watches
 from oarlock_operator.manager.loops import Loops
 from oarlock_operator.planner.actions import IDLE, KeepRights
@@ -40,10 +38,6 @@ class Members:
 
     async def switch(self, line: object, request: AuthRequest) -> None:
         self.book.tokens[request.name] = TokenModel(name=request.name, sha256=request.sha256 or "", admin=True)
-
-
-def raftuser(real: Port, name: str = "web", **rights: list[str]) -> Manifest:
-    return manifest(real, names.API_VERSION, names.USER_KIND, name, spec={"cluster": {"name": NAME}, **rights})
 
 
 async def test_raftuser_gets_a_secret_and_a_status(real: Port) -> None:

@@ -4,36 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import random
-from collections.abc import Callable
 
 from tests.apiserver.conftest import Port
 from tests.apiserver.server import ApiServer
-from tests.apiserver.test_contract import cluster, manifest
+from tests.apiserver.support import Passes, cluster, manifest, until
 
 from oarlock_operator import names
 from oarlock_operator.manager import watches
 from oarlock_operator.manager.loops import Loops
-
-
-class Passes:
-    """Of one cluster: how often it was woken."""
-
-    def __init__(self) -> None:
-        self.woken = 0
-        self.closed = False
-
-    async def one_pass(self, *, woken: bool) -> float | None:
-        self.woken += woken
-        return 600.0
-
-    async def close(self) -> None:
-        self.closed = True
-
-
-async def until(true: Callable[[], bool]) -> None:
-    async with asyncio.timeout(60):
-        while not true():  # noqa: ASYNC110  # nobody tells when kopf has handled an event
-            await asyncio.sleep(0.05)
 
 
 async def test_changes_during_an_api_server_outage_wake_the_reconcile_loop(real: Port, server: ApiServer) -> None:

@@ -17,8 +17,7 @@ from tests.chaos.disks import Disk, can_throttle
 from tests.chaos.oracles import Observation
 from tests.chaos.scenario import ELECTION_SECONDS, ChaosMember, Trial, trial
 from tests.chaos.syscalls import injected
-from tests.integration.runtime.test_disk_space import MB, store
-from tests.integration.runtime.test_node import settings
+from tests.integration.runtime.support import MB, settings, store
 from tests.support.load.flood import Writer
 
 from oarlock.kv.retention import RETAIN_MS

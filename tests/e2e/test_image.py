@@ -2,53 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-
-from tests.e2e.cluster import Kubernetes, until
+from tests.e2e.cluster import Kubernetes
+from tests.e2e.pod_support import run_pod
 
 import oarlock
-
-RESTRICTED = {
-    "allowPrivilegeEscalation": False,
-    "readOnlyRootFilesystem": True,
-    "capabilities": {"drop": ["ALL"]},
-}
-
-
-def pod(name: str, namespace: str, *command: str, env: Sequence[dict] = ()) -> dict:
-    """A pod of the member's image that runs `command` once, allowed under Pod Security "restricted"."""
-    container = {
-        "name": "main",
-        "image": "oarlock/node:0.3.0",
-        "command": list(command),
-        "env": list(env),
-        "securityContext": RESTRICTED,
-    }
-    spec = {
-        "restartPolicy": "Never",
-        "automountServiceAccountToken": False,
-        "enableServiceLinks": False,
-        "securityContext": {"runAsNonRoot": True, "seccompProfile": {"type": "RuntimeDefault"}},
-        "containers": [container],
-    }
-    return {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name, "namespace": namespace}, "spec": spec}
-
-
-def run_pod(
-    kube: Kubernetes, name: str, namespace: str, *command: str, seconds: float = 30, env: Sequence[dict] = ()
-) -> str:
-    """What the pod wrote; raises AssertionError with it if the command failed."""
-    kube.apply(pod(name, namespace, *command, env=env))
-
-    def phase() -> str | None:
-        reached: str = kube.get("pod", name, "-n", namespace)["status"]["phase"]
-        return reached if reached in ("Succeeded", "Failed") else None
-
-    reached = until(f"pod {name} ends", phase, seconds)
-    said = kube.kubectl("logs", "-n", namespace, name)
-    kube.kubectl("delete", "pod", "-n", namespace, name, "--wait=false")
-    assert reached == "Succeeded", said
-    return said
 
 
 def test_image_runs_in_a_restricted_pod_and_prints_its_version(kube: Kubernetes) -> None:

@@ -10,8 +10,8 @@ import asyncio
 import pytest
 from tests.e2e.cluster import until
 from tests.e2e.logs import LogKeeper, elected_by_logs
+from tests.e2e.pod_support import run_pod
 from tests.e2e.raftcluster import RaftCluster, is_ready
-from tests.e2e.test_image import run_pod
 from tests.support.load.generator import Load
 
 AVAILABLE_SECONDS = 60.0  # of a sample of three, from `kubectl apply`

@@ -12,7 +12,7 @@ from typing import Any
 from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
 from tests.operator.fake.cluster import NAME, Crash, Sim
-from tests.operator.planner.test_volumes import told
+from tests.operator.planner.support import told
 
 from oarlock_operator import names
 from oarlock_operator.controller.reconcile import Reconciler

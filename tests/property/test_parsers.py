@@ -23,8 +23,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from pydantic import BaseModel
+from tests.property.fuzz_support import bends, bent
 from tests.support.state_machine_driver import Driver
-from tests.unit.peers.test_messages import EXAMPLE_IDS, EXAMPLES
+from tests.unit.peers.support import EXAMPLE_IDS, EXAMPLES
 
 from oarlock import Machine, Value, command
 from oarlock.api.http import request_values
@@ -308,34 +309,6 @@ PARSERS: dict[str, tuple[bytes, Callable[[bytes], object], tuple[type[Exception]
         for name, request in REQUESTS.items()
     },
 }
-
-bends = st.lists(
-    st.one_of(
-        st.tuples(st.just("flip"), st.integers(0, 10_000), st.integers(0, 7)),
-        st.tuples(st.just("cut"), st.integers(0, 10_000), st.just(0)),
-        st.tuples(st.just("put"), st.integers(0, 10_000), st.integers(0, 255)),
-        st.tuples(st.just("join"), st.integers(0, 10_000), st.just(0)),
-        st.tuples(st.just("grow"), st.integers(0, 10_000), st.integers(0, 255)),
-    ),
-    max_size=6,
-)
-
-
-def bent(data: bytes, how: list[tuple[str, int, int]]) -> bytes:
-    made = bytearray(data)
-    for kind, at, with_ in how:
-        place = at % len(made) if made else 0
-        if kind == "flip" and made:
-            made[place] ^= 1 << with_
-        elif kind == "cut":
-            del made[place:]
-        elif kind == "put" and made:
-            made[place] = with_
-        elif kind == "join":
-            made += data[place:]
-        elif kind == "grow":
-            made[place:place] = bytes([with_]) * (at % 300)
-    return bytes(made)
 
 
 @pytest.mark.slow

@@ -7,26 +7,16 @@ import itertools
 from collections.abc import Collection, Iterator, Sequence
 
 import pytest
+from tests.property.recovery_support import configuration, member
 
-from oarlock.wire.admin_models import ConfigurationModel, FrozenResponse, MemberModel
+from oarlock.wire.admin_models import ConfigurationModel, FrozenResponse
 from oarlock.wire.recovery_decision import decide_recovery
 
 NAMES = "abcd"
 
 
-def member(name: str) -> MemberModel:
-    return MemberModel(id=f"{name}-0123456789abcdef", peer_url=f"http://{name}:1", client_url=f"http://{name}:2")
-
-
 def ids(names: Collection[str]) -> set[str]:
     return {member(name).id for name in names}
-
-
-def configuration(
-    voters: str, learners: str = "", outgoing: str = "", *, at: str = "1.1", committed: bool = True
-) -> ConfigurationModel:
-    groups = {"voters": voters, "learners": learners, "outgoing": outgoing}
-    return ConfigurationModel(id=at, committed=committed, **{k: list(map(member, v)) for k, v in groups.items()})
 
 
 def frozen(

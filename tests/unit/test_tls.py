@@ -7,17 +7,17 @@ import datetime
 import shutil
 import socket
 import ssl
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, suppress
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
+from tests.unit.tls_support import listening
 
 from oarlock.api.http import acceptor as accepting
-from oarlock.api.http.acceptor import NEEDS_TLS, Acceptor, TlsPolicy
+from oarlock.api.http.acceptor import NEEDS_TLS
 from oarlock.api.http.asgi import Message, Receive, Scope, Send, respond
 from oarlock.api.http.connection import CERTIFICATE
 from oarlock.api.peer_port import RequireCertificate
@@ -117,31 +117,6 @@ def test_error_for_an_unusable_file_names_the_file_and_the_cause(
         with pytest.raises(TlsError) as raised:
             read_credentials(wrong)
         assert str(raised.value).startswith(said)
-
-
-class Echo(asyncio.Protocol):
-    def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self.transport = transport
-
-    def data_received(self, data: bytes) -> None:
-        self.transport.write(data)  # type: ignore[attr-defined]
-
-
-@asynccontextmanager
-async def listening(
-    files: TlsFiles, mode: Mode, seconds: float = 10, *, to_openers: bool = False
-) -> AsyncIterator[tuple[int, list[int]]]:
-    """Its port, and who got no connection. `peer_port`: as the peer port does."""
-    certificates, refused = CertificateReloader(files), []
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        listener.setblocking(False)
-        door = TlsPolicy(mode, lambda: certificates.now.peer_port if to_openers else certificates.now.client_port)
-        acceptor = Acceptor(listener, door, Echo, lambda: refused.append(1), lambda: 1000, seconds)
-        try:
-            yield listener.getsockname()[1], refused
-        finally:
-            acceptor.close()
-            await acceptor.wait_closed()
 
 
 async def said(port: int, data: bytes, tls: ssl.SSLContext | None = None) -> bytes:

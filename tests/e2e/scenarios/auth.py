@@ -8,8 +8,8 @@ from collections.abc import Iterator
 import httpx
 import pytest
 from tests.e2e.cluster import Kubernetes, Object, until
+from tests.e2e.pod_support import run_pod
 from tests.e2e.raftcluster import Found, RaftCluster
-from tests.e2e.test_image import run_pod
 
 TEAM = "team"
 ENVIRONMENT = [

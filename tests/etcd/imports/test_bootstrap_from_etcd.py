@@ -14,7 +14,7 @@ import httpx
 import pytest
 from tests.etcd import real_etcd
 from tests.etcd.export.restored_etcd import VERSIONS, server_program
-from tests.integration.cli.test_cluster import Shell, running
+from tests.integration.cli.support import Shell, running
 from tests.integration.support.shared_cluster import eventually
 from tests.support.etcd_client import EtcdClient, status_of
 

@@ -12,7 +12,7 @@ import pytest
 import pytest_asyncio
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
-from tests.property.test_parsers import bends, bent
+from tests.property.fuzz_support import bends, bent
 from tests.support.process_cluster import Cluster, cluster
 
 GARBAGE = bytes(range(256)) * 16

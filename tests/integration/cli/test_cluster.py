@@ -3,7 +3,6 @@ and a fifth join, two leave, one is replaced; keys are written and read, and a b
 
 from __future__ import annotations
 
-import json
 import os
 import pathlib
 import signal
@@ -14,63 +13,10 @@ from contextlib import contextmanager, suppress
 
 import httpx
 import pytest
-from tests.support import fork_server
-from tests.support.process_cluster import OARLOCK, MemberProcess, free_ports
+from tests.integration.cli.support import PATIENCE_SECONDS, Shell, _until_answers, running
+from tests.support.process_cluster import OARLOCK, free_ports
 
-PATIENCE_SECONDS = 60.0
 BOOTSTRAP = "create one with `oarlock cluster bootstrap`, or point --peer at a member of an existing cluster"
-
-
-class Shell:
-    """Runs commands with what a person would have exported."""
-
-    def __init__(self, root: pathlib.Path, members: list[MemberProcess]) -> None:
-        self.environment = {
-            "PATH": "/usr/bin:/bin",
-            "PYTHONPATH": os.environ.get("PYTHONPATH", ""),
-            "OARLOCK_TOKEN_FILE": str(root / "token"),
-            "OARLOCK_PEERS": ",".join(m.peer_url for m in members),
-            "OARLOCK_ENDPOINTS": ",".join(m.client_url for m in members),
-        }
-
-    def fails(self, *arguments: str) -> tuple[int, str]:
-        done = fork_server.run(*arguments, env=self.environment)
-        return done.returncode, done.stderr
-
-    def __call__(self, *arguments: str, stdin: str = "") -> str:
-        done = fork_server.run(*arguments, env=self.environment, stdin=stdin)
-        assert done.returncode == 0, f"oarlock {' '.join(arguments)}: {done.stderr}"
-        return done.stdout.strip()
-
-    def voters(self) -> list[str]:
-        return sorted(m["id"] for m in json.loads(self("member", "list", "--json"))["voters"])
-
-
-@contextmanager
-def running(root: pathlib.Path, count: int) -> Iterator[list[MemberProcess]]:
-    (root / "token").write_text("secret\n")
-    members = [MemberProcess(f"m{i + 1}", root, root / "token") for i in range(count)]
-    try:
-        for member in members:
-            member.start()
-        for member in members:
-            _until_answers(member)
-        yield members
-    finally:
-        for member in members:
-            member.kill()
-
-
-def _until_answers(member: MemberProcess) -> None:
-    end = time.monotonic() + PATIENCE_SECONDS
-    while True:
-        try:
-            if httpx.get(f"{member.ops_url}/healthz/startup", trust_env=False).status_code == 200:
-                return
-        except httpx.HTTPError:
-            if time.monotonic() > end:
-                pytest.fail(f"{member.name} does not answer: {member.log.read_text()[-2000:]}")
-            time.sleep(0.05)
 
 
 @pytest.mark.slow

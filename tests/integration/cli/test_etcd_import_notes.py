@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from tests.integration.cli.test_cluster import Shell, running
+from tests.integration.cli.support import Shell, running
 from tests.support.etcd_snapshot_files import etcd_snapshot, put
-from tests.unit.cli.test_etcd_snapshots import AUTH_ON, user
+from tests.unit.cli.support import AUTH_ON, user
 
 from oarlock.etcd_snapshot import layout
 

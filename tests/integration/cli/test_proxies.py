@@ -7,7 +7,7 @@ import pathlib
 from collections.abc import Iterator
 
 import pytest
-from tests.integration.cli.test_user_data import AWKWARD, pairs_of_json
+from tests.integration.cli.support import AWKWARD, pairs_of_json
 from tests.integration.support.commands import Shell, running
 from tests.integration.support.proxies import PREFIX, PROXIES, proxy
 from tests.support.process_cluster import Cluster, free_ports

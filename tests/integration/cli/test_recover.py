@@ -8,7 +8,7 @@ import shutil
 
 import httpx
 import pytest
-from tests.integration.cli.test_cluster import Shell, _until_answers, running
+from tests.integration.cli.support import Shell, _until_answers, running
 from tests.support.process_cluster import MemberProcess
 
 TOKEN = {"authorization": "Bearer secret"}

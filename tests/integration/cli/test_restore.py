@@ -7,7 +7,7 @@ import pathlib
 
 import httpx
 import pytest
-from tests.integration.cli.test_cluster import Shell, _until_answers, running
+from tests.integration.cli.support import Shell, _until_answers, running
 from tests.support import releases
 from tests.support.backup_files import intact_backup
 from tests.support.process_cluster import MemberProcess

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import base64
 import fcntl
 import json
 import os
@@ -13,23 +12,17 @@ import shlex
 import subprocess
 import tempfile
 from collections.abc import Iterator
-from typing import Any
 
 import pytest
 import typer
+from tests.integration.cli.support import AWKWARD, TEXTS, pairs_of_json
 from tests.integration.support.commands import Shell, running
 from tests.support.process_cluster import OARLOCK
-from tests.unit.cli.test_safe_text import bytes_of_field
+from tests.unit.cli.support import bytes_of_field
 
 from oarlock.cli.app import make
 from oarlock.cli.output import FAILED, UNKNOWN, USAGE
 
-TEXTS = [
-    *("tenants/[acme]/", "routes[/api]", "app:lock:jobs", "a#b?c=d&e+f", "100%", "%2F", "../up", "a//b", "a b", "."),
-    *("cr\r", "two\nlines", "two\\nlines", "tab\t", "\x1b[2J", "\x9b2J", "a\u2028b", "\ufeffbom", "grün 鍵"),
-    *("base64:/w==", "9007199254740993", "1e400", "long " * 250),
-]
-AWKWARD = [*(text.encode() for text in TEXTS), b"caf\xe9", b"caf\\xe9", b"\xff\xfe"]
 VALUE_BYTES = 1536 * 1024
 
 
@@ -40,15 +33,6 @@ def shell(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shell]:
         anonymous = Shell.of(members)
         yield anonymous.having(OARLOCK_CLIENT_TOKEN=anonymous.output("auth", "enable").decode().strip())
         assert members.complaints() == []
-
-
-def bytes_in(item: dict[str, Any], name: str) -> bytes:
-    return item[name].encode() if name in item else base64.b64decode(item[f"{name}_b64"])
-
-
-def pairs_of_json(output: bytes) -> list[tuple[bytes, bytes]]:
-    items = map(json.loads, output.decode().splitlines())
-    return [(bytes_in(item, "key"), bytes_in(item, "value")) for item in items]
 
 
 def pairs_of_text(output: bytes) -> list[tuple[bytes, ...]]:

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import httpx
 import pytest
-from tests.integration.api.test_auth import oarlock
+from tests.integration.api.support import oarlock
 from tests.integration.support import threaded_members
 from tests.integration.support.shared_cluster import SharedCluster, eventually, shared_cluster
 from tests.support import board_machine

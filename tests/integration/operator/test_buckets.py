@@ -13,7 +13,7 @@ import obstore
 import pytest
 from aiohttp import web
 from tests.e2e.cluster import until
-from tests.operator.backups.test_run_backup import Members
+from tests.operator.backups.store_support import Members
 from tests.s3 import server
 from tests.s3.proxy import Rule, proxying
 from tests.support.process_cluster import free_ports

@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterator
 
 import httpx
 import pytest
-from tests.operator.resources.test_pod_settings import cluster
+from tests.operator.resources.support import cluster
 from tests.support import releases
 from tests.support.process_cluster import PROGRAM, free_ports
 

@@ -8,34 +8,25 @@ import contextlib
 import dataclasses
 import errno
 import sys
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import Sequence
 from pathlib import Path
-from time import monotonic
 
 import pytest
-from tests.integration.runtime.test_node import PATIENCE, founded, never, running, settings, until
+from tests.integration.runtime.support import (
+    MB,
+    PATIENCE,
+    founded,
+    running,
+    settings,
+    store,
+    until,
+)
 
-from oarlock.kv import KvMachine, compaction, encode_put
-from oarlock.kv.metadata import REVISIONS
+from oarlock.kv import compaction, encode_put
 from oarlock.kv.retention import RETAIN_MS
 from oarlock.machine.errors import StateOutOfSpace
-from oarlock.runtime.errors import RequestError
 from oarlock.runtime.housekeeping import housekeep
-from oarlock.runtime.injected_dependencies import Host
-from oarlock.runtime.node import HOUSEKEEPING_SECONDS, Node
-from oarlock.runtime.settings import NodeSettings
-from oarlock.storage.filesystem import FileSystem, RealFiles
-from oarlock.storage.wal import Wal
-
-MB = 1_000_000
-
-
-class Clock:
-    def __init__(self) -> None:
-        self.ahead = 0.0
-
-    def __call__(self) -> float:
-        return monotonic() + self.ahead
+from oarlock.storage.filesystem import RealFiles
 
 
 class SmallDisk(RealFiles):
@@ -50,77 +41,6 @@ class SmallDisk(RealFiles):
             with contextlib.suppress(FileNotFoundError):
                 used += file.stat().st_blocks * 512
         return max(0, self.capacity_bytes - used)
-
-
-class Store:
-    """A cluster of one member, which keeps house only when it is told to."""
-
-    def __init__(self, node: Node, clock: Clock) -> None:
-        self.node, self.clock = node, clock
-
-    @property
-    def last_index(self) -> int:
-        assert self.node.driver is not None
-        return self.node.driver.core.last_index
-
-    @property
-    def low(self) -> bool:
-        return self.node.status().storage.low_on_space
-
-    async def put(self, key: bytes, value: bytes) -> None:
-        async with asyncio.timeout(PATIENCE):
-            await self.node.propose(encode_put(key, value))
-
-    async def keep_house(self, seconds: float = HOUSEKEEPING_SECONDS) -> None:
-        """A round, and what it proposed is applied."""
-        driver = self.node.driver
-        assert driver is not None
-        async with asyncio.timeout(PATIENCE):  # a write that is under way would look like a disk that hangs
-            while driver.core._state.durability.owed_since is not None:  # noqa: ASYNC110
-                await asyncio.sleep(0.001)
-        self.clock.ahead += seconds
-        driver.replica.tick(self.clock())
-        await housekeep(self.node)
-        assert self.node.reported.failures == {}
-        async with asyncio.timeout(PATIENCE):
-            while (  # noqa: ASYNC110
-                not driver.chore.done()
-                or driver.environment.applied.index < self.last_index
-                or driver.snapshots._taking is not None
-                or driver.snapshots._checking is not None
-            ):
-                await asyncio.sleep(0.001)
-            await driver.in_log_thread(Wal.bytes)  # what was let go of is gone
-
-    async def fill(self) -> int:
-        """Rewrites one key until that is refused; how many times."""
-        for written in range(1000):
-            if self.low:
-                with pytest.raises(RequestError, match="low on disk space"):
-                    await self.put(b"hot", bytes(MB))
-                return written
-            await self.put(b"hot", bytes(MB))
-            await self.keep_house()
-        raise AssertionError("the disk never fills")
-
-    def revisions(self) -> int:
-        """That the file holds."""
-        with self.node.environment.reader() as trees:
-            return int(trees.txn.stat(trees.named[REVISIONS])["entries"])
-
-
-@contextlib.asynccontextmanager
-async def store(path: Path, told: NodeSettings | None = None, files: FileSystem | None = None) -> AsyncIterator[Store]:
-    clock = Clock()
-    host = Host(monotonic=clock, files=files or RealFiles())
-    node = await Node.start(told or settings(path), KvMachine(), never, host)
-    try:
-        await founded(node)
-        assert node._running is not None
-        node._running.cancel()
-        yield Store(node, clock)
-    finally:
-        await node.stop()
 
 
 async def test_idle_cluster_writes_one_entry_to_expire_its_history(tmp_path: Path) -> None:

@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 
 import pytest
-from tests.integration.runtime.test_node import add, count, founded, handshake, never, running, settings, until
+from tests.integration.runtime.support import add, count, founded, handshake, never, running, settings, until
 
 from oarlock.kv import query
 from oarlock.kv.commands import encode_put

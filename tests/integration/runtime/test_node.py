@@ -3,21 +3,21 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import dataclasses
 import errno
 import shutil
 import threading
-from collections.abc import AsyncIterator, Callable
+from collections.abc import Callable
 from pathlib import Path
 from time import monotonic, sleep
 
 import msgspec
 import pytest
+from tests.integration.runtime.support import PATIENCE, add, count, founded, handshake, never, running, settings, until
 from tests.support.counter_machine import CounterMachine
 
 from oarlock.api.http.errors import to_problem
-from oarlock.peers.handshake import Handshake, HandshakeKind, HandshakeResult
+from oarlock.peers.handshake import HandshakeResult
 from oarlock.peers.messages import Diverged
 from oarlock.raft.types import EntryKind
 from oarlock.runtime import peer_admission
@@ -25,7 +25,6 @@ from oarlock.runtime.errors import RequestError
 from oarlock.runtime.housekeeping import housekeep
 from oarlock.runtime.injected_dependencies import Host
 from oarlock.runtime.node import HOUSEKEEPING_SECONDS, Node
-from oarlock.runtime.settings import NodeSettings
 from oarlock.runtime.startup import crash_recovery
 from oarlock.storage import frame as frame_module
 from oarlock.storage import segment as segment_module
@@ -39,62 +38,6 @@ from oarlock.storage.log_dump import scan
 from oarlock.storage.segment import segment_path
 from oarlock.storage.wal import Wal
 
-PATIENCE = 15.0
-
-
-def settings(path: Path) -> NodeSettings:
-    return NodeSettings(
-        name="m",
-        data_dir=path / "m",
-        peer_url="http://127.0.0.1:1",
-        client_url="http://127.0.0.1:2",
-        token="secret",
-        election_timeout_seconds=0.1,
-        heartbeat_seconds=0.02,
-        segment_bytes=1 << 20,
-        keep_revisions=0,
-    )
-
-
-def never(why: str) -> None:
-    raise AssertionError(f"the member ended: {why}")
-
-
-@contextlib.asynccontextmanager
-async def running(path: Path, told: NodeSettings | None = None, host: Host | None = None) -> AsyncIterator[Node]:
-    node = await Node.start(told or settings(path), CounterMachine(), never, host)
-    try:
-        yield node
-    finally:
-        await node.stop()
-
-
-async def until(node: Node, *states: str) -> None:
-    async with asyncio.timeout(PATIENCE):
-        while node.status().state not in states or (states == ("Participating",) and not node.ready):
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(0.02):
-                    await node.changed.wait()
-
-
-async def founded(node: Node, request_id: str = "r1") -> None:
-    """A cluster of this member alone, at work."""
-    await until(node, "Idle")
-    await node.bootstrap(request_id, "main", 1)
-    await until(node, "Participating")
-
-
-async def add(node: Node, name: bytes) -> int:
-    async with asyncio.timeout(PATIENCE):
-        return int((await node.propose(name)).body)
-
-
-async def count(node: Node, name: bytes) -> int:
-    async with asyncio.timeout(PATIENCE):
-        await node.read()
-    with node.environment.reader() as trees:
-        return int(node.machine.query(trees, name))
-
 
 async def drop(node: Node) -> None:
     """As kill -9 would, as far as one process can: nothing is handed over, settled, synced or marked."""
@@ -106,13 +49,6 @@ async def drop(node: Node) -> None:
     await node.driver.close()
     await node.transport.close()
     node.directory.close()
-
-
-def handshake(node: Node, cluster_id: str) -> Handshake:
-    """A leader's, that has this member in its configuration."""
-    return Handshake(
-        1, cluster_id, "a-0000000000000061", "http://127.0.0.1:9", "", node.node_id, 1, HandshakeKind.CONTROL
-    )
 
 
 def failing(error: Exception) -> Callable[..., None]:

@@ -4,27 +4,20 @@ from __future__ import annotations
 
 import itertools
 import random
-from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
-from typing import Any
 
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from tests.operator.fake.backups import Crash, Land
+from tests.operator.backups.support import BACKUP, PLACE, live, schedule
+from tests.operator.fake.backups import Land
 
 from oarlock_operator import names
-from oarlock_operator.api.backup import BackupRetention, ScheduleSpec
+from oarlock_operator.api.backup import BackupRetention
 from oarlock_operator.backups.schedules import FAILED_KEPT, ScheduledBackup, expired, following, missed, schedule_error
 
-PLACE = {"persistentVolumeClaim": {"claimName": "backups"}}
-BACKUP: dict[str, Any] = {"cluster": {"name": "demo"}, "destination": PLACE}
 ZONES = ("Etc/UTC", "Europe/Berlin", "America/New_York", "Australia/Lord_Howe")
 CRONS = ("*/7 * * * *", "30 2 * * *", "0 */6 * * *", "15 1,2,3 * * SUN", "0 0 1 * *")
-
-
-def schedule(cron: str = "0 * * * *", **fields: Any) -> ScheduleSpec:
-    return ScheduleSpec.model_validate({**BACKUP, "schedule": cron, **fields})
 
 
 moments = st.integers(0, 366 * 24 * 60).map(
@@ -111,21 +104,6 @@ def test_retention_keeps_the_last_backup_of_a_cluster_that_was_lost() -> None:
     ]
     gone = expired(made, BackupRetention(keep_last=2, max_age_seconds=3600), now)
     assert [one.name for one in made if one not in gone] == ["new-0", "new-1", "lost-9"]
-
-
-async def live(land: Land, minutes: int, *, step: int = 1, until: Callable[[], bool] = lambda: False) -> None:
-    """The operator's passes while time goes by; it starts anew where it dies."""
-    passes = land.passes()
-    for _ in range(0, minutes, step):
-        land.now += timedelta(minutes=step)
-        land.work()
-        for _ in range(2):
-            try:
-                await passes.one_pass(woken=True)
-            except Crash:
-                passes = land.passes()
-        if until():
-            return
 
 
 async def test_a_backup_is_taken_and_stays_as_a_record() -> None:

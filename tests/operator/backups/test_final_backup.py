@@ -6,45 +6,27 @@ import random
 from typing import Any
 
 import pytest
-from tests.operator.backups.test_backups import PLACE, live
+from tests.operator.backups.support import (
+    ASKED,
+    CLAIM,
+    CLUSTER,
+    PLACE,
+    ending,
+    last,
+    live,
+    said,
+    settled,
+    whole,
+)
 from tests.operator.fake.backups import Land
 from tests.operator.fake.cluster import NAME, NAMESPACE, FakeKube, Sim
-from tests.operator.planner.test_volumes import healthy, ids, told
+from tests.operator.planner.support import healthy, ids, told
 
 from oarlock_operator import names
 from oarlock_operator.backups.reconcile import BackupReconciler
 from oarlock_operator.k8s.client import Manifest
 from oarlock_operator.manager.backup_watch import BackupEvents
 from oarlock_operator.metrics import Metrics
-
-CLUSTER, CLAIM = (names.KIND, "demo"), ("PersistentVolumeClaim", "data-demo-0")
-FOUNDED = {"bootstrap": {"seed": "demo-0", "nodeID": "demo-0-a", "clusterID": "c"}}
-ASKED = {"finalBackup": "Required", "finalBackupDestination": {**PLACE, "serviceAccountName": "writer"}}
-
-
-def settled(land: Land, *, when_deleted: str = "Delete", status: Any = FOUNDED, **spec: Any) -> None:
-    """A cluster with a pod, its StatefulSet and a claim."""
-    land.add_cluster()
-    cluster = land.objects[CLUSTER]
-    cluster["spec"] = {"replicas": 1, "storage": {"retention": {"whenDeleted": when_deleted}}, **ASKED, **spec}
-    cluster["status"] = dict(status)
-    uid = cluster["metadata"]["uid"]
-    owners = [names.owner("demo", uid)]
-    land.put("StatefulSet", "demo", {"replicas": 1}, "apps/v1", ownerReferences=owners)
-    land.objects["Pod", "demo-0"]["metadata"]["ownerReferences"] = owners
-    land.put(*CLAIM, {}, "v1", labels={names.CLUSTER_UID_LABEL: uid})
-
-
-def last(land: Land) -> list[dict[str, Any]]:
-    return [one for one in land.of(names.BACKUP_KIND) if names.FINAL_LABEL in one["metadata"].get("labels", {})]
-
-
-def said(land: Land) -> dict[str, str]:
-    return dict(land.objects[CLUSTER]["status"]["finalBackup"])
-
-
-def whole(land: Land) -> bool:
-    return any("manifest" in files for files in land.stored.values())
 
 
 @pytest.mark.parametrize("policy", ["Retain", "Delete"])
@@ -204,15 +186,6 @@ async def test_pvcs_are_never_deleted_before_the_final_backup_under_random_fault
 
 
 # ---- the loop of the cluster itself
-
-
-async def ending(**spec: Any) -> Sim:
-    sim = Sim(3, spec={**ASKED, **spec})
-    await sim.run(40)
-    cluster = sim.objects[(names.KIND, NAME)]
-    cluster["metadata"] |= {"deletionTimestamp": "2026-01-01T00:00:00Z", "finalizers": [names.FINAL_FINALIZER]}
-    sim.touch(cluster)
-    return sim
 
 
 async def test_terminating_cluster_is_still_repaired_until_its_final_backup_exists() -> None:

@@ -9,13 +9,28 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from tests.operator.backups.test_backups import BACKUP, PLACE, live
-from tests.operator.backups.test_final_backup import CLUSTER, ending, last, said, settled
-from tests.operator.backups.test_records import DELETE, HOURLY, delete, finish, hours, kubernetes, stored, with_backup
-from tests.operator.backups.test_run_backup import Members
+from tests.operator.backups.store_support import Members
+from tests.operator.backups.support import (
+    BACKUP,
+    CLUSTER,
+    DELETE,
+    HOURLY,
+    PLACE,
+    delete,
+    ending,
+    finish,
+    hours,
+    kubernetes,
+    last,
+    live,
+    said,
+    settled,
+    stored,
+    with_backup,
+)
 from tests.operator.fake.backups import Land
 from tests.operator.fake.cluster import NAME, Sim
-from tests.operator.planner.test_volumes import told
+from tests.operator.planner.support import told
 
 from oarlock_operator import names
 from oarlock_operator.api.destination import Destination

@@ -6,27 +6,28 @@ from datetime import timedelta
 from typing import Any
 
 import pytest
-from tests.operator.backups.test_backups import BACKUP, live
-from tests.operator.backups.test_final_backup import CLUSTER, FOUNDED, last, settled
+from tests.operator.backups.support import (
+    BACKUP,
+    CLUSTER,
+    DELETE,
+    HOURLY,
+    delete,
+    finish,
+    hours,
+    kubernetes,
+    last,
+    live,
+    settled,
+    stored,
+    with_backup,
+)
 from tests.operator.fake.backups import Land, copied
 
 from oarlock_operator import names
-from oarlock_operator.backups.observe import ROOT_CA
 from oarlock_operator.backups.plan import CONCURRENT_JOBS
 from oarlock_operator.k8s.client import Manifest
 
 OURS = (names.RECORD_ANNOTATION, names.JOB_ANNOTATION, names.CREATED_FOR_ANNOTATION)
-HOURLY: dict[str, Any] = {**BACKUP, "schedule": "0 * * * *", "retention": {"keepLast": 2}}
-DELETE: dict[str, Any] = {**BACKUP, "deletionPolicy": "Delete"}
-
-
-def kubernetes(namespace: str = "default", ca: str = "first", cluster_id: str = "c") -> Land:
-    land = Land(namespace=namespace)
-    land.put("ConfigMap", ROOT_CA, {}, "v1")["data"] = {"ca.crt": ca}
-    land.add_cluster()
-    land.cluster_id = cluster_id
-    land.objects[CLUSTER]["status"] = {"bootstrap": {**FOUNDED["bootstrap"], "clusterID": cluster_id}}
-    return land
 
 
 def as_an_earlier_release(land: Land) -> None:
@@ -50,36 +51,8 @@ def restored(old: Land, *, namespace: str = "default", ca: str = "first", git: b
     return land
 
 
-def stored(land: Land) -> set[str]:
-    return {directory for directory, files in land.stored.items() if "manifest" in files}
-
-
 def status(land: Land, name: str = "one") -> Manifest:
     return dict(land.objects[names.BACKUP_KIND, name]["status"])
-
-
-async def finish(land: Land, name: str = "one") -> None:
-    await live(land, 30, until=lambda: land.condition(name).get("status") in ("True", "False"))
-
-
-async def delete(land: Land, name: str = "one") -> None:
-    land.remove((names.BACKUP_KIND, name))
-    await live(land, 30, until=lambda: (names.BACKUP_KIND, name) not in land.objects)
-    assert (names.BACKUP_KIND, name) not in land.objects
-
-
-async def with_backup(spec: Manifest = DELETE) -> Land:
-    land = kubernetes()
-    land.put(names.BACKUP_KIND, "one", spec)
-    await finish(land)
-    assert len(stored(land)) == 1
-    return land
-
-
-async def hours(land: Land, count: int) -> None:
-    for _ in range(count):
-        land.now = land.now.replace(minute=59)
-        await live(land, 9)
 
 
 @pytest.mark.parametrize("source", ["annotated", "earlier release", "git"])

@@ -2,87 +2,35 @@
 
 from __future__ import annotations
 
-import base64
-import contextlib
-import hashlib
 import pathlib
 import sys
 import tempfile
 from collections.abc import AsyncIterator
-from datetime import UTC, datetime
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
+from tests.operator.backups.store_support import PLACE, Members, taken
 from tests.support.backup_files import damaged_backup, intact_backup, newer_backup
 
-from oarlock.wire.admin_models import PeerModel, Role, State, StatusResponse
+from oarlock.wire.admin_models import StatusResponse
 from oarlock_operator import names
 from oarlock_operator.admin_client import MemberError
-from oarlock_operator.api.backup import Destination
 from oarlock_operator.backups import __main__ as program
 from oarlock_operator.backups.job_protocol import (
     EPHEMERAL_VARIABLE,
     MANIFEST,
     ORDER_VARIABLE,
     SCRATCH_VARIABLE,
-    BackupManifest,
     BootstrapParameters,
     JobOrder,
     JobOutcome,
     MemberAddress,
 )
 from oarlock_operator.backups.worker import verification
-from oarlock_operator.backups.worker.run_backup import AttemptFailed, take
+from oarlock_operator.backups.worker.run_backup import AttemptFailed
 from oarlock_operator.backups.worker.run_restore import restore
 from oarlock_operator.backups.worker.stores import BackupStore, Folder, store
 from oarlock_operator.state.observed import Endpoint
-
-PLACE = Destination.model_validate({"persistentVolumeClaim": {"claimName": "backups"}})
-
-
-class Members:
-    """Three, of which the first leads."""
-
-    def __init__(self) -> None:
-        self.index, self.leads, self.differs = 7, True, False
-        self.snapshots = dict.fromkeys("abc", intact_backup())
-
-    async def status(self, endpoint: Endpoint) -> StatusResponse:
-        first = endpoint.ip == "a"
-        peer = PeerModel(match_index=7, contact_age_seconds=0, progress="replicate", diverged=self.differs)
-        return StatusResponse.model_construct(
-            node_id=endpoint.ip,
-            role=Role.LEADER if first and self.leads else Role.FOLLOWER,
-            state=State.PARTICIPATING,
-            term=1,
-            cluster_id="c",
-            applied_index=7,
-            peers={"b": peer} if first else {},
-            version="1",
-        )
-
-    async def barrier(self, endpoint: Endpoint) -> Any:
-        return SimpleNamespace(index=7, term=1)
-
-    @contextlib.asynccontextmanager
-    async def snapshot_file(self, endpoint: Endpoint) -> AsyncIterator[Any]:
-        data = self.snapshots[endpoint.ip]
-
-        async def parts(size: int) -> AsyncIterator[bytes]:
-            yield data
-
-        digest = base64.b64encode(hashlib.sha256(data).digest()).decode()
-        headers = {"content-length": str(len(data)), "repr-digest": f"sha-256=:{digest}:"}
-        headers |= {"oarlock-snapshot-index": str(self.index), "oarlock-snapshot-term": "1"}
-        yield SimpleNamespace(headers=headers, aiter_raw=parts)
-
-
-async def taken(members: Members, kept: BackupStore) -> BackupManifest:
-    order = JobOrder(action="take", backup="default/one", uid="uid", cluster="demo", destination=PLACE, directory="d")
-    endpoints = [Endpoint(ip, "token") for ip in "abc"]
-    now = datetime(2026, 1, 1, tzinfo=UTC)
-    return await take(order, endpoints, members, kept, lambda: now, lambda sent, size: None)  # type: ignore[arg-type]
 
 
 async def test_backup_is_taken_from_a_follower(tmp_path: pathlib.Path) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from datetime import UTC, datetime, timedelta
 
 import pytest
-from tests.operator.backups.test_backups import BACKUP, schedule
+from tests.operator.backups.support import BACKUP, schedule
 from tests.operator.fake.backups import Land
 
 from oarlock_operator import names

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from tests.operator.backups.test_run_backup import PLACE, Members
+from tests.operator.backups.store_support import PLACE, PROD, Members, order
 from tests.support import releases
 
 from oarlock_operator.backups.job_protocol import MANIFEST, NOT_OWNER, BackupManifest, BackupOwner, JobOrder, JobOutcome
@@ -19,15 +19,7 @@ from oarlock_operator.backups.worker.run_backup import AttemptFailed, take
 from oarlock_operator.backups.worker.stores import store
 from oarlock_operator.state.observed import Endpoint
 
-PROD = BackupOwner(namespace="prod", cluster="demo", backup="nightly")
 STAGING = BackupOwner(namespace="staging", cluster="demo", backup="nightly")
-
-
-def order(action: Any, owner: BackupOwner, directory: str = "demo/1", uid: str = "uid") -> JobOrder:
-    name = f"{owner.namespace}/{owner.backup}"
-    return JobOrder(
-        action=action, backup=name, uid=uid, cluster="demo", destination=PLACE, directory=directory, owner=owner
-    )
 
 
 async def run(root: Path, wanted: JobOrder) -> Any:

@@ -5,8 +5,7 @@ from __future__ import annotations
 from datetime import UTC, datetime, timedelta
 from itertools import product
 
-from tests.operator.backups.test_backups import PLACE, live
-from tests.operator.backups.test_final_backup import CLAIM, CLUSTER, last, settled, whole
+from tests.operator.backups.support import CLAIM, CLUSTER, PLACE, last, live, settled, whole
 from tests.operator.fake.backups import Land
 
 from oarlock_operator import names

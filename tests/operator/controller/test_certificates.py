@@ -13,12 +13,13 @@ from typing import Any
 
 import pytest
 from tests.operator import oracles
+from tests.operator.controller.support import DAY, HOSTS, authority, give, pods, said, shown
 from tests.operator.fake import tls as simtls
 from tests.operator.fake.cluster import NAME, NAMESPACE, Crash, FakeKube, Oracle, Sim
 from tests.operator.fuzzer import quiet_logs
 
 from oarlock.tls import certificate_infos
-from oarlock.tls.ca import KeyPair, issue, new_ca
+from oarlock.tls.ca import new_ca
 from oarlock_operator import names
 from oarlock_operator.api.status import Status
 from oarlock_operator.controller import observe
@@ -26,9 +27,6 @@ from oarlock_operator.k8s.client import KubeError
 from oarlock_operator.planner.certificates import OLD_UNTIL, WriteCertificate, next_step
 from oarlock_operator.state.observed import pair_of
 from oarlock_operator.state.tls_stage import TlsStage, of_template
-
-DAY = 24 * 3600.0
-HOSTS = [f"*.{NAME}-peers.default.svc", f"{NAME}.default.svc"]
 
 
 @pytest.fixture(autouse=True)
@@ -50,41 +48,10 @@ def tls(sim: Sim) -> Any:
     return Status.model_validate(sim.objects[(names.KIND, NAME)]["status"]).tls
 
 
-def said(sim: Sim, kind: str) -> str:
-    status = Status.model_validate(sim.objects[(names.KIND, NAME)]["status"])
-    one = next(one for one in status.conditions if one.type == kind)
-    return f"{one.status} {one.reason}: {one.message}"
-
-
-def pods(sim: Sim) -> set[str]:
-    return {pod["metadata"]["uid"] for (kind, _), pod in sim.objects.items() if kind == "Pod"}
-
-
-def shown(sim: Sim) -> set[str]:
-    """Ids of the certificates that the members show."""
-    return {simtls.said(sim.certificates[uid]).id for uid in pods(sim)}  # type: ignore[union-attr]  # they have some
-
-
 def believed(sim: Sim) -> list[str]:
     """Ids in what applications read."""
     data = sim.objects[("ConfigMap", names.ca_config_map(NAME))]["data"]["ca.crt"]
     return [one.id for one in certificate_infos(data.encode())]
-
-
-def give(
-    sim: Sim, authority: KeyPair, hosts: list[str], *, name: str = "mine", days: float = 90, **others: bytes
-) -> str:
-    """A Secret as cert-manager writes it, or with `others` in it; the certificate's id."""
-    made = issue(authority, NAME, hosts, sim.wall(), days)
-    files = {"tls.crt": made.certificate, "tls.key": made.key, "ca.crt": authority.certificate}
-    files |= {key.replace("_", "."): value for key, value in others.items()}
-    data = {key: base64.b64encode(value).decode() for key, value in files.items()}
-    sim.put({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name, "namespace": "default"}, "data": data})
-    return certificate_infos(made.certificate)[0].id
-
-
-def authority(sim: Sim) -> KeyPair:
-    return new_ca("cert-manager", sim.wall(), 3650)
 
 
 async def test_new_cluster_uses_tls_from_the_start() -> None:

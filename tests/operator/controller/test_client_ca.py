@@ -5,7 +5,7 @@ from __future__ import annotations
 import base64
 
 import pytest
-from tests.operator.controller.test_certificates import pods, said
+from tests.operator.controller.support import pods, said
 from tests.operator.fake.cluster import NAME, Sim
 from tests.operator.fake.tls import has_client_ca
 from tests.operator.fuzzer import quiet_logs

@@ -6,12 +6,12 @@ import base64
 from dataclasses import replace
 
 import pytest
-from tests.operator.controller.test_quorum_recovery import ask, founded, frozen, latch, running, voters
+from tests.operator.controller.recovery_support import ask, founded, frozen, latch, running, voters
 from tests.operator.fake import tls, velero
 from tests.operator.fake.api_server import token_of
 from tests.operator.fake.cluster import NAME, NAMESPACE, Crash, Sim
 from tests.operator.fake.velero import DATA, EVERYTHING, as_written_by_the_last_release, original, restore
-from tests.operator.planner.test_volumes import told
+from tests.operator.planner.support import told
 
 from oarlock.cluster_scope import scope_of
 from oarlock_operator import names

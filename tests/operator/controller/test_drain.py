@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 import pytest
 from tests.operator.fake.cluster import NAME, Sim
-from tests.operator.planner.test_volumes import told
+from tests.operator.planner.support import told
 
 from oarlock.wire.admin_models import Drain
 from oarlock_operator import names

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from tests.operator.builders import configuration, node_id, volume, world
 from tests.operator.fake.cluster import NAME, Crash, Sim
-from tests.operator.planner.test_volumes import healthy, ids, told
+from tests.operator.planner.support import healthy, ids, told
 
 from oarlock_operator import names
 from oarlock_operator.controller import observe

@@ -14,42 +14,12 @@ import pytest
 from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
 from tests.operator import oracles
+from tests.operator.controller.recovery_support import ask, founded, frozen, latch, running, voters
 from tests.operator.fake.cluster import NAME, Crash, Oracle, Sim
-from tests.operator.planner.test_volumes import told
+from tests.operator.planner.support import told
 
 from oarlock_operator import names
 from oarlock_operator.controller.reconcile import Reconciler
-
-
-def uid(sim: Sim) -> str:
-    return str(sim.objects[(names.KIND, NAME)]["metadata"]["uid"])
-
-
-def ask(sim: Sim) -> None:
-    sim.annotate(names.RECOVER_ANNOTATION, uid(sim))
-
-
-def founded(sim: Sim) -> dict[str, Any]:
-    return dict(sim.objects[(names.KIND, NAME)]["status"]["bootstrap"])
-
-
-def latch(sim: Sim) -> dict[str, Any]:
-    return dict(sim.objects[(names.KIND, NAME)]["status"].get("recovery") or {})
-
-
-def frozen(sim: Sim) -> list[str]:
-    return [pod["metadata"]["name"] for pod, disk in sim.running() if disk.frozen]
-
-
-def voters(sim: Sim) -> list[int]:
-    group = sim.group()
-    assert group is not None
-    return sorted(names.ordinal_of_member(NAME, m.id) or 0 for m in group.voters)
-
-
-async def running(replicas: int = 3) -> tuple[Sim, Reconciler]:
-    sim = Sim(replicas)
-    return sim, await sim.run()
 
 
 async def lost(replicas: int = 3, *ordinals: int) -> tuple[Sim, Reconciler]:

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 from structlog.testing import capture_logs
-from tests.operator.controller.test_users import ADMIN, Land
+from tests.operator.controller.support import ADMIN, Land
 from tests.operator.fake.cluster import NAME, NAMESPACE, FakeKube
 
 from oarlock_operator import names

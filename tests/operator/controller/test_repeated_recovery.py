@@ -6,12 +6,11 @@ from datetime import datetime, timedelta
 from pathlib import Path
 
 import pytest
-from tests.operator.backups.test_backups import BACKUP, live
-from tests.operator.backups.test_final_backup import CLUSTER, last, settled, whole
-from tests.operator.backups.test_run_backup import PLACE, Members, taken
-from tests.operator.controller.test_quorum_recovery import ask, founded, frozen, latch, running, voters
+from tests.operator.backups.store_support import PLACE, Members, taken
+from tests.operator.backups.support import BACKUP, CLUSTER, last, live, settled, whole
+from tests.operator.controller.recovery_support import ask, founded, frozen, latch, running, voters
 from tests.operator.fake.backups import Land
-from tests.operator.planner.test_volumes import told
+from tests.operator.planner.support import told
 from tests.support.backup_files import intact_backup
 
 from oarlock_operator import names

@@ -3,22 +3,12 @@
 from __future__ import annotations
 
 import pytest
+from tests.operator.controller.support import disruptions, progressing, running, status
 from tests.operator.fake.cluster import NAME, Crash, Sim
 
 from oarlock_operator import names
-from oarlock_operator.api.status import Status
-from oarlock_operator.controller.reconcile import Reconciler
 from oarlock_operator.k8s.client import KubeError
 from oarlock_operator.resources import statefulset
-
-
-def status(sim: Sim) -> Status:
-    return Status.model_validate(sim.objects[(names.KIND, NAME)]["status"])
-
-
-def progressing(sim: Sim) -> tuple[str, str]:
-    found = next(one for one in status(sim).conditions if one.type == "Progressing")
-    return found.status, found.reason
 
 
 def images(sim: Sim) -> list[str]:
@@ -28,18 +18,6 @@ def images(sim: Sim) -> list[str]:
 
 def events(sim: Sim) -> list[str]:
     return [event["reason"] for (kind, _), event in sim.objects.items() if kind == "Event"]
-
-
-def disruptions(sim: Sim) -> list[str]:
-    return [write for write in sim.writes if write.startswith(("evict", "delete Pod"))]
-
-
-async def running(size: int, image: str = "a:1") -> tuple[Sim, Reconciler]:
-    sim = Sim(size, spec={"image": image})
-    reconciler = await sim.run(30)
-    sim.writes.clear()
-    sim.calls.clear()
-    return sim, reconciler
 
 
 @pytest.mark.parametrize("size", [1, 2, 3, 5])

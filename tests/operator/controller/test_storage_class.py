@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from tests.operator.fake import controllers
 from tests.operator.fake.cluster import NAME, Crash, Sim
-from tests.operator.planner.test_volumes import ids, told
+from tests.operator.planner.support import ids, told
 
 from oarlock_operator import names
 

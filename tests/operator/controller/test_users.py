@@ -4,73 +4,18 @@ from __future__ import annotations
 
 import asyncio
 import base64
-from typing import Any
 
 import pytest
 import structlog
 from structlog.testing import capture_logs
-from tests.operator.fake.cluster import NAME, NAMESPACE, Crash, Sim
+from tests.operator.controller.support import ADMIN, Land
+from tests.operator.fake.cluster import NAME, Crash, Sim
 
-from oarlock.wire.auth_models import TokenModel
 from oarlock_operator import names
-from oarlock_operator.api.status import Condition, Status
 from oarlock_operator.controller.auth import LOOKS, RETRY_SECONDS
-from oarlock_operator.controller.reconcile import Reconciler
 from oarlock_operator.k8s.client import KubeError, Manifest
 from oarlock_operator.manager.main import users_served
 from oarlock_operator.manager.user_watch import UserEvents
-
-ADMIN = ("Secret", names.client_admin(NAME))
-
-
-class Land(Sim):
-    """A cluster with access rights, and namespaces around it. `refuses`: (verb, kind, name) and the status for it."""
-
-    def __init__(self, replicas: int = 3, **auth: Any):
-        self.refuses: dict[tuple[str, str, str], int] = {}
-        self.asked: list[tuple[str, str, str]] = []
-        super().__init__(replicas, spec={"auth": auth})
-
-    async def before(self, verb: str, kind: str, name: str) -> None:
-        self.asked.append((verb, kind, name))
-        if status := self.refuses.get((verb, kind, name)):
-            raise KubeError(status, "no")
-
-    def add_user(self, name: str, namespace: str = NAMESPACE, cluster: str = NAME, **rights: list[str]) -> None:
-        spec = {"cluster": {"name": cluster, "namespace": NAMESPACE}, **rights}
-        meta = {"name": name, "namespace": namespace, "generation": 1}
-        self.put({"apiVersion": names.API_VERSION, "kind": names.USER_KIND, "metadata": meta, "spec": spec})
-
-    def edit_user(self, name: str, **fields: Any) -> None:
-        user = self.objects[(names.USER_KIND, name)]
-        user["spec"] |= fields
-        user["metadata"]["generation"] += 1
-        self.touch(user)
-
-    def secret(self, name: str) -> dict[str, str]:
-        data = self.objects[("Secret", name)]["data"]
-        return {key: base64.b64decode(text).decode() for key, text in data.items()}
-
-    def lets_in(self, name: str) -> TokenModel | None:
-        """Whom the members let in with the token in this Secret."""
-        return self.book.knows(self.secret(name)["token"])
-
-    async def grows(self, reconciler: Reconciler) -> None:
-        """It is carried as ever."""
-        self.scale(5)
-        await self.run(30, reconciler)
-        group = self.group()
-        assert group is not None
-        assert len(group.voters) == 5
-
-    def ready(self, name: str) -> tuple[str, str, str]:
-        (one,) = self.objects[(names.USER_KIND, name)]["status"]["conditions"]
-        assert one["observedGeneration"] == self.objects[(names.USER_KIND, name)]["metadata"]["generation"]
-        return one["status"], one["reason"], one["message"]
-
-    def progressing(self) -> Condition:
-        status = Status.model_validate(self.objects[(names.KIND, NAME)]["status"])
-        return next(one for one in status.conditions if one.type == "Progressing")
 
 
 async def test_admin_secret_is_created_before_authentication_is_enabled() -> None:

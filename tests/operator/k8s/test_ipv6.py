@@ -12,7 +12,7 @@ from aiohttp import web
 from kubernetes.aio.config import incluster_config
 from tests.operator.fake.foreign_certificates import authority
 from tests.operator.fake.http_api_server import Clusters, api_server
-from tests.operator.k8s.test_kubeconfig import listed, operator, surroundings, until  # noqa: F401  # an autouse fixture
+from tests.operator.k8s.support import listed, operator, surroundings, until  # noqa: F401  # an autouse fixture
 
 from oarlock_operator import names
 from oarlock_operator.backups.__main__ import ProgressServer

@@ -4,11 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import json
-import random
 import ssl
 import time
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
 
@@ -16,12 +13,12 @@ import pytest
 from aiohttp import web
 from tests.operator.fake.foreign_certificates import authority
 from tests.operator.fake.http_api_server import Clusters, api_server, kubeconfig, running
+from tests.operator.k8s.support import listed, operator, until
+from tests.operator.k8s.support import surroundings as surroundings
 
 from oarlock_operator import names
 from oarlock_operator.k8s import kubeconfig as access
 from oarlock_operator.k8s.client import KubeClient, KubeError
-from oarlock_operator.manager import watches
-from oarlock_operator.manager.loops import Loops
 from oarlock_operator.settings import CannotStart
 
 PLUGIN = """#!/bin/sh
@@ -29,55 +26,6 @@ n=$(($(cat {count}) + 1))
 echo $n > {count}
 echo '{{"apiVersion": "client.authentication.k8s.io/v1", "kind": "ExecCredential", "status": {{"token": "'$n'"}}}}'
 """
-
-
-class Idle:
-    async def one_pass(self, *, woken: bool) -> float | None:
-        return 600.0
-
-    async def close(self) -> None:
-        pass
-
-
-@pytest.fixture(autouse=True)
-def surroundings(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    monkeypatch.delenv("KUBERNETES_SERVICE_HOST", raising=False)
-    monkeypatch.setenv("KUBECONFIG", str(tmp_path / "config"))
-    monkeypatch.setattr(access, "RENEW_SECONDS", 0.1)
-    for name in ("HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY"):
-        monkeypatch.delenv(name, raising=False)
-        monkeypatch.delenv(name.lower(), raising=False)
-
-
-@asynccontextmanager
-async def operator() -> AsyncIterator[tuple[KubeClient, set[str]]]:
-    """Our client, and the names of the RaftClusters that the watches have seen."""
-    seen: set[str] = set()
-
-    def make(_: str, name: str, __: str) -> Idle:
-        seen.add(name)
-        return Idle()
-
-    loops = Loops(make, monotonic=lambda: 0.0, rng=random.Random())
-    kube = await KubeClient.connect()
-    watching = asyncio.create_task(watches.run_watches(loops, loops.stop, ""))
-    try:
-        yield kube, seen
-        assert not watching.done()
-    finally:
-        watching.cancel()
-        await asyncio.gather(watching, return_exceptions=True)
-        await kube.close()
-
-
-async def until(name: str, seen: set[str]) -> None:
-    async with asyncio.timeout(5):
-        while name not in seen:  # noqa: ASYNC110  # nobody tells when kopf has handled an event
-            await asyncio.sleep(0.02)
-
-
-async def listed(kube: KubeClient) -> list[str]:
-    return [one["metadata"]["name"] for one in await kube.list(names.API_VERSION, names.KIND, "")]
 
 
 async def test_expired_token_is_renewed_by_the_credential_plugin(

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from tests.operator.kubectl.test_user_data import kubectl  # noqa: F401
+from tests.operator.kubectl.support import kubectl  # noqa: F401
 from typer.testing import CliRunner
 
 from oarlock.cli.output import CommandError

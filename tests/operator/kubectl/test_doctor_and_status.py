@@ -8,14 +8,29 @@ import pathlib
 import re
 import subprocess
 import sys
-from collections.abc import Mapping
 from dataclasses import replace
-from datetime import UTC, datetime, timedelta
 from typing import Any
 
 import pytest
-from rich.console import Console
-from tests.operator.builders import NAME, NAMESPACE, answer, configuration, node_id
+from tests.operator.builders import NAME, NAMESPACE, answer, node_id
+from tests.operator.kubectl.support import (
+    HEALTHY,
+    STALE,
+    THREE,
+    beat,
+    budget,
+    changed,
+    claim,
+    condition,
+    dependent,
+    deployment,
+    drawn,
+    having,
+    node,
+    pod,
+    stamp,
+    thing,
+)
 
 from oarlock.cli.output import FAILED, UNKNOWN, USAGE, CommandError
 from oarlock.wire.admin_models import CertificateModel, PeerModel, State, StatusResponse, StorageModel
@@ -25,76 +40,10 @@ from oarlock_kubectl.kubectl import FoundObjects, KubectlResult, denials, kubect
 from oarlock_kubectl.member_commands import own_url
 from oarlock_kubectl.observe import chosen, understood
 from oarlock_kubectl.observed_state import EXEC, ObservedCluster, OutsideNamespace
-from oarlock_kubectl.render import summary, tree
+from oarlock_kubectl.render import summary
 from oarlock_operator import names
 
 ROOT = pathlib.Path(__file__).resolve().parents[3]
-NOW = datetime(2026, 12, 1, 12, tzinfo=UTC)
-THREE = configuration(range(3))
-
-
-def stamp(seconds_ago: float = 0) -> str:
-    return (NOW - timedelta(seconds=seconds_ago)).isoformat().replace("+00:00", "Z")
-
-
-def thing(kind: str, name: str, spec: Mapping[str, Any], status: Mapping[str, Any], **meta: Any) -> dict[str, Any]:
-    labels = {names.CLUSTER_LABEL: NAME, "app.kubernetes.io/name": "oarlock"}
-    metadata = {"name": name, "namespace": NAMESPACE, "labels": labels, **meta}
-    return {"kind": kind, "metadata": metadata, "spec": spec, "status": status}
-
-
-def pod(number: int, status: Mapping[str, Any] | None = None, **meta: Any) -> dict[str, Any]:
-    ready = {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]}
-    spec = {"nodeName": f"node-{number}", "containers": [{"name": "oarlock", "image": "oarlock/node:9"}]}
-    return thing("Pod", f"{NAME}-{number}", spec, status or ready, **meta)
-
-
-def claim(number: int, phase: str = "Bound", **meta: Any) -> dict[str, Any]:
-    status = {"phase": phase, "capacity": {"storage": "10Gi"}}
-    return thing("PersistentVolumeClaim", f"data-{NAME}-{number}", {}, status, **meta)
-
-
-def budget(name: str = NAME, allowed: int = 1) -> dict[str, Any]:
-    selector = {"matchLabels": {names.CLUSTER_LABEL: NAME}}
-    return thing("PodDisruptionBudget", name, {"selector": selector}, {"disruptionsAllowed": allowed})
-
-
-def node(number: int, **spec: Any) -> dict[str, Any]:
-    return thing("Node", f"node-{number}", spec, {"conditions": [{"type": "Ready", "status": "True"}]})
-
-
-def beat(name: str, seconds_ago: float) -> dict[str, Any]:
-    return thing("Lease", name, {"renewTime": stamp(seconds_ago)}, {})
-
-
-def condition(kind: str, status: str, reason: str) -> dict[str, Any]:
-    more = {"message": f"{reason} it is.", "observedGeneration": 1, "lastTransitionTime": stamp()}
-    return {"type": kind, "status": status, "reason": reason, **more}
-
-
-def deployment(ready: int = 1, version: str = "0.2.0", only: str = "", replicas: int = 1) -> dict[str, Any]:
-    env = [{"name": "OARLOCK_OPERATOR_WATCH_NAMESPACE", "value": only}] if only else []
-    spec = {"replicas": replicas, "template": {"spec": {"containers": [{"name": "operator", "env": env}]}}}
-    labels = {"app.kubernetes.io/version": version}
-    return thing("Deployment", "oarlock-operator", spec, {"readyReplicas": ready}, labels=labels)
-
-
-GOOD = [condition("Available", "True", "QuorumHealthy"), condition("Progressing", "False", "Idle")]
-HEALTHY = ObservedCluster(
-    cluster=thing("RaftCluster", NAME, {"replicas": 3, "storage": {"size": "10Gi"}}, {"conditions": GOOD}),
-    now=NOW,
-    pods=tuple(pod(n) for n in range(3)),
-    claims=tuple(claim(n) for n in range(3)),
-    budgets=(budget(),),
-    lease=beat(names.lease(NAME), 4),
-    statuses={f"{NAME}-{n}": answer(n, THREE, 0) for n in range(3)},
-    around=OutsideNamespace(
-        operators=(deployment(),),
-        definition=thing("CustomResourceDefinition", "raftclusters.oarlock.dev", {}, {}),
-        nodes=tuple(node(n) for n in range(3)),
-        heartbeats=tuple(beat(f"node-{n}", n) for n in range(3)),
-    ),
-)
 
 
 def swapped(things: tuple[Any, ...], number: int, new: Any | None) -> tuple[Any, ...]:
@@ -114,13 +63,6 @@ def without_pod(number: int, status: dict[str, Any], **more: Any) -> ObservedClu
 def waiting(reason: str) -> dict[str, Any]:
     state = {"waiting": {"reason": reason, "message": "so the kubelet says"}}
     return {"phase": "Pending", "containerStatuses": [{"state": state}]}
-
-
-def changed(**parts: Any) -> ObservedCluster:
-    """Its RaftCluster, with other metadata, spec or status."""
-    return replace(
-        HEALTHY, cluster={**HEALTHY.cluster, **{key: {**HEALTHY.cluster[key], **parts[key]} for key in parts}}
-    )
 
 
 def around(**parts: Any) -> ObservedCluster:
@@ -143,17 +85,6 @@ UNSCHEDULABLE = {"phase": "Pending", "conditions": [{"type": "PodScheduled", "st
 EMPTIED = [
     {"nodeID": node_id(n), "pod": f"{NAME}-{n}", "suffrage": "Voter", "role": "", "state": "Lost"} for n in range(3)
 ]
-STALE = {"lease": beat(names.lease(NAME), 600)}
-
-
-def dependent(kind: str, *conditions: tuple[str, str, str], cluster: str = NAME, age: float = 0, **meta: Any) -> Any:
-    """A RaftBackup, RaftBackupSchedule or RaftUser."""
-    status = {"conditions": [{**condition(*one), "lastTransitionTime": stamp(age)} for one in conditions]}
-    return thing(kind, "x", {"cluster": {"name": cluster}}, status, creationTimestamp=stamp(age), **meta)
-
-
-def having(*dependents: Any) -> ObservedCluster:
-    return replace(HEALTHY, dependents=dependents)
 
 
 CASES: dict[str, tuple[ObservedCluster, str, str]] = {  # the code, words of the evidence, and words of the remedy
@@ -317,13 +248,6 @@ def test_every_finding_has_a_test_case_and_a_section_in_the_manual() -> None:
 
 
 # -- status ------------------------------------------------------------------------------------------------------------
-
-
-def drawn(seen: ObservedCluster) -> str:
-    console = Console(width=300)
-    with console.capture() as text:
-        console.print(tree(seen))
-    return text.get()
 
 
 def test_status_shows_the_leader_member_lag_and_blocking_reason() -> None:

@@ -7,7 +7,7 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
-from tests.operator.kubectl.test_doctor_and_status import STALE, changed, condition, dependent, drawn, having, stamp
+from tests.operator.kubectl.support import STALE, changed, condition, dependent, drawn, having, stamp
 from tests.support import manual
 
 from oarlock_kubectl.doctor.report import examine

@@ -2,17 +2,16 @@
 
 from __future__ import annotations
 
-import hashlib
 import json
 import os
 from pathlib import Path
 from typing import Any
 
 import pytest
-from tests.operator.backups.test_backups import BACKUP, live
-from tests.operator.backups.test_run_backup import PLACE, Members
-from tests.operator.backups.test_stored_backups import PROD, order
+from tests.operator.backups.store_support import PLACE, PROD, Members, order
+from tests.operator.backups.support import BACKUP, live
 from tests.operator.fake.backups import Land
+from tests.operator.kubectl.support import SPEC, entry, put
 
 from oarlock.cli.output import CommandError
 from oarlock_kubectl.listing_pod import progress
@@ -25,7 +24,6 @@ from oarlock_operator.backups import listing_format
 from oarlock_operator.backups.job_protocol import (
     MANIFEST,
     ORDER_VARIABLE,
-    BackupManifest,
     JobOrder,
     JobOutcome,
     MemberAddress,
@@ -34,49 +32,6 @@ from oarlock_operator.backups.listing_format import CatalogEntry
 from oarlock_operator.backups.recorded_spec import record
 from oarlock_operator.backups.worker import listing
 from oarlock_operator.backups.worker.stores import store
-
-SPEC = {
-    "replicas": 5,
-    "image": "example/counter:1",
-    "storage": {"size": "20Gi"},
-    "tls": {"secretName": "three-tls", "alternativeNames": ["raft.example.com"]},
-    "auth": {"userNamespaces": ["app"]},
-    "pod": {
-        "securityContext": {},
-        "env": [
-            {"name": "OARLOCK_MACHINE", "value": "counter:Counter"},
-            {"name": "DATABASE", "value": "hunter2"},
-            {"name": "KEY", "valueFrom": {"secretKeyRef": {"name": "keys", "key": "a"}}},
-        ],
-    },
-    "hibernated": True,
-    "bootstrap": {"restore": {"s3": {"bucket": "old"}}},
-}
-
-
-def entry(day: int, origin: str = "prod/three", cluster_id: str = "a", revision: int = 0, **more: Any) -> CatalogEntry:
-    """A complete backup with a manifest as release c3a9aec wrote it. The revision is the day, unless it is given."""
-    namespace, _, cluster = origin.rpartition("/")
-    fields = {"uid": "u", "file": "a.snapshot", "size_bytes": 1, "index": day, "term": 1, "version": "1", "source": "b"}
-    taken = BackupManifest(
-        backup=f"{namespace}/nightly" if namespace else "",
-        cluster=cluster,
-        cluster_id=cluster_id,
-        revision=max(0, revision or day),
-        sha256=hashlib.sha256(str(day).encode()).hexdigest(),
-        taken_at=f"2026-01-{day:02}T00:00:00Z",
-        **fields,
-        **more,
-    )
-    return CatalogEntry(directory=f"{cluster}/{day:02}", state="Complete", taken=taken)
-
-
-def put(root: Path, one: CatalogEntry) -> Path:
-    assert one.taken is not None
-    (root / one.directory).mkdir(parents=True)
-    (root / one.directory / one.taken.file).write_bytes(b"x")
-    (root / one.directory / MANIFEST).write_text(one.taken.model_dump_json())
-    return root / one.directory
 
 
 async def test_the_list_shows_the_state_of_each_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -10,7 +10,7 @@ import pytest
 from tests.operator.fake import recovery
 from tests.operator.fake.cluster import NAME, Sim
 from tests.operator.fake.velero import original, restore
-from tests.operator.planner.test_volumes import told as condition
+from tests.operator.planner.support import told as condition
 from typer.testing import CliRunner
 
 from oarlock_kubectl import recover

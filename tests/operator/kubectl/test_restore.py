@@ -8,6 +8,7 @@ import tempfile
 from typing import Any
 
 import pytest
+from tests.operator.kubectl.support import AVAILABLE
 from typer.testing import CliRunner, Result
 
 from oarlock.cli.output import CommandError
@@ -21,8 +22,6 @@ from oarlock_kubectl.store_options import located
 from oarlock_operator import names
 
 S3 = {"bucket": "backups", "prefix": "raft", "endpoint": "https://minio.example.com", "credentialsSecretName": "s3"}
-TIMES = {"observedGeneration": 1, "lastTransitionTime": "2026-01-01T00:00:00Z"}
-AVAILABLE = {"type": "Available", "status": "True", "reason": "QuorumHealthy", "message": "It leads.", **TIMES}
 SPEC = {"replicas": 5, "storage": {"size": "20Gi"}, "tls": {"secretName": "three-tls"}, "hibernated": True}
 
 

@@ -11,25 +11,14 @@ from pathlib import Path
 
 import pytest
 from tests.operator.builders import NAME
-from tests.operator.kubectl.test_doctor_and_status import HEALTHY, claim, condition, thing
+from tests.operator.kubectl.support import HEALTHY, claim, condition, thing
+from tests.operator.kubectl.support import kubectl as kubectl
 from typer.testing import CliRunner
 
 from oarlock.cli.output import FAILED, USAGE
 from oarlock_kubectl import app as commands
 from oarlock_kubectl.doctor.member_checks import twice
 from oarlock_kubectl.render import volume
-
-
-@pytest.fixture
-def kubectl(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """The script records that it ran, and prints the file `output` in its directory."""
-    script = tmp_path / "kubectl"
-    script.write_text(f"#!/bin/sh\necho \"$@\" >> '{tmp_path}/calls'\ncat '{tmp_path}/output'\n")
-    script.chmod(0o755)
-    (tmp_path / "output").write_text("")
-    monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
-    return tmp_path
-
 
 PLACES = [
     *(f"{command} -- {{}}" for command in ("status", "members", "pause", "resume", "doctor", "recover", "backup")),

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 
 import pytest
-from tests.operator.manager.test_loops import House
+from tests.operator.manager.support import House
 
 from oarlock_operator.manager.liveness import REJECTED_SECONDS, SILENT_SECONDS, WatchHealth, supervise
 from oarlock_operator.settings import MustRestart

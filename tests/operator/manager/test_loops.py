@@ -8,44 +8,11 @@ from typing import Any
 
 import pytest
 from tests.operator.fake.cluster import NAME, NAMESPACE, FakeKube, Sim
+from tests.operator.manager.support import House
 
 from oarlock_operator.k8s.client import KubeError
 from oarlock_operator.k8s.cluster_lease import DURATION_SECONDS, RENEW_SECONDS, ClusterLease
-from oarlock_operator.manager.loops import STALE_SECONDS, Loops
-
-
-class Passes:
-    """Counts its passes; `outcomes` are what each does, the last for ever."""
-
-    def __init__(self, *outcomes: Any):
-        self.outcomes = list(outcomes)
-        self.woken: list[bool] = []
-        self.closed = False
-        self.turn = asyncio.Event()
-
-    async def one_pass(self, *, woken: bool) -> float | None:
-        self.woken.append(woken)
-        self.turn.set()
-        outcome = self.outcomes.pop(0) if len(self.outcomes) > 1 else self.outcomes[0]
-        if isinstance(outcome, Exception):
-            raise outcome
-        return outcome  # type: ignore[no-any-return]  # a number or None by now
-
-    async def close(self) -> None:
-        self.closed = True
-
-    async def passed(self, count: int) -> None:
-        async with asyncio.timeout(5):
-            while len(self.woken) < count:
-                self.turn.clear()
-                await self.turn.wait()
-
-
-class Still(random.Random):
-    """Retries at once."""
-
-    def uniform(self, a: float, b: float) -> float:
-        return 0.0
+from oarlock_operator.manager.loops import STALE_SECONDS
 
 
 class Slow(random.Random):
@@ -53,26 +20,6 @@ class Slow(random.Random):
 
     def uniform(self, a: float, b: float) -> float:
         return 3600.0
-
-
-class House:
-    def __init__(self, *outcomes: Any):
-        self.now = 0.0
-        self.made: list[Passes] = []
-        self.counts: list[int] = []
-
-        def make(namespace: str, name: str, uid: str) -> Passes:
-            self.made.append(Passes(*outcomes))
-            return self.made[-1]
-
-        self.gone: list[str] = []
-        self.loops = Loops(
-            make,
-            monotonic=lambda: self.now,
-            rng=Still(),
-            on_count=self.counts.append,
-            on_gone=lambda _, name: self.gone.append(name),
-        )
 
 
 async def test_a_cluster_gets_one_loop_however_often_it_is_seen() -> None:

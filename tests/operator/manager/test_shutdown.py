@@ -4,12 +4,8 @@ as the first process of a container it would not end at all."""
 from __future__ import annotations
 
 import asyncio
-import os
 import signal
-import sys
-import time
-from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager
+from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any
 
@@ -17,37 +13,12 @@ import httpx
 import pytest
 from aiohttp import web
 from tests.operator.fake.http_api_server import Clusters, api_server, kubeconfig, running
+from tests.operator.manager.support import ends, operator
 from tests.support.process_cluster import free_ports
 
 from oarlock_operator import names
 
 WATCHED = f"/apis/{names.API_VERSION}/{names.PLURAL}"
-
-
-@asynccontextmanager
-async def operator(config: Path, port: int = 0) -> AsyncIterator[asyncio.subprocess.Process]:
-    environment = {**os.environ, "KUBECONFIG": str(config), "OARLOCK_OPERATOR_HOST": "127.0.0.1"}
-    environment |= {"OARLOCK_OPERATOR_PORT": str(port), "NO_PROXY": "*"}
-    environment.pop("KUBERNETES_SERVICE_HOST", None)
-    command = [sys.executable, "-m", "oarlock_operator"]
-    process = await asyncio.create_subprocess_exec(*command, env=environment, stderr=asyncio.subprocess.PIPE)
-    try:
-        yield process
-    finally:
-        if process.returncode is None:
-            process.kill()
-        await process.wait()
-
-
-async def ends(process: asyncio.subprocess.Process, number: int = signal.SIGTERM) -> None:
-    """Sends the signal, and checks that the operator exits cleanly within its Pod's grace period of 30 s."""
-    began = time.monotonic()
-    process.send_signal(number)
-    async with asyncio.timeout(60):
-        _, said = await process.communicate()
-    assert process.returncode == 0, said.decode()
-    assert b"Traceback" not in said, said.decode()
-    assert time.monotonic() - began < 25
 
 
 async def happens(event: asyncio.Event) -> None:

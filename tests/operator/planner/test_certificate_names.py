@@ -9,7 +9,7 @@ from datetime import UTC, datetime
 
 import pytest
 from tests.operator.fake.cluster import FakeKube, Sim
-from tests.operator.planner.test_foreign_certificates import FILES, world
+from tests.operator.planner.support import FILES, world
 from tests.support.x509_certificates import certificate
 
 from oarlock.tls import TlsPem, build_credentials, client_context

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 from tests.operator.builders import answer, configuration, node_id, volume, world
-from tests.operator.planner.test_plan import decide, reason
+from tests.operator.planner.support import decide, reason
 
 from oarlock.wire.admin_models import PeerModel, State
 from oarlock_operator import names

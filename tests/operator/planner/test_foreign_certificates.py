@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
 from datetime import timedelta
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -12,21 +10,18 @@ from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 from cryptography.hazmat.primitives.serialization import PrivateFormat
 from tests.operator import oracles
-from tests.operator.controller.test_certificates import DAY, HOSTS, authority, give, said, shown
-from tests.operator.fake.cluster import NAME, NAMESPACE, FakeKube, FakeMembers, Sim
+from tests.operator.controller.support import DAY, HOSTS, authority, give, said, shown
+from tests.operator.fake.cluster import NAME, Sim
 from tests.operator.fuzzer import quiet_logs
+from tests.operator.planner.support import FILES, world
 from tests.support.x509_certificates import certificate
 
-from oarlock.tls import TlsFiles, TlsPem, build_credentials, certificate_infos
+from oarlock.tls import TlsPem, build_credentials, certificate_infos
 from oarlock.tls.ca import KeyPair, new_ca
-from oarlock_operator import names
-from oarlock_operator.controller import observe
 from oarlock_operator.planner.certificates import WriteCertificate, next_step, trouble
-from oarlock_operator.state.observed import ObservedState
 
 pytestmark = pytest.mark.usefixtures("quiet")
 SERVER_ONLY = x509.ExtendedKeyUsage([x509.OID_SERVER_AUTH])
-FILES = TlsFiles(Path("tls.crt"), Path("tls.key"), Path("ca.crt"))
 
 
 @pytest.fixture
@@ -43,12 +38,6 @@ def put(sim: Sim, leaf: KeyPair, ca: KeyPair, *intermediates: KeyPair) -> str:
     chain = b"".join(one.certificate for one in (leaf, *intermediates))
     give(sim, authority(sim), HOSTS, tls_crt=chain, tls_key=leaf.key, ca_crt=ca.certificate)
     return certificate_infos(chain)[0].id
-
-
-async def world(sim: Sim) -> ObservedState:
-    seen = await observe.objects(FakeKube(sim), NAMESPACE, NAME, sim.objects[(names.KIND, NAME)]["metadata"]["uid"])
-    assert seen is not None
-    return await observe.members(FakeMembers(sim), replace(seen, now=sim.wall().timestamp()))
 
 
 KEYS = {

@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
-from tests.operator.controller.test_certificates import HOSTS, authority, give, said, shown
+from tests.operator.controller.support import HOSTS, authority, give, said, shown
 from tests.operator.fake.cluster import Sim
-from tests.operator.k8s.test_kubeconfig import kubeconfig
+from tests.operator.fake.http_api_server import kubeconfig
 from tests.support.openssl_certificates import openssl, plain_ca, signed
 
 from oarlock.tls.ca import issue

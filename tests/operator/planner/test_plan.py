@@ -8,16 +8,15 @@ from typing import Any
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from tests.operator.builders import CLUSTER_ID, NAME, answer, configuration, member, node_id, volume, world
+from tests.operator.builders import CLUSTER_ID, answer, configuration, member, node_id, volume, world
+from tests.operator.planner.support import decide, reason, voters
 
 from oarlock.wire.admin_models import State
-from oarlock_operator import names
 from oarlock_operator.controller import events
 from oarlock_operator.diagnosis.diagnose import ClusterHealth, diagnose
 from oarlock_operator.planner.actions import (
     Bootstrap,
     Configure,
-    Decision,
     DeleteVolume,
     Note,
     Reset,
@@ -29,20 +28,6 @@ from oarlock_operator.planner.children import Apply, DeleteChild, ensure
 from oarlock_operator.planner.operation_record import with_operation_record
 from oarlock_operator.planner.plan import IDLE, plan
 from oarlock_operator.state.observed import ObservedState, quorum
-
-
-def decide(world_: ObservedState) -> Decision:
-    return plan(world_, diagnose(world_))
-
-
-def voters(action: Decision) -> list[int]:
-    assert isinstance(action, Configure), action
-    return [names.ordinal_of_member(NAME, m.id) or 0 for m in action.voters]
-
-
-def reason(decision: Decision) -> str:
-    assert isinstance(decision, Wait), decision
-    return decision.reason
 
 
 def test_a_healthy_cluster_is_left_alone() -> None:

@@ -8,11 +8,10 @@ from typing import Any
 import pytest
 from tests.operator.builders import UID, answer, configuration, member, node_id, pod, volume, world
 from tests.operator.fake.cluster import NAME, Sim
-from tests.operator.planner.test_plan import decide, reason, voters
+from tests.operator.planner.support import decide, healthy, ids, reason, told, voters
 
 from oarlock.wire.admin_models import State
 from oarlock_operator import names
-from oarlock_operator.api.status import Condition, Status
 from oarlock_operator.diagnosis.diagnose import ClusterHealth, diagnose
 from oarlock_operator.diagnosis.disk_loss import condemned, only_host
 from oarlock_operator.planner.actions import Configure, DeleteVolume, RemovePod, Reset, Transfer, Wait
@@ -256,26 +255,6 @@ def test_node_that_hosts_enough_members_to_break_the_quorum_is_reported(nodes: s
 
 
 # ---- whole passes
-
-
-def told(sim: Sim, kind: str) -> Condition:
-    status = Status.model_validate(sim.objects[(names.KIND, NAME)]["status"])
-    return next(one for one in status.conditions if one.type == kind)
-
-
-def healthy(sim: Sim) -> None:
-    group = sim.group()
-    assert group is not None
-    assert sorted(names.ordinal_of_member(NAME, one.id) or 0 for one in group.voters) == [0, 1, 2]
-    assert not group.learners
-    assert told(sim, "Available").status == "True"
-    assert told(sim, "Degraded").status == "False", told(sim, "Degraded")
-
-
-def ids(sim: Sim) -> set[str]:
-    group = sim.group()
-    assert group is not None
-    return {one.id for one in group.voters}
 
 
 async def founded() -> Sim:

@@ -9,9 +9,9 @@ import sys
 from typing import Any
 
 import pytest
-from tests.operator.controller.test_rolling_update import disruptions, progressing
+from tests.operator.controller.support import disruptions, progressing
 from tests.operator.fake.cluster import NAME, Sim
-from tests.operator.resources.test_pod_settings import pods
+from tests.operator.resources.support import pods
 from tests.support import releases
 
 from oarlock_operator import names

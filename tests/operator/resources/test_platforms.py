@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 from tests.operator.fake.cluster import NAME, Sim
-from tests.operator.resources.test_pod_settings import cluster
+from tests.operator.resources.support import cluster
 
 from oarlock_operator import names
 from oarlock_operator.resources import services

@@ -7,27 +7,18 @@ from typing import Any
 
 import pytest
 from tests.operator.builders import world
-from tests.operator.controller.test_rolling_update import disruptions, progressing, running, status
+from tests.operator.controller.support import disruptions, progressing, running, status
 from tests.operator.fake.cluster import NAME, Sim
+from tests.operator.resources.support import cluster, pods
 
 from oarlock_operator import names
 from oarlock_operator.api.spec import Spec
 from oarlock_operator.controller import pod_admission_check
 from oarlock_operator.resources import services, statefulset
-from oarlock_operator.state.observed import Cluster
-
-
-def cluster(**spec: Any) -> Cluster:
-    given = Spec.model_validate(spec)
-    return world().cluster.with_spec(**{name: getattr(given, name) for name in given.model_fields_set})
 
 
 def template(**pod: Any) -> Any:
     return statefulset.template(cluster(pod=pod), "image").body
-
-
-def pods(sim: Sim) -> set[str]:
-    return {pod["metadata"]["uid"] for (kind, _), pod in sim.objects.items() if kind == "Pod"}
 
 
 def pod_services(sim: Sim) -> list[str]:

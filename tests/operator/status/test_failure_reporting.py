@@ -9,9 +9,9 @@ import typing
 from typing import Any
 
 import pytest
-from tests.operator.controller.test_quorum_recovery import ask
+from tests.operator.controller.recovery_support import ask
 from tests.operator.fake.cluster import NAME, NAMESPACE, Sim
-from tests.operator.planner.test_volumes import told
+from tests.operator.planner.support import told
 
 from oarlock_operator import names
 from oarlock_operator.api.status import OperationStatus, OperationType

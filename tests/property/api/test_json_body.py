@@ -11,7 +11,7 @@ import msgspec
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from tests.property.test_parsers import bends, bent
+from tests.property.fuzz_support import bends, bent
 
 from oarlock.api.http import json_body
 from oarlock.api.http.errors import ApiError, to_problem

@@ -16,7 +16,7 @@ from urllib.parse import quote_from_bytes, unquote_to_bytes
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from tests.property.test_parsers import bends, bent
+from tests.property.fuzz_support import bends, bent
 from tests.support.in_process_member import TOKEN, RunningMember, running_member
 
 from oarlock.api.client_port import ClientApp

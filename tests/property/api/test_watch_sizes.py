@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 from tests.support.in_process_member import RunningMember, running_member, until
 from tests.support.models.kv_model import Model
-from tests.unit.service.test_watch_hub import Client, subscribe
+from tests.unit.service.support import Client, subscribe
 
 from oarlock.api.kv.responses import item_json
 from oarlock.api.kv.watch_stream import PIECE_BYTES

@@ -9,7 +9,7 @@ from typing import Any
 
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from tests.property.kv.test_coordination_model import KEYS, LEASES, batches
+from tests.property.kv.support import KEYS, LEASES, batches
 from tests.support.state_machine_driver import Driver
 
 from oarlock.kv import KvMachine, encode_compact, encode_put, list_page

@@ -7,23 +7,14 @@ import shutil
 from pathlib import Path
 from typing import Any
 
-import httpx
 import pytest
-from tests.support.in_process_member import TOKEN, RunningMember, running_member, until
-from tests.unit.api.http.test_connection import Port
+from tests.support.in_process_member import TOKEN, running_member, until
+from tests.unit.api.http.support import Port
+from tests.unit.api.support import code, status
 
 from oarlock.api.peer_port import PeerApp
-from oarlock.wire.admin_models import StatusResponse
 
 NEW = {"id": "m2-0123456789abcdef", "peer_url": "http://127.0.0.1:1", "client_url": "http://127.0.0.1:2"}
-
-
-async def status(member: RunningMember) -> StatusResponse:
-    return StatusResponse.model_validate_json((await member.peer.get("/admin/status")).content)
-
-
-def code(answer: httpx.Response) -> tuple[int, str]:
-    return answer.status_code, answer.json()["code"]
 
 
 async def test_idle_member_reports_its_state_and_is_not_ready(tmp_path: Path) -> None:

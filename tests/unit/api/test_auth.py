@@ -14,7 +14,8 @@ import httpx
 import pytest
 import pytest_asyncio
 from tests.support.in_process_member import RunningMember, running_member, until
-from tests.unit.service.test_watch_hub import Client, subscribe
+from tests.unit.api.support import issued
+from tests.unit.service.support import Client, subscribe
 
 from oarlock.api.http.counters import HttpCounts
 from oarlock.api.kv.app import KvApp
@@ -109,13 +110,6 @@ async def tokens(member: RunningMember) -> dict[str, dict[str, str]]:
     answer = await member.peer.post("/admin/access", json={"enabled": True})
     assert answer.json()["token"].startswith("admin.")
     return {name: bearer(await issued(member, name, **rights)) for name, rights in RIGHTS.items()}
-
-
-async def issued(member: RunningMember, name: str, **rights: Any) -> str:
-    answer = await member.peer.post("/admin/tokens", json={"name": name, **rights})
-    assert answer.status_code == 201, answer.text
-    token: str = answer.json()["token"]
-    return token
 
 
 def bearer(token: str) -> dict[str, str]:

@@ -12,9 +12,9 @@ from pathlib import Path
 import httpx
 import pytest
 from tests.support.in_process_member import TOKEN, RunningMember, running_member, until
-from tests.unit.api.http.test_connection import Port
-from tests.unit.api.test_admin import code, status
-from tests.unit.machine.test_restore import OLD
+from tests.unit.api.http.support import Port
+from tests.unit.api.support import code, status
+from tests.unit.machine.support import OLD
 
 from oarlock.api.peer_port import PeerApp
 from oarlock.runtime.admin.cluster_operations import finish_bootstrap

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 from tests.support.in_process_member import running_member
-from tests.unit.api.test_machine import Ledger
+from tests.unit.api.support import Ledger
 
 from oarlock.api.http.browser_writes import browser_write_error
 from oarlock.typed import TypedMachine

@@ -7,7 +7,7 @@ import dataclasses
 
 import pytest
 from tests.support.in_process_member import running_member, until
-from tests.unit.service.test_watch_hub import watch, write
+from tests.unit.service.support import watch, write
 
 from oarlock.kv import encode_put
 from oarlock.service.auth import Caller

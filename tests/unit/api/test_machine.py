@@ -12,43 +12,10 @@ from typing import Any
 import httpx
 import pytest
 from tests.support.in_process_member import RunningMember, running_member
+from tests.unit.api.support import Ledger
 
-from oarlock import Machine, Rejected, Table, command, query
 from oarlock.service.consensus import Consensus
 from oarlock.typed import TypedMachine
-
-
-class Ledger(Machine):
-    """Sums by name."""
-
-    sums: Table[str, int]
-
-    @command
-    def add(self, name: str, amount: int = 1) -> int:
-        """Add to a sum.
-
-        And return it.
-        """
-        if amount == 13:
-            raise Rejected("not thirteen", code="unlucky")
-        self.sums[name] = self.sums.get(name, 0) + amount
-        return self.sums[name] // (amount != 7)
-
-    @command
-    def large(self, size: int) -> str:
-        self.sums["large"] = size
-        return "x" * size
-
-    @command(since=2)
-    def later(self) -> None: ...
-
-    @query
-    def sum(self, name: str, least: int | None = None) -> int | None:
-        """What a sum is."""
-        if name == "wrong":
-            raise ValueError(name)
-        found = self.sums.get(name)
-        return found if found is None or least is None or found >= least else least
 
 
 @pytest.fixture

@@ -8,23 +8,16 @@ from pathlib import Path
 
 import httpx
 import pytest
-from tests.unit.machine.test_restore import OLD
-from typer.testing import CliRunner, Result
+from tests.unit.cli.support import run
+from tests.unit.machine.support import OLD
 
 from oarlock.admin import client
-from oarlock.cli.app import make
 from oarlock.cli.output import FAILED, UNKNOWN, USAGE
 
 BACKUP = gzip.decompress(OLD.read_bytes())
 SHA256 = "8b69eabc2f62cbea851becd9ab9c5c3c4b484313d367629d3121735f139e09d7"
 NO_ROUTE = {"code": "no_such_route", "outcome": "not_applied"}
 NODE = "m1-0123456789abcdef"
-
-
-def run(*arguments: str, stdin: bytes = b"") -> Result:
-    result = CliRunner().invoke(make(), [*arguments, "--json"], input=stdin)
-    assert result.exception is None or isinstance(result.exception, SystemExit), result.exception
-    return result
 
 
 @pytest.fixture

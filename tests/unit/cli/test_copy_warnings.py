@@ -6,7 +6,7 @@ import json
 
 import httpx
 import pytest
-from tests.unit.cli.test_membership import ONE, TWO, says
+from tests.unit.cli.support import ONE, TWO, says
 from typer.testing import CliRunner
 
 from oarlock.cli.app import make

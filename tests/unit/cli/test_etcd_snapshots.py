@@ -12,13 +12,12 @@ import tarfile
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
 
 import pytest
 from tests.support.etcd_snapshot_files import Entry, etcd_snapshot, lease, put
 from tests.support.process_cluster import OARLOCK
-from tests.unit.cli.test_backups import run
-from tests.unit.machine.test_restore import OLD
+from tests.unit.cli.support import AUTH_ON, run, user
+from tests.unit.machine.support import OLD
 from typer.testing import CliRunner
 
 from oarlock.cli.app import make
@@ -26,8 +25,6 @@ from oarlock.cli.backup_file import open_backup
 from oarlock.cli.output import FAILED, USAGE
 from oarlock.etcd_messages import authpb, etcdserverpb
 from oarlock.etcd_snapshot import layout, users
-
-AUTH_ON = [(b"authEnabled", b"\1")]
 
 
 @pytest.fixture(autouse=True)
@@ -37,10 +34,6 @@ def temporary(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]
     monkeypatch.setattr(tempfile, "tempdir", str(directory))
     yield directory
     assert list(directory.iterdir()) == []
-
-
-def user(name: bytes, *roles: str, **fields: Any) -> Entry:
-    return name, authpb.User(name=name, roles=roles, **fields).SerializeToString()
 
 
 def role(name: bytes, *permissions: tuple[str, bytes, bytes]) -> Entry:

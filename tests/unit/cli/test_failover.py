@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import httpx
 import pytest
-from tests.unit.cli.test_http import URLS, Members, done, mocked, problem
-from tests.unit.cli.test_membership import says
+from tests.unit.cli.support import URLS, Members, done, mocked, problem, says
 
 from oarlock.admin.client import AdminClient
 from oarlock.cli.output import UNKNOWN, exit_code

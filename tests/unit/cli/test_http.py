@@ -5,11 +5,11 @@ from __future__ import annotations
 import codecs
 import socket
 import threading
-from collections.abc import Callable
 from pathlib import Path
 
 import httpx
 import pytest
+from tests.unit.cli.support import URLS, Members, done, problem
 
 from oarlock.cli.connections import split_endpoints
 from oarlock.cli.output import FAILED, UNKNOWN, USAGE, exit_code
@@ -20,44 +20,11 @@ from oarlock.client.diagnostics import call_error
 from oarlock.errors import CallError, WrongEndpoint
 from oarlock.stdio import printable
 
-URLS = ["http://a", "http://b"]
-Handler = Callable[[httpx.Request], httpx.Response]
-
 
 @pytest.fixture(autouse=True)
 def no_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(command_client, "PAUSE_SECONDS", 0.0)
     monkeypatch.setattr(diagnostics, "speaks_tls", lambda url: False)  # the hosts here have no address to ask
-
-
-def mocked(urls: list[str], handler: Handler) -> CommandClient:
-    client = CommandClient(*urls)
-    client._pools.create = lambda: httpx.Client(transport=httpx.MockTransport(handler))
-    return client
-
-
-class Members:
-    """Members behind a mock transport; `seen` is every request that arrived."""
-
-    def __init__(self, handler: Handler) -> None:
-        self.seen: list[str] = []
-        self._handler = handler
-        self.endpoints = mocked(URLS, self._handle)
-        self.endpoints._ordered = URLS  # These tests count the requests after the probe.
-
-    def _handle(self, request: httpx.Request) -> httpx.Response:
-        self.seen.append(f"{request.method} {request.url.host}")
-        return self._handler(request)
-
-
-def problem(status: int, code: str, outcome: str, *, retryable: bool = True) -> httpx.Response:
-    body = {"status": status, "code": code, "detail": "a sentence", "outcome": outcome, "title": "T"}
-    return httpx.Response(status, json={**body, "retryable": retryable})
-
-
-def done(status: int = 200) -> httpx.Response:
-    """As a member says it: its answers about keys bear its id."""
-    return httpx.Response(status, headers={"oarlock-member": "m1-0123456789abcdef"})
 
 
 def refuses_at_a(request: httpx.Request) -> httpx.Response:

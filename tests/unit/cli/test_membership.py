@@ -8,6 +8,7 @@ from typing import Any
 
 import httpx
 import pytest
+from tests.unit.cli.support import FOUR, ONE, THREE, TWO, _status, member, now, says
 
 from oarlock.admin import client as admin_client
 from oarlock.admin.client import AdminClient, after_change
@@ -15,20 +16,6 @@ from oarlock.admin.membership_edits import adding, promoting, removing, swapping
 from oarlock.cli.output import UNKNOWN, CommandError, exit_code
 from oarlock.client import diagnostics
 from oarlock.errors import CallError
-from oarlock.wire.admin_models import ConfigurationModel, MemberModel
-
-
-def member(number: int, *, promote: bool = False) -> MemberModel:
-    return MemberModel(
-        id=f"m{number}-{number:016x}", peer_url=f"http://m{number}", client_url=f"http://c{number}", promote=promote
-    )
-
-
-ONE, TWO, THREE, FOUR = (member(i) for i in range(1, 5))
-
-
-def now(voters: list[MemberModel], learners: list[MemberModel] | None = None, **more: Any) -> ConfigurationModel:
-    return ConfigurationModel(id="2.7", committed=True, voters=voters, learners=learners or [], **more)
 
 
 def test_new_member_is_added_as_a_learner_once() -> None:
@@ -70,31 +57,6 @@ def test_replacement_is_one_change_and_keeps_the_number_of_voters() -> None:
     assert swapping(TWO.id, FOUR)(now([ONE, THREE, FOUR])) is None
 
 
-def _status(configuration: ConfigurationModel, **changes: Any) -> str:
-    storage = {"healthy": True, "free_bytes": 1, "wal_bytes": 1, "cut_bytes": 0, "low_on_space": False}
-    body = {
-        "state": "Participating",
-        "cluster_id": "c+1",
-        "node_id": ONE.id,
-        "name": "m1",
-        "incarnation": ONE.id[3:],
-        "version": "0.2.0",
-        "cluster_version": 1,
-        "role": "leader",
-        "term": 2,
-        "leader": ONE.id,
-        "leader_contact_age_seconds": 0.0,
-        "commit_index": 7,
-        "applied_index": 7,
-        "last_index": 7,
-        "last_term": 2,
-        "configuration": configuration.model_dump(),
-        "state_hash": "",
-        "storage": storage,
-    }
-    return json.dumps(body | changes)
-
-
 def asking(answers: dict[str, httpx.Response | type[Exception]], **options: Any) -> AdminClient:
     """Members by their host's names. Without any that may still find a leader, nothing is waited for."""
 
@@ -108,10 +70,6 @@ def asking(answers: dict[str, httpx.Response | type[Exception]], **options: Any)
     return AdminClient(
         [f"http://{name}" for name in answers], client, timeout_seconds=1e6, token_file=Path("/etc/token"), **options
     )
-
-
-def says(state: str, role: str = "follower") -> httpx.Response:
-    return httpx.Response(200, text=_status(now([ONE]), state=state, role=role, leader=None))
 
 
 UNAUTHORIZED = httpx.Response(401, json={"code": "unauthorized", "detail": "a sentence", "outcome": "not_applied"})

@@ -7,8 +7,7 @@ import json
 
 import httpx
 import pytest
-from tests.property.test_recovery_decision import member
-from tests.property.test_recovery_steps import CLUSTER, Model, three
+from tests.property.recovery_support import CLUSTER, Model, member, three
 
 from oarlock.admin.client import AdminClient
 from oarlock.cli.commands import cluster_recover

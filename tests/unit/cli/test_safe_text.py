@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import base64
 import json
 import re
 import shlex
@@ -10,6 +9,7 @@ import shlex
 import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
+from tests.unit.cli.support import bytes_of_field
 
 from oarlock.cli.connections import split_endpoints
 from oarlock.cli.output import USAGE, CommandError
@@ -17,17 +17,7 @@ from oarlock.cli.redaction import redacted, redacted_usage
 from oarlock.cli.safe_text import json_text, number, table, text_field, words
 from oarlock.wire.token import generate_client_token
 
-ESCAPE = re.compile(r"\\(?:[\\ntr]|x[0-9a-f]{2}|u[0-9a-f]{4}|U[0-9a-f]{8})")
 TEXTS = st.lists(st.sampled_from([*"\\ntx41 '\"\n\t\x1b\x85\u2028é", "base64:", "[b]"])).map("".join) | st.text()
-
-
-def unescaped(text: str) -> str:
-    return ESCAPE.sub(lambda found: found[0].encode().decode("unicode_escape"), text)
-
-
-def bytes_of_field(field: str) -> bytes:
-    """Reads a field of `list` or `watch` as docs/guides/command-line.md describes it."""
-    return base64.b64decode(field[7:]) if field.startswith("base64:") else unescaped(field).encode()
 
 
 @given(TEXTS.map(str.encode) | st.binary())

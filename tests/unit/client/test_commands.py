@@ -10,7 +10,7 @@ from urllib.parse import parse_qsl, urlsplit
 import httpx
 import pytest
 from tests.support.queue_machine import Job, Jobs
-from tests.unit.client.test_steps import REFUSED, SILENT, URLS, ok, problem, world  # noqa: F401
+from tests.unit.client.support import REFUSED, SILENT, URLS, ok, problem, world  # noqa: F401
 
 from oarlock import Error, MachineError, NotYet
 from oarlock.client import Client

@@ -4,76 +4,22 @@ from __future__ import annotations
 
 import json
 import random
-import secrets
-import time
 import tracemalloc
 from urllib.parse import parse_qs, urlsplit
 
 import httpx
 import pytest
+from tests.unit.client.support import REFUSED, SILENT, URLS, ok, problem
+from tests.unit.client.support import world as world
 
 from oarlock.client import Client, Error
 from oarlock.client.calls import Calls
 from oarlock.client.lease_lifecycle import LeaseLifecycle, LockLifecycle
-from oarlock.client.retries import AttemptResult, AttemptStep
 from oarlock.client.txn_buffer import TxnBuffer
 from oarlock.client.watches import WatchState
 from oarlock.machine.idempotency import uuid7_ms
 
-URLS = [f"http://m{number}" for number in range(1, 6)]
 ENTRY = {"token": 7, "lease": "abc"}
-
-
-class World:
-    """Performs steps on a virtual clock. `respond(request)` returns a delay, and a response or an httpx error."""
-
-    def __init__(self):
-        self.now, self.requests = 1000.0, []
-
-    def run(self, steps, respond):
-        reply, attempts, call = None, [], None
-        while True:
-            try:
-                step = steps.send(reply)
-            except StopIteration as done:
-                return done.value
-            attempts, call = attempts if step.call is call else [], step.call
-            if isinstance(step, AttemptStep):
-                self.requests.append((self.now, step))
-                delay, result = respond(step)
-                if self.now + delay > step.deadline:
-                    delay, result = max(0, step.deadline - self.now), httpx.ReadTimeout("timed out")
-                elif isinstance(result, httpx.Response):
-                    result.request = httpx.Request(step.method, step.url)
-                attempts.append((self.now + delay, self.now, AttemptResult(step, result)))
-                attempts.sort(key=lambda attempt: attempt[0])
-            if attempts and attempts[0][0] <= self.now + step.seconds:
-                self.now, self.last_sent_at, reply = attempts.pop(0)
-            else:
-                self.now, reply = self.now + step.seconds, None
-
-
-@pytest.fixture
-def world(monkeypatch):
-    world = World()
-    monkeypatch.setattr(secrets, "randbelow", random.Random(0).randrange)
-    monkeypatch.setattr(time, "monotonic", lambda: world.now)
-    monkeypatch.setattr(time, "time_ns", lambda: int(world.now * 1e9))
-    return world
-
-
-def ok(body=None, status=200, leader="m1"):
-    return httpx.Response(
-        status, json=body or {"revision": 1}, headers={"oarlock-member": "x", "oarlock-leader": leader}
-    )
-
-
-def problem(status, code, outcome="not_applied"):
-    return httpx.Response(status, json={"code": code, "outcome": outcome, "detail": code})
-
-
-SILENT = (float("inf"), None)
-REFUSED = (0.001, httpx.ConnectError("refused"))
 
 
 def put(calls):

@@ -10,6 +10,7 @@ import pytest
 from tests.support.counter_machine import CounterMachine
 from tests.support.replaying_member import ReplayingMember
 from tests.support.state_machine_driver import Driver
+from tests.unit.machine.support import OLD
 
 from oarlock import Machine, Table, command
 from oarlock.codec import pack
@@ -29,8 +30,6 @@ from oarlock.typed import TypedMachine
 from oarlock.typed.call_encoding import call_of, payload_of
 from oarlock.typed.restore import AnyMachine
 
-OLD = Path(__file__).parent / "data" / "backup-bc21fff.mdb.gz"
-"""Saved by a member of that commit: app/a=one, app/b=2, keyed=4, and a key that was deleted; revision 6."""
 NEW = Configuration(voters=(Member("new-0000000000000001", "http://new:2380", "http://new:2379"),), min_voters=3)
 NOW = 1_800_000_000.0
 

@@ -6,7 +6,7 @@ import hashlib
 
 import pytest
 from tests.support.in_process_member import running_member, until
-from tests.unit.runtime.test_snapshotter import rot
+from tests.unit.runtime.support import rot
 
 from oarlock.kv import KvMachine
 from oarlock.runtime import node as node_module

@@ -10,12 +10,12 @@ import msgspec
 import pytest
 from tests.support.counter_machine import CounterMachine
 from tests.support.state_machine_driver import publish
-from tests.unit.storage.test_compressed import compress
+from tests.unit.runtime.support import apply, entries
+from tests.unit.storage.support import compress
 
-from oarlock.machine.command import Batch, Command, encode_batch
 from oarlock.machine.environment import Environment
 from oarlock.machine.errors import StateOutOfSpace
-from oarlock.raft.types import Configuration, Entry, EntryKind, HardState, Member, SnapshotMeta
+from oarlock.raft.types import Entry, HardState, SnapshotMeta
 from oarlock.runtime.startup import crash_recovery
 from oarlock.runtime.startup.crash_recovery import StartupState, copy_state, newest_state, next_state, recover
 from oarlock.storage.directory import DataDirectory
@@ -28,17 +28,6 @@ from oarlock.storage.snapshots import SnapshotStore
 from oarlock.storage.wal import Wal
 
 SEGMENT = 1 << 20
-ME = Member("m-00000000000000aa", "http://m:2380", "http://m:2379")
-
-
-def entry(index: int, term: int = 1) -> Entry:
-    if index == 1:
-        return Entry(1, 1, EntryKind.CONFIGURATION, 0, msgspec.msgpack.encode(Configuration((ME,))))
-    return Entry(index, term, EntryKind.COMMANDS, index, encode_batch(Batch(0, (Command(b"c%d" % index),))))
-
-
-def entries(low: int, high: int, term: int = 1) -> tuple[Entry, ...]:
-    return tuple(entry(i, term) for i in range(low, high + 1))
 
 
 class Home:
@@ -90,15 +79,6 @@ class Home:
             assert self.directory is not None
             self.directory.mark_clean_stop()
         return recover(self.open(), CounterMachine(), SEGMENT)
-
-
-def apply(path: Path, upto: tuple[Entry, ...]) -> None:
-    environment = Environment.open(path, CounterMachine())
-    job = environment.begin([e for e in upto if e.index > environment.applied.index])
-    while not job.run(1.0, lambda: 0.0):
-        pass
-    job.commit()
-    environment.close()
 
 
 def figures(recovered: StartupState) -> tuple[bool, int, int, int]:

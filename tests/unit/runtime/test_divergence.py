@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 from tests.support.raft.cluster import node_id
 from tests.support.replica_cluster import Cluster
+from tests.unit.runtime.support import at_rest
 
 from oarlock.peers.messages import Compared, Diverged, Report
 from oarlock.raft.types import Configuration, Member, PlacedConfiguration, SnapshotMeta
@@ -185,16 +186,6 @@ def test_outlier_is_named_only_if_the_agreeing_members_are_a_live_quorum() -> No
 
 
 # -- the member ----------------------------------------------------------------------------------------------------
-
-
-def at_rest() -> tuple[Cluster, str, list[str]]:
-    cluster = Cluster("abc")
-    for name in "abc":
-        cluster[name].reports.states.note(0, "empty")
-    leader = cluster.elect()
-    cluster.submit(leader, b"one")
-    cluster.settle()
-    return cluster, leader, [n for n in "abc" if n != leader]
 
 
 def note(cluster: Cluster, name: str, state_hash: str) -> None:

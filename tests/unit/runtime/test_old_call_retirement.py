@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 from tests.support.state_machine_driver import Driver
-from tests.unit.runtime.test_replay_check import bank
+from tests.unit.runtime.support import bank
 
 from oarlock.raft.types import Entry, EntryKind, SnapshotMeta
 from oarlock.runtime.event_history import EventHistory

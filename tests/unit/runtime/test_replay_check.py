@@ -10,8 +10,9 @@ from typing import Any
 
 import pytest
 from tests.support.state_machine_driver import Driver, publish
+from tests.unit.runtime.support import bank
 
-from oarlock import Machine, Value, command
+from oarlock import Machine
 from oarlock.machine import Command, applied_metadata
 from oarlock.machine.errors import CannotApply, UnknownEntry
 from oarlock.raft.types import NOBODY, EntryKind, HardState
@@ -26,18 +27,6 @@ from oarlock.typed import TypedMachine
 from oarlock.typed.call_encoding import payload_of
 
 SEGMENT_BYTES = 1 << 16
-
-
-def bank(factor: int = 1, result: int = 0) -> TypedMachine:
-    class Bank(Machine):
-        balance: Value[int] = Value(0)
-
-        @command
-        def deposit(self, amount: int) -> int:
-            self.balance.set(self.balance.get() + amount * factor)
-            return result
-
-    return TypedMachine(Bank)
 
 
 class Crashed:

@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 from tests.support.counter_machine import CounterMachine
-from tests.unit.runtime.test_crash_recovery import apply, entries
+from tests.unit.runtime.support import apply, entries, rot
 
 from oarlock.api.http.errors import to_problem
 from oarlock.machine.environment import Environment
@@ -256,14 +256,6 @@ async def until_checked(bench: Bench) -> None:
     async with asyncio.timeout(PATIENCE):
         while bench.snapshots._checking is not None or bench.snapshots._taking is not None:  # noqa: ASYNC110
             await asyncio.sleep(0.001)
-
-
-def rot(path: Path) -> None:
-    with path.open("r+b") as file:
-        file.seek(9000)
-        byte = file.read(1)[0]
-        file.seek(9000)
-        file.write(bytes([byte ^ 4]))
 
 
 async def test_intact_snapshot_is_kept_after_a_peer_rejects_it(bench: Bench) -> None:

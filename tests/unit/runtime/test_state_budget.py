@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 from tests.support.raft.cluster import node_id
-from tests.unit.runtime.test_divergence import at_rest
+from tests.unit.runtime.support import at_rest
 
 from oarlock.peers.messages import Report
 from oarlock.raft.types import NOBODY

@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 from tests.support.in_process_member import install, running_member
-from tests.unit.service.test_store import put, stays_connected
+from tests.unit.service.support import put, stays_connected
 
 from oarlock import kv
 from oarlock.kv import revision_hash

@@ -6,6 +6,7 @@ import asyncio
 
 import pytest
 from tests.support.in_process_member import running_member
+from tests.unit.service.support import put, stays_connected
 
 from oarlock.kv.commands import Compare, DeleteKeys, Operator, PutKey, Target
 from oarlock.machine.permissions import Permissions
@@ -24,15 +25,6 @@ from oarlock.service.watch.watchers import WatcherState, WatchRequest
 async def store(tmp_path):
     async with running_member(tmp_path / "data") as member:
         yield Store(Consensus(member.node, 20))
-
-
-async def stays_connected() -> None:
-    await asyncio.Event().wait()
-
-
-async def put(store, key, value=b"v", *options, context=None):
-    context = context or RequestContext()
-    return await store.consensus.run(context, store.keys.prepare_put(context, key, value, *options))
 
 
 async def get(store, key, revision=None, context=None):

@@ -7,7 +7,7 @@ import random
 import pytest
 from tests.support.disk.crash_states import every_crash
 from tests.support.disk.fake_filesystem import SimulatedFiles, failing, healthy
-from tests.unit.storage.test_snapshots import DIRECTORY, contents, meta_of, publish
+from tests.unit.storage.support import DIRECTORY, compress, contents, meta_of, publish
 
 from oarlock.storage import compressed
 from oarlock.storage.errors import Corrupt
@@ -19,16 +19,6 @@ META = meta_of(7, 1)
 @pytest.fixture(autouse=True, params=[400, 500], ids=["a short last frame", "an empty last frame"])
 def several_frames(request, monkeypatch):
     monkeypatch.setattr(compressed, "STEP_BYTES", request.param)
-
-
-def compress(store, meta):
-    work = store.compression(meta)
-    work.begin()
-    while work.step():
-        pass
-    work.finish()
-    work.abandon()
-    assert store.is_compressed(meta)
 
 
 def published():

@@ -2,18 +2,17 @@
 
 from __future__ import annotations
 
-import itertools
 import json
 import os
 import random
 import subprocess
 import sys
-from collections.abc import Callable
 from pathlib import Path
 
 import msgspec
 import pytest
 from tests.support.disk.fake_filesystem import Crash, SimulatedFiles, crash_at, healthy
+from tests.unit.storage.support import PATH, open_directory, put
 
 from oarlock.storage.directory import DataDirectory
 from oarlock.storage.errors import Corrupt, DirectoryInUse, IdentityMismatch, NewerFormat
@@ -28,8 +27,6 @@ from oarlock.storage.identity import (
     seal,
 )
 
-PATH = Path("/var/data")
-
 
 @pytest.fixture
 def disk() -> SimulatedFiles:
@@ -37,25 +34,6 @@ def disk() -> SimulatedFiles:
     disk.mkdir(PATH.parent)
     disk.sync_directory(PATH.parent.parent)
     return disk
-
-
-def counter() -> Callable[[], str]:
-    numbers = itertools.count(1)
-    return lambda: f"{next(numbers):016x}"
-
-
-NEXT = counter()
-
-
-def open_directory(disk: SimulatedFiles, name: str = "a-0") -> DataDirectory:
-    return DataDirectory.open(PATH, name, disk, new_incarnation=NEXT)
-
-
-def put(disk: SimulatedFiles, path: Path, data: bytes = b"data") -> None:
-    disk.mkdir(path.parent)
-    write_file(disk, path, data)
-    disk.sync_directory(path.parent)
-    disk.sync_directory(path.parent.parent)
 
 
 def test_new_directory_is_created_and_reopened_on_the_real_file_system(tmp_path: Path) -> None:

@@ -7,7 +7,7 @@ import random
 import msgspec
 import pytest
 from tests.support.disk.fake_filesystem import Crash, SimulatedFiles, crash_at, failing, healthy
-from tests.unit.storage.test_directory import PATH, open_directory, put
+from tests.unit.storage.support import PATH, open_directory, put
 
 from oarlock.storage.directory import DataDirectory
 from oarlock.storage.quarantine import QuarantineCause, QuarantineReason

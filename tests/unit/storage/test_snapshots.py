@@ -9,10 +9,11 @@ from pathlib import Path
 import pytest
 from tests.support.disk.fake_filesystem import Crash, SimulatedFiles, crash_at, failing, healthy
 from tests.support.models.wal_model import meta
+from tests.unit.storage.support import DIRECTORY, contents, meta_of, publish, write
 
 from oarlock.raft.types import Configuration, Member, PlacedConfiguration, SnapshotMeta
 from oarlock.storage.errors import Corrupt, NewerFormat, OutOfSpace, WalFailed
-from oarlock.storage.filesystem import FileSystem, RealFiles
+from oarlock.storage.filesystem import RealFiles
 from oarlock.storage.snapshots import (
     SETTLING_BYTES,
     IncrementalSync,
@@ -22,34 +23,10 @@ from oarlock.storage.snapshots import (
     encode_meta,
 )
 
-DIRECTORY = Path("/snapshots")
-
 
 @pytest.fixture
 def disk() -> SimulatedFiles:
     return SimulatedFiles(random.Random(5))
-
-
-def contents(index: int) -> bytes:
-    return f"state at {index}".encode() * 100
-
-
-def meta_of(index: int, term: int, data: bytes | None = None) -> SnapshotMeta:
-    data = contents(index) if data is None else data
-    return meta(index, term, hashlib.sha256(data).hexdigest(), len(data))
-
-
-def write(files: FileSystem, path: Path, data: bytes) -> None:
-    handle = files.create(path)
-    files.write(handle, (data,), 0)
-    files.close(handle)
-
-
-def publish(store: SnapshotStore, files: FileSystem, index: int, term: int = 1) -> SnapshotMeta:
-    one = meta_of(index, term)
-    path = store.staging(one)
-    write(files, path, contents(index))
-    return store.publish(path, one)
 
 
 def places(store: SnapshotStore) -> list[tuple[int, int]]:

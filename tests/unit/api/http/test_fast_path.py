@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 import pytest_asyncio
 from tests.support.in_process_member import RunningMember, running_member
-from tests.unit.api.http.test_connection import Port, Transport
+from tests.unit.api.http.support import Port, Transport
 
 from oarlock.api.client_port import ClientApp
 from oarlock.api.http.counters import HttpCounts

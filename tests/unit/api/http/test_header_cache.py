@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 import pytest_asyncio
 from tests.support.in_process_member import RunningMember, running_member
-from tests.unit.api.http.test_connection import Port
-from tests.unit.api.test_auth import issued
+from tests.unit.api.http.support import Port
+from tests.unit.api.support import issued
 
 from oarlock.api.client_port import ClientApp
 from oarlock.api.http.connection import MAX_UNLIKE
@@ -215,7 +215,7 @@ async def test_cached_request_is_authenticated_every_time(member: RunningMember)
 async def test_batched_response_handles_disconnect_half_close_and_pipelining(
     member: RunningMember, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("tests.unit.api.http.test_connection.LIMITS", member.limits)  # for more than two connections
+    monkeypatch.setattr("tests.unit.api.http.support.LIMITS", member.limits)  # for more than two connections
     port = port_of(member)
     leaving, closing, piping, large = clients = [Client(port) for _ in range(4)]
     values = {"first": b"<1>", "second": b"<2>", "large": b"x" * (BURST_BODY_BYTES + 1)}

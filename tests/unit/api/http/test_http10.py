@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 
 import pytest
-from tests.unit.api.http.test_connection import Port, Transport
+from tests.unit.api.http.support import Port, Transport
 
 from oarlock.api.http.asgi import Receive, Scope, Send
 
