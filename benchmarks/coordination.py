@@ -32,7 +32,7 @@ from benchmarks.harness.probes import own_memory
 from benchmarks.harness.request_formats import Case, OarlockDialect
 from benchmarks.report.page import replace_table
 from benchmarks.report.table import markdown
-from tests.support.process_cluster import Cluster, MemberProcess, cluster
+from tests.support.process_cluster import MemberProcess, ProcessCluster, cluster
 from tools.ci import tiers
 
 from oarlock.cli.commands.dev_ca import DevCa
@@ -66,7 +66,7 @@ async def puts_a_second(url: str, seconds: int = 4, authorization: str = "") -> 
     return (await asyncio.to_thread(wrk, url, OarlockDialect().script(PUTS, authorization), 64, seconds)).per_second
 
 
-async def idle_watchers(running: Cluster) -> AsyncIterator[Row]:
+async def idle_watchers(running: ProcessCluster) -> AsyncIterator[Row]:
     leader = running.members[await running.leader()]
     await puts_a_second(leader.client_url)
     before, memory = await puts_a_second(leader.client_url), own_memory(pid_of(leader))
@@ -84,7 +84,7 @@ async def idle_watchers(running: Cluster) -> AsyncIterator[Row]:
     yield Row(load, "Put throughput, relative to no watchers", f"{ratio:.2f}x", "0.80x", ratio >= 0.8)
 
 
-async def one_write(running: Cluster) -> AsyncIterator[Row]:
+async def one_write(running: ProcessCluster) -> AsyncIterator[Row]:
     urls = [member.client_url for member in running.members.values()]
     heard, everyone = 0, asyncio.Event()
 
@@ -112,7 +112,7 @@ async def one_write(running: Cluster) -> AsyncIterator[Row]:
     yield Row(load, "Median time until the last watcher receives it", f"{median:.0f} ms", "100 ms", median < 100)
 
 
-async def leases(running: Cluster) -> AsyncIterator[Row]:
+async def leases(running: ProcessCluster) -> AsyncIterator[Row]:
     """Each of 300 connections creates its share of the leases, and renews each lease every 3 seconds."""
     connections, pause = 300, 3 * 300 / LEASES
     refused, over, made = [0], asyncio.Event(), []
@@ -188,7 +188,7 @@ async def fill(url: str, count: int, prefix: str, lease: str = "") -> None:
         await asyncio.gather(*[some(start) for start in range(0, 128 * 8, 128)])
 
 
-async def waits(running: Cluster, method: str, over: asyncio.Event) -> list[float]:
+async def waits(running: ProcessCluster, method: str, over: asyncio.Event) -> list[float]:
     """Repeats a request on its own connection until `over` is set, and returns the latency of each request."""
     url, taken = running.members[await running.leader()].client_url, []
     async with httpx.AsyncClient(trust_env=False, timeout=60) as http:
@@ -202,7 +202,7 @@ async def waits(running: Cluster, method: str, over: asyncio.Event) -> list[floa
     return taken
 
 
-async def beside(running: Cluster, work: Callable[[], Awaitable[Any]]) -> tuple[float, float, int]:
+async def beside(running: ProcessCluster, work: Callable[[], Awaitable[Any]]) -> tuple[float, float, int]:
     """Runs `work`, and returns the longest write, the longest read and the number of elections during it."""
     over = asyncio.Event()
     term = (await running.status(await running.leader()))["term"]
@@ -217,7 +217,7 @@ async def beside(running: Cluster, work: Callable[[], Awaitable[Any]]) -> tuple[
     return max(writes), max(reads), (await running.status(await running.leader()))["term"] - term
 
 
-async def revoke(running: Cluster) -> AsyncIterator[Row]:
+async def revoke(running: ProcessCluster) -> AsyncIterator[Row]:
     url = running.members[await running.leader()].client_url
     async with httpx.AsyncClient(trust_env=False, timeout=60) as http:
         lease = (await http.post(f"{url}/v1/leases", json={"ttl_seconds": 3600})).json()["lease"]
@@ -231,7 +231,7 @@ async def revoke(running: Cluster) -> AsyncIterator[Row]:
     yield Row(load, "Leader elections", f"{elections}", "0", not elections)
 
 
-async def counting(running: Cluster) -> AsyncIterator[Row]:
+async def counting(running: ProcessCluster) -> AsyncIterator[Row]:
     url = running.members[await running.leader()].client_url
     await fill(url, 2 * KEYS, "many")
     async with httpx.AsyncClient(trust_env=False, timeout=60) as http:
@@ -245,7 +245,7 @@ async def counting(running: Cluster) -> AsyncIterator[Row]:
     yield Row(load, "Longest concurrent write", f"{write * 1000:.0f} ms", "100 ms", write < 0.1)
 
 
-async def stalled(running: Cluster) -> AsyncIterator[Row]:
+async def stalled(running: ProcessCluster) -> AsyncIterator[Row]:
     leader = running.members[await running.leader()]
     ends: dict[int, bytes] = {}
     made = await watchers([leader.client_url], 1000, "prefix=", lambda _: None)
@@ -276,7 +276,7 @@ async def stalled(running: Cluster) -> AsyncIterator[Row]:
     yield Row(load, "Watchers that receive a revision to resume from", f"{told:,}", "1,000", told == 1000)
 
 
-async def tokens(running: Cluster) -> AsyncIterator[Row]:
+async def tokens(running: ProcessCluster) -> AsyncIterator[Row]:
     """Alternates between disabled and enabled authentication on the same cluster."""
     leader = running.members[await running.leader()]
     await puts_a_second(leader.client_url)
@@ -291,7 +291,7 @@ async def tokens(running: Cluster) -> AsyncIterator[Row]:
     yield Row(load, "Throughput, relative to no authentication", f"{ratio:.2f}x", "0.95x", ratio >= 0.95)
 
 
-async def tls(running: Cluster) -> AsyncIterator[Row]:
+async def tls(running: ProcessCluster) -> AsyncIterator[Row]:
     """Alternates between a cluster with TLS on every port and a cluster without TLS."""
     plain = running.members[await running.leader()]
     await puts_a_second(plain.client_url)
@@ -323,7 +323,7 @@ LOADS = {
 
 
 @asynccontextmanager
-async def members(python: list[str]) -> AsyncIterator[Cluster]:
+async def members(python: list[str]) -> AsyncIterator[ProcessCluster]:
     DATA.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(dir=DATA) as root:
         async with cluster(

@@ -19,7 +19,7 @@ from typing import Protocol
 import httpx
 from benchmarks.harness.request_formats import EtcdDialect, OarlockDialect
 from benchmarks.programs import Program
-from tests.support.process_cluster import Cluster, free_ports
+from tests.support.process_cluster import ProcessCluster, free_ports
 from tools.ci import tiers
 
 NAMES = ("a", "b", "c", "d", "e")
@@ -59,7 +59,7 @@ class Oarlock:
     def __init__(self, root: pathlib.Path, members: int) -> None:
         self.names = NAMES[:members]
         options = ("--heartbeat-ms", str(HEARTBEAT_MS), "--election-timeout-ms", str(ELECTION_MS), *self.options)
-        self.cluster = Cluster(root, options, python())
+        self.cluster = ProcessCluster(root, options, python())
 
     async def begin(self) -> None:
         await self.cluster.begin(*self.names)

@@ -16,7 +16,7 @@ from benchmarks.harness import load_generators
 from benchmarks.harness.clusters import DATA, NAMES
 from benchmarks.harness.load_generators import Load, LoadFailed
 from benchmarks.harness.request_formats import VALUE, Case
-from tests.support.process_cluster import Cluster, MemberProcess, cluster
+from tests.support.process_cluster import MemberProcess, ProcessCluster, cluster
 from tools.ci import tiers
 
 from oarlock.cluster_versions import EXECUTES_SINCE
@@ -42,7 +42,7 @@ Send = Callable[..., Awaitable[Any]]
 
 
 @contextlib.asynccontextmanager
-async def sample_cluster(class_name: str) -> AsyncIterator[Cluster]:
+async def sample_cluster(class_name: str) -> AsyncIterator[ProcessCluster]:
     """Runs three members, and waits until the leader executes the commands."""
     DATA.mkdir(parents=True, exist_ok=True)
     options = ("--machine", f"{SAMPLE}:{class_name}", "--max-connections", "2000")
@@ -55,7 +55,7 @@ async def sample_cluster(class_name: str) -> AsyncIterator[Cluster]:
             yield running
 
 
-async def roles(running: Cluster) -> tuple[MemberProcess, list[MemberProcess]]:
+async def roles(running: ProcessCluster) -> tuple[MemberProcess, list[MemberProcess]]:
     """Returns the leader and the followers."""
     leader = await running.leader()
     return running.members[leader], [member for name, member in running.members.items() if name != leader]

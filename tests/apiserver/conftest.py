@@ -14,7 +14,7 @@ import pytest
 from tests.apiserver.server import ApiServer
 from tests.operator.fake import api_server
 from tests.operator.fake.cluster import Sim
-from tests.operator.oracles import Eyes
+from tests.operator.oracles import OperatorView
 
 from oarlock_operator import crd, names
 from oarlock_operator.k8s.client import Kube, KubeClient
@@ -72,16 +72,16 @@ async def real(server: ApiServer, monkeypatch: pytest.MonkeyPatch) -> AsyncItera
 
 @pytest.fixture
 def model(monkeypatch: pytest.MonkeyPatch) -> Port:
-    """What the stories use. What the operator may never ask for is judged there, not here."""
+    """What the scenarios use. What the operator may never ask for is judged there, not here."""
     asked = dict.fromkeys(("applies", "creates", "deletes", "evicts"), lambda *_, **__: None)
     monkeypatch.setattr(api_server, "oracles", SimpleNamespace(**asked))
     sim = Sim(nodes=0)
     sim.objects.clear()
-    return Port(api_server.FakeKube(sim, Eyes()), "default")
+    return Port(api_server.FakeKube(sim, OperatorView()), "default")
 
 
 @pytest.fixture(params=["real", "model"])
 def port(request: pytest.FixtureRequest) -> Port:
-    """Both keep the same contract, or the stories prove nothing."""
+    """Both keep the same contract, or the scenarios prove nothing."""
     found: Port = request.getfixturevalue(request.param)
     return found

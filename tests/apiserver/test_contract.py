@@ -1,6 +1,6 @@
-"""What the operator relies on, asked of a real API server and of the model that its stories are told with.
+"""What the operator relies on, asked of a real API server and of the model that its scenarios are told with.
 
-Each test is run against both: a model that forgives more than Kubernetes does would hide a bug from every story.
+Each test is run against both: a model that forgives more than Kubernetes does would hide a bug from every scenario.
 """
 
 from __future__ import annotations

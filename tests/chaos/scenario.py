@@ -28,7 +28,7 @@ from tests.chaos.disks import Disk
 from tests.chaos.namespaces import Network
 from tests.support.load.generator import Load
 from tests.support.load.history_checker import ABSENT, Read, Seen
-from tests.support.process_cluster import Cluster, MemberProcess
+from tests.support.process_cluster import MemberProcess, ProcessCluster
 
 ELECTION_SECONDS = 1.0  # each wait is random in [T, 2T)
 REQUEST_SECONDS = 2.0  # the members' patience; the clients' is a little longer
@@ -68,7 +68,7 @@ class ChaosMember(MemberProcess):
         return [line for line in self.log.read_bytes()[since:].decode().splitlines() if word in line]
 
 
-class ChaosCluster(Cluster):
+class ChaosCluster(ProcessCluster):
     """Asks all members at once, and waits for none that does not answer."""
 
     members: dict[str, ChaosMember]  # type: ignore[assignment]

@@ -25,7 +25,7 @@ from tests.integration.support.copied_directories import (
     metric,
     writing,
 )
-from tests.support.process_cluster import PROGRAM, Cluster, MemberProcess, free_ports
+from tests.support.process_cluster import PROGRAM, MemberProcess, ProcessCluster, free_ports
 from tests.support.releases import python
 
 from oarlock.cli.commands.dev_ca import DevCa
@@ -58,9 +58,9 @@ class Site:
         shutil.copy(self.prod.token_file, self.staging.token_file)
         self.staging.http.headers = self.prod.http.headers
 
-    def _namespace(self, root: pathlib.Path) -> Cluster:
+    def _namespace(self, root: pathlib.Path) -> ProcessCluster:
         root.mkdir()
-        made = Cluster(root, ca_file=self.authority.file if self.authority else None)
+        made = ProcessCluster(root, ca_file=self.authority.file if self.authority else None)
         for name in NAMES:
             own, address = host(root.name, name), ip(root.name, name)
             options = ["--advertise-ip", address, "--snapshot-entries", "100"]
@@ -74,14 +74,14 @@ class Site:
             )
         return made
 
-    async def start(self, namespace: Cluster, program: Sequence[str]) -> None:
+    async def start(self, namespace: ProcessCluster, program: Sequence[str]) -> None:
         for member in namespace.members.values():
             member.python = program
             member.start(*self.resolving)
         for name in NAMES:
             await namespace.answering(name)
 
-    async def oarlock(self, namespace: Cluster, *arguments: str) -> str:
+    async def oarlock(self, namespace: ProcessCluster, *arguments: str) -> str:
         """Runs the current command as it would run in the first pod."""
         options = ["--token-file", str(namespace.token_file), "--peer", namespace.members[NAMES[0]].peer_url]
         trusting = [f"OARLOCK_CA_FILE={self.authority.file}"] if self.authority else []

@@ -1,7 +1,7 @@
 """What Prometheus has of a cluster of three, as series for `promtool test rules`, and what it makes of the alerts.
 
 Rules of this module: the series are those that members and the operator export, by name and label (test_alerts.py holds
-them against the real ones); a story changes some of them, from `BEGIN` on; every alert is watched in each story.
+them against the real ones); a scenario changes some of them, from `BEGIN` on; every alert is watched in each scenario.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 
 from charts.alerts import ALERTS, Alert, section
 
-STEP, BEGIN, END = 30, 40, 160  # seconds between two samples; a story's first sample, and the last one
+STEP, BEGIN, END = 30, 40, 160  # seconds between two samples; a scenario's first sample, and the last one
 LEADER, NUMBERS = 0, (0, 1, 2)
 MEMBER = {
     "up": "1",
@@ -58,7 +58,7 @@ def gone(*numbers: int) -> dict[int | None, dict[str, str]]:
 
 
 @dataclass(frozen=True)
-class Story:
+class Scenario:
     changes: Changes = field(default_factory=dict)
     kubernetes: bool = True
 
@@ -102,8 +102,10 @@ class Fired:
     summary: str
 
 
-def judged(directory: pathlib.Path, rules: pathlib.Path, story: Story, checks: Mapping[float, list[Fired]]) -> str:
-    """Nothing if at each minute after the story's begin exactly these fire, else what promtool says."""
+def judged(
+    directory: pathlib.Path, rules: pathlib.Path, scenario: Scenario, checks: Mapping[float, list[Fired]]
+) -> str:
+    """Nothing if at each minute after the scenario's begin exactly these fire, else what promtool says."""
     names = {alert.name for alert in ALERTS}
     asked = [
         {
@@ -121,18 +123,18 @@ def judged(directory: pathlib.Path, rules: pathlib.Path, story: Story, checks: M
         for minute, expected in checks.items()
         for name in sorted(names)
     ]
-    return _promtool(directory, rules, story, {"alert_rule_test": asked})
+    return _promtool(directory, rules, scenario, {"alert_rule_test": asked})
 
 
-def ever_fired(directory: pathlib.Path, rules: pathlib.Path, story: Story) -> str:
+def ever_fired(directory: pathlib.Path, rules: pathlib.Path, scenario: Scenario) -> str:
     """Nothing if no alert fires from the first sample to the last one, else what promtool says."""
     every = f'max_over_time(ALERTS{{alertstate="firing"}}[{END * STEP}s])'
     asked = [{"expr": every, "eval_time": f"{END * STEP}s", "exp_samples": []}]
-    return _promtool(directory, rules, story, {"promql_expr_test": asked})
+    return _promtool(directory, rules, scenario, {"promql_expr_test": asked})
 
 
-def _promtool(directory: pathlib.Path, rules: pathlib.Path, story: Story, asked: Mapping[str, object]) -> str:
-    test = {"interval": f"{STEP}s", "input_series": story.series(), **asked}
+def _promtool(directory: pathlib.Path, rules: pathlib.Path, scenario: Scenario, asked: Mapping[str, object]) -> str:
+    test = {"interval": f"{STEP}s", "input_series": scenario.series(), **asked}
     told = {"rule_files": [str(rules)], "evaluation_interval": f"{STEP}s", "tests": [test]}
     file = directory / "alerts_test.yaml"
     file.write_text(json.dumps(told))  # JSON is YAML

@@ -23,7 +23,7 @@ from tests.charts.alerting import (
     OPERATOR,
     Changes,
     Fired,
-    Story,
+    Scenario,
     ever_fired,
     gone,
     judged,
@@ -43,7 +43,7 @@ FILE = CHART / "files/alerts.yaml"
 PAGE = (ROOT / alerts.RUNBOOK).read_text()
 CLUSTER = {"namespace": "shop", "cluster": "db"}
 CERTIFICATE = "oarlock_certificate_expires_timestamp_seconds"
-DAY, BEGAN = 86400, 1200  # seconds; the time at which stories begin
+DAY, BEGAN = 86400, 1200  # seconds; the time at which scenarios begin
 
 
 class Case(NamedTuple):
@@ -57,7 +57,7 @@ class Case(NamedTuple):
 
 
 def of(number: int) -> dict[str, str]:
-    return Story().labels(number)
+    return Scenario().labels(number)
 
 
 NO_LEADER = "Cluster {} has had no leader for 2 minutes and cannot serve writes or linearizable reads."
@@ -174,7 +174,7 @@ CASES = {
 def test_alert_fires_after_its_pending_period_and_not_before(tmp_path: pathlib.Path, case: Case) -> None:
     alert = next(one for one in alerts.ALERTS if (one.name, one.severity) == (f"Oarlock{case.alert}", case.severity))
     expected = {case.minute - 0.5: [], case.minute: [Fired(alert, case.labels, case.summary)]}
-    assert judged(tmp_path, FILE, Story(case.changes, case.kubernetes), expected) == ""
+    assert judged(tmp_path, FILE, Scenario(case.changes, case.kubernetes), expected) == ""
 
 
 def test_every_alert_has_a_case() -> None:
@@ -229,12 +229,12 @@ INTENDED = {
 
 @pytest.mark.parametrize("changes", INTENDED.values(), ids=INTENDED)
 def test_normal_operations_fire_no_alert(tmp_path: pathlib.Path, changes: Changes) -> None:
-    assert ever_fired(tmp_path, FILE, Story(changes)) == ""
+    assert ever_fired(tmp_path, FILE, Scenario(changes)) == ""
 
 
 def test_check_for_fired_alerts_detects_a_firing_alert(tmp_path: pathlib.Path) -> None:
     """Else the test above could not fail."""
-    assert "OarlockNoLeader" in ever_fired(tmp_path, FILE, Story(SILENT))
+    assert "OarlockNoLeader" in ever_fired(tmp_path, FILE, Scenario(SILENT))
 
 
 async def test_certificate_alert_fires_for_a_real_member_until_renewal(tmp_path: pathlib.Path) -> None:
@@ -260,7 +260,7 @@ async def test_alerts_use_only_exported_metrics(tmp_path: pathlib.Path) -> None:
     asked = set(re.findall(r"\boarlock_\w+", " ".join(alert.expression for alert in alerts.ALERTS)))
     assert {name.removesuffix("_bucket") for name in asked} - exported - {CERTIFICATE} == set()
     series = {name.partition("{")[0] for name in (*MEMBER, *LEADS, *OPERATOR)}
-    assert asked - series == set(), "a story without it proves nothing"
+    assert asked - series == set(), "a scenario without it proves nothing"
 
 
 @pytest.mark.parametrize("alert", {alert.name: alert for alert in alerts.ALERTS}.values(), ids=lambda alert: alert.name)

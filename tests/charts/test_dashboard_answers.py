@@ -14,7 +14,7 @@ from tests.e2e.prometheus import Prometheus, scraping
 from tests.support import grafana
 from tests.support.etcd_client import EtcdClient
 from tests.support.load.generator import Load
-from tests.support.process_cluster import Cluster, cluster
+from tests.support.process_cluster import ProcessCluster, cluster
 
 pytestmark = pytest.mark.skipif(not shutil.which("prometheus"), reason="needs Prometheus (Debian: prometheus)")
 NAMES = ("three-0", "three-1", "three-2")
@@ -35,7 +35,7 @@ def call_etcd_api(url: str) -> None:
             time.sleep(0.1)
 
 
-async def eventful(running: Cluster, prometheus: Prometheus) -> float:
+async def eventful(running: ProcessCluster, prometheus: Prometheus) -> float:
     """What a cluster lives through, so that nothing on the dashboard has an excuse. When it was under load last."""
     await told(prometheus, "sum(up) == 3")
     load = Load([m.client_url for m in running.members.values()], clients=4)

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from typing import Any
 
 import httpx
-from tests.support.process_cluster import Cluster, cluster
+from tests.support.process_cluster import ProcessCluster, cluster
 
 
 @dataclass
@@ -19,7 +19,7 @@ class Served:
     `admin_token` is empty if authentication is disabled.
     """
 
-    cluster: Cluster
+    cluster: ProcessCluster
     url: str
     http: httpx.AsyncClient
     admin_token: str

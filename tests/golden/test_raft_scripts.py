@@ -27,7 +27,7 @@ import os
 from pathlib import Path
 
 import pytest
-from tests.support.raft.cluster import Cluster, Node, node_id, say_configuration, say_entry, short
+from tests.support.raft.cluster import CoreCluster, Node, node_id, say_configuration, say_entry, short
 
 from oarlock.raft.errors import ConfigurationRefused, LocalError
 
@@ -36,7 +36,7 @@ SCRIPTS = sorted((Path(__file__).parent / "raft").glob("*.txt"))
 
 class Interpreter:
     def __init__(self) -> None:
-        self.cluster = Cluster("")
+        self.cluster = CoreCluster("")
 
     def run(self, line: str) -> list[str]:
         """What one command brings about, as lines."""
@@ -57,7 +57,7 @@ class Interpreter:
         return self.cluster.nodes[node_id(name)]
 
     def do_cluster(self, voters: str, *more: str) -> None:
-        self.cluster = Cluster(voters, *more[1:])
+        self.cluster = CoreCluster(voters, *more[1:])
         self.cluster.trace = []
 
     def do_add(self, name: str) -> None:

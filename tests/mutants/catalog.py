@@ -1,6 +1,6 @@
-"""The planted bugs, and a copy of the sources with one of them. README.md says what the fields of bugs/*.toml mean.
+"""The mutants, and a copy of the sources with one of them. README.md says what the fields of bugs/*.toml mean.
 
-Rule of this module: an edit whose old text does not occur exactly once in its file is a failure: it plants nothing.
+Rule of this module: an edit whose old text does not occur exactly once in its file is a failure: it has no effect.
 """
 
 from __future__ import annotations
@@ -16,10 +16,10 @@ from tempfile import TemporaryDirectory
 import msgspec
 
 ROOT = Path(__file__).resolve().parents[2]
-BUGS = Path(__file__).parent / "bugs"
+DIRECTORY = Path(__file__).parent / "bugs"
 PACKAGES = ("raft", "storage", "runtime", "peers", "machine", "coordination", "recovery", "edges", "operator")
-FEATURES = tuple(sorted(path.stem for path in BUGS.glob("*.toml") if path.stem not in PACKAGES))
-ROOMS = (*PACKAGES, *FEATURES)
+FEATURES = tuple(sorted(path.stem for path in DIRECTORY.glob("*.toml") if path.stem not in PACKAGES))
+GROUPS = (*PACKAGES, *FEATURES)
 SOURCES = ("node", "operator")
 
 
@@ -37,7 +37,7 @@ class Edit(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     new: str
 
 
-class Bug(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+class Mutant(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     name: str
     what: str
     source: str
@@ -47,45 +47,45 @@ class Bug(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     @property
     def test(self) -> str:
-        """The one that must catch it; "" where stories must."""
+        """The one that must catch it; "" where scenarios must."""
         return self.caught_by[0] if self.caught_by[0].startswith("tests/") else ""
 
     @property
-    def stories(self) -> str:
-        """Whose stories have the oracles that must catch it (runner.py)."""
+    def harness(self) -> str:
+        """Whose scenarios have the oracles that must catch it (runner.py)."""
         if self.edits[0].file.startswith("operator/"):
             return "operator"
         return "simulation" if COORDINATION.isdisjoint(self.caught_by) else "coordination"
 
 
-class _Room(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    bugs: tuple[Bug, ...] = msgspec.field(name="bug")
+class _MutantFile(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    mutants: tuple[Mutant, ...] = msgspec.field(name="bug")
 
 
-def bugs_of(room: str) -> tuple[Bug, ...]:
-    return msgspec.toml.decode((BUGS / f"{room}.toml").read_bytes(), type=_Room).bugs
+def mutants_of(group: str) -> tuple[Mutant, ...]:
+    return msgspec.toml.decode((DIRECTORY / f"{group}.toml").read_bytes(), type=_MutantFile).mutants
 
 
-def bugs() -> list[Bug]:
-    return [bug for room in ROOMS for bug in bugs_of(room)]
+def all_mutants() -> list[Mutant]:
+    return [mutant for group in GROUPS for mutant in mutants_of(group)]
 
 
-def edited(bug: Bug) -> dict[str, str]:
+def edited(mutant: Mutant) -> dict[str, str]:
     """The text of each file that the bug changes. Raises DoesNotApply."""
     texts: dict[str, str] = {}
-    for file, old, new in map(msgspec.structs.astuple, bug.edits):
+    for file, old, new in map(msgspec.structs.astuple, mutant.edits):
         path = ROOT / file
         text = texts.get(file) or (path.read_text() if path.exists() else "")
         if text.count(old) != 1:
-            raise DoesNotApply(f"{bug.name}: {text.count(old)} places in {file} read:\n{old}")
+            raise DoesNotApply(f"{mutant.name}: {text.count(old)} places in {file} read:\n{old}")
         texts[file] = text.replace(old, new)
     return texts
 
 
 @contextmanager
-def planted(bug: Bug) -> Iterator[dict[str, str]]:
+def applied(mutant: Mutant) -> Iterator[dict[str, str]]:
     """The environment of a Python that imports the sources with this bug. Raises DoesNotApply."""
-    texts = edited(bug)
+    texts = edited(mutant)
     with TemporaryDirectory(prefix="oarlock-mutant-") as directory:
         for source in SOURCES:  # with what Python has compiled of them, but for the files that are edited
             shutil.copytree(ROOT / source, Path(directory, source))
@@ -93,4 +93,4 @@ def planted(bug: Bug) -> Iterator[dict[str, str]]:
             Path(directory, file).write_text(text)
             Path(cache_from_source(f"{directory}/{file}")).unlink(missing_ok=True)
         paths = (*(f"{directory}/{source}" for source in SOURCES), str(ROOT))
-        yield {**os.environ, "PYTHONPATH": os.pathsep.join(paths), "OARLOCK_PLANTED": directory}
+        yield {**os.environ, "PYTHONPATH": os.pathsep.join(paths), "OARLOCK_MUTATED": directory}

@@ -1,4 +1,4 @@
-"""A plugin for pytest: hypothesis tells the first failure as it found it. Nobody reads a hunt's."""
+"""A plugin for pytest: Hypothesis does not shrink failures, because any failure catches a mutant."""
 
 from hypothesis import Phase, settings
 

@@ -1,6 +1,6 @@
-"""Hunts one bug, in a process of its own that imports the sources with it.
+"""Runs one mutant, in a separate process that imports the mutated sources.
 
-Rule of this module: only what the bug names in `caught_by` catches it. If anything else ends a story, the hunt goes on.
+Only the checks in `caught_by` catch a mutant. If a scenario fails in another way, the next seed is tried.
 """
 
 from __future__ import annotations
@@ -14,75 +14,82 @@ from collections.abc import Callable, Collection
 from dataclasses import asdict, dataclass
 
 from tests.mutants import verdicts
-from tests.mutants.catalog import ROOT, Bug, planted
+from tests.mutants.catalog import ROOT, Mutant, applied
 
-STORIES = 200  # a bug that takes more is as good as not caught
-COORDINATED = 12_000  # events of a story of clients that coordinate
-EVENTS = 20_000  # of a story of the simulation; its own tier tells the same to the sources as they are
+SCENARIOS = 200  # a bug that takes more is as good as not caught
+COORDINATION_EVENTS = 12_000  # events of a scenario of clients that coordinate
+EVENTS = 20_000  # of a scenario of the simulation; its own tier runs the same on the sources as they are
 
-Tell = Callable[[int], tuple[str, str]]  # the story of a seed: what ended it before its time, and what that says
+RunScenario = Callable[[int], tuple[str, str]]  # Takes a seed, and returns the failed check and its message.
 
 
 @dataclass(frozen=True)
 class Catch:
     by: str  # an oracle, or the test; "" if the bug survived
-    said: str
-    seed: int = -1  # of the story that caught it
-    stories: int = 0  # that were told until then
+    message: str
+    seed: int = -1  # of the scenario that caught it
+    scenarios: int = 0  # that were run until then
 
 
-def caught(bug: Bug) -> Catch:
+def run_mutant(mutant: Mutant) -> Catch:
     """Raises DoesNotApply."""
-    with planted(bug) as environment:
-        if bug.test:
+    with applied(mutant) as environment:
+        if mutant.test:
             shown = ["-q", "--tb=auto", "--color=no"]  # what `verdicts` reads
             plugins = ["-p", "tests.mutants.no_shrinking", "-p", "no:cacheprovider"]
-            command = [sys.executable, "-m", "pytest", "-x", *shown, *plugins, bug.test]
+            command = [sys.executable, "-m", "pytest", "-x", *shown, *plugins, mutant.test]
         else:
-            command = [sys.executable, "-m", "tests.mutants.runner", bug.stories, str(bug.seed), *bug.caught_by]
+            command = [
+                sys.executable,
+                "-m",
+                "tests.mutants.runner",
+                mutant.harness,
+                str(mutant.seed),
+                *mutant.caught_by,
+            ]
         done = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True)
-    if bug.test:
-        return _of_test(bug.test, done.returncode, done.stdout)
+    if mutant.test:
+        return _of_test(mutant.test, done.returncode, done.stdout)
     if done.returncode:
-        return Catch("", f"the hunt ended by {verdicts.CRASH}: {done.stderr[-300:]}")
+        return Catch("", f"the run ended by {verdicts.CRASH}: {done.stderr[-300:]}")
     return Catch(**json.loads(done.stdout.splitlines()[-1]))
 
 
 def _of_test(test: str, code: int, output: str) -> Catch:
-    said = next((line for line in output.splitlines() if line.startswith("E  ")), output[-300:])
+    message = next((line for line in output.splitlines() if line.startswith("E  ")), output[-300:])
     verdict = verdicts.of_test(output) if code == 1 else verdicts.CRASH  # 1: tests ran, and one failed
     if code == 0 or verdict == verdicts.CRASH:
-        return Catch("", f"{test} {'passes' if code == 0 else 'ends by ' + verdict}: {said}")
-    return Catch(test if verdict == verdicts.ORACLE else verdict, said)
+        return Catch("", f"{test} {'passes' if code == 0 else 'ends by ' + verdict}: {message}")
+    return Catch(test if verdict == verdicts.ORACLE else verdict, message)
 
 
-def hunt(tell: Tell, caught_by: Collection[str], first: int, count: int = STORIES) -> Catch:
-    """Stories from this seed on, until one of these ends one."""
+def run_seeds(run_scenario: RunScenario, caught_by: Collection[str], first: int, count: int = SCENARIOS) -> Catch:
+    """Scenarios from this seed on, until one of these ends one."""
     others: Counter[str] = Counter()
     for number, seed in enumerate(range(first, first + count), 1):
-        by, said = tell(seed)
+        by, message = run_scenario(seed)
         if by in caught_by:
-            return Catch(by, said[:300], seed, number)
+            return Catch(by, message[:300], seed, number)
         others[by or "nothing"] += 1
-    return Catch("", f"{count} stories ended by {dict(others.most_common())}", stories=count)
+    return Catch("", f"{count} scenarios ended by {dict(others.most_common())}", scenarios=count)
 
 
 def simulation(seed: int) -> tuple[str, str]:
-    from tests.simulation.runs import run  # here, as a hunt needs one of the two, and each takes a second to import
+    from tests.simulation.runs import run  # here, as a run needs one of the two, and each takes a second to import
 
     failure = run(seed, EVENTS).failure
-    return (verdicts.of_story(failure) if failure else ""), failure
+    return (verdicts.of_scenario(failure) if failure else ""), failure
 
 
 def coordination(seed: int) -> tuple[str, str]:
-    from tests.simulation.scenario import tell
-    from tests.simulation.scenarios.coordination import CoordinationStory
+    from tests.simulation.scenario import run_scenario
+    from tests.simulation.scenarios.coordination import CoordinationScenario
 
     try:
-        tell(seed, COORDINATED, kind=CoordinationStory)
+        run_scenario(seed, COORDINATION_EVENTS, kind=CoordinationScenario)
     except Exception as error:
         failure = f"{type(error).__name__}: {error}"
-        return verdicts.of_story(failure), failure
+        return verdicts.of_scenario(failure), failure
     return "", ""
 
 
@@ -91,7 +98,7 @@ def operator(seed: int) -> tuple[str, str]:
 
     fuzzer.quiet_logs()
     try:
-        fuzzer.tell(seed)
+        fuzzer.run_scenario(seed)
     except fuzzer.Oracle as oracle:
         return oracle.name, str(oracle)
     except Exception as error:
@@ -99,18 +106,18 @@ def operator(seed: int) -> tuple[str, str]:
     return "", ""
 
 
-TELLERS: dict[str, Tell] = {"simulation": simulation, "coordination": coordination, "operator": operator}
+HARNESSES: dict[str, RunScenario] = {"simulation": simulation, "coordination": coordination, "operator": operator}
 
 
 def main() -> None:
     import oarlock
     import oarlock_operator
 
-    whose, first, *caught_by = sys.argv[1:]
+    harness, first, *caught_by = sys.argv[1:]
     for package in (oarlock, oarlock_operator):
         where = str(package.__file__)
-        assert where.startswith(os.environ["OARLOCK_PLANTED"]), f"{where} is not the planted one"
-    print(json.dumps(asdict(hunt(TELLERS[whose], caught_by, int(first)))))
+        assert where.startswith(os.environ["OARLOCK_MUTATED"]), f"{where} is not the mutated copy"
+    print(json.dumps(asdict(run_seeds(HARNESSES[harness], caught_by, int(first)))))
 
 
 if __name__ == "__main__":

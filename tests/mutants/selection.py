@@ -1,4 +1,4 @@
-"""Which bugs the tier `mutants` hunts: those near what has changed since all were hunted, and a share of the others."""
+"""Selects the mutants for CI: those near code that changed since the last full run, and a share of the others."""
 
 from __future__ import annotations
 
@@ -6,25 +6,27 @@ import subprocess
 from collections.abc import Sequence
 from pathlib import PurePosixPath
 
-from tests.mutants.catalog import ROOT, SOURCES, Bug
+from tests.mutants.catalog import ROOT, SOURCES, Mutant
 from tools import evidence
 from tools.ci import rotation
 
-# The tier has 3 minutes on two cores. A hunt takes 8 s of processor time, some take a minute: 22 have room, whichever
+# The tier has 3 minutes on two cores. A run takes 8 s of processor time, some take a minute: 22 have room, whichever
 # they are.
 NEAR, SHARE = 10, 12
 
 
-def chosen(bugs: Sequence[Bug], changed: Sequence[str], commits: int) -> list[Bug]:
+def chosen(mutants: Sequence[Mutant], changed: Sequence[str], commits: int) -> list[Mutant]:
     """`changed`: the files, the one that changed last first. `commits` counts up, so that every bug has its turn."""
-    turns = -(-len(bugs) // SHARE)
-    near = sorted((bug for bug in bugs if _distance(bug, changed)), key=lambda bug: _distance(bug, changed))[:NEAR]
-    return [*near, *(bug for bug in bugs[commits % turns :: turns] if bug not in near)]
+    turns = -(-len(mutants) // SHARE)
+    near = sorted(
+        (mutant for mutant in mutants if _distance(mutant, changed)), key=lambda mutant: _distance(mutant, changed)
+    )[:NEAR]
+    return [*near, *(mutant for mutant in mutants[commits % turns :: turns] if mutant not in near)]
 
 
-def _distance(bug: Bug, changed: Sequence[str]) -> tuple[int, ...]:
+def _distance(mutant: Mutant, changed: Sequence[str]) -> tuple[int, ...]:
     """Bugs in files that changed come before others in their packages; () for those elsewhere."""
-    files = {edit.file for edit in bug.edits}
+    files = {edit.file for edit in mutant.edits}
     packages = {PurePosixPath(file).parent for file in files}
     for far, near in enumerate((files.__contains__, lambda file: PurePosixPath(file).parent in packages)):
         if places := [place for place, file in enumerate(changed) if near(file)]:

@@ -1,4 +1,4 @@
-"""The planted bugs as data: every edit fits the sources, what must catch a bug is there, and README.md names them."""
+"""The mutants as data: every edit fits the sources, what must catch a bug is there, and README.md names them."""
 
 from __future__ import annotations
 
@@ -8,45 +8,56 @@ from collections import Counter
 from pathlib import Path
 
 import pytest
-from tests.mutants.__main__ import HUNTERS, hunter
-from tests.mutants.catalog import BUGS, PACKAGES, ROOT, Bug, DoesNotApply, Edit, bugs, bugs_of, edited, planted
+from tests.mutants.__main__ import CHECK_KINDS, check_kind
+from tests.mutants.catalog import (
+    DIRECTORY,
+    PACKAGES,
+    ROOT,
+    DoesNotApply,
+    Edit,
+    Mutant,
+    all_mutants,
+    applied,
+    edited,
+    mutants_of,
+)
 
-ALL = bugs()
-TABLES = (BUGS.parent / "README.md").read_text()
+ALL = all_mutants()
+TABLES = (DIRECTORY.parent / "README.md").read_text()
 
 
-@pytest.mark.parametrize("bug", ALL, ids=lambda bug: bug.name)
-def test_mutant_changes_the_sources_and_compiles(bug: Bug) -> None:
-    for file, text in edited(bug).items():
+@pytest.mark.parametrize("mutant", ALL, ids=lambda mutant: mutant.name)
+def test_mutant_changes_the_sources_and_compiles(mutant: Mutant) -> None:
+    for file, text in edited(mutant).items():
         assert text != (ROOT / file).read_text()
         compile(text, file, "exec")
 
 
 def test_mutant_is_applied_to_a_copy_of_the_sources() -> None:
-    bug = ALL[0]
-    with planted(bug) as environment:
-        for file, text in edited(bug).items():
-            assert Path(environment["OARLOCK_PLANTED"], file).read_text() == text
+    mutant = ALL[0]
+    with applied(mutant) as environment:
+        for file, text in edited(mutant).items():
+            assert Path(environment["OARLOCK_MUTATED"], file).read_text() == text
 
 
 @pytest.mark.parametrize(("old", "places"), [("no such line\n", 0), ("import", 5)])
 def test_edit_that_does_not_match_exactly_once_is_an_error(old: str, places: int) -> None:
-    bug = Bug("a stale bug", "", "", ("read",), (Edit("node/oarlock/raft/quorum.py", old, ""),))
+    mutant = Mutant("a stale bug", "", "", ("read",), (Edit("node/oarlock/raft/quorum.py", old, ""),))
     with (
         pytest.raises(DoesNotApply, match=r"a stale bug: \d+ places in node/oarlock/raft/quorum.py read"),
-        planted(bug),
+        applied(mutant),
     ):
         pass
 
 
 def test_names_are_unique() -> None:
-    assert [name for name, count in Counter(bug.name for bug in ALL).items() if count > 1] == []
+    assert [name for name, count in Counter(mutant.name for mutant in ALL).items() if count > 1] == []
 
 
 def test_every_package_has_at_least_six_mutants_for_randomized_tests() -> None:
     """And not to a test written for one."""
-    for room in PACKAGES:
-        assert sum(hunter(bug) in HUNTERS[:3] for bug in bugs_of(room)) >= 6, room
+    for group in PACKAGES:
+        assert sum(check_kind(mutant) in CHECK_KINDS[:3] for mutant in mutants_of(group)) >= 6, group
 
 
 def test_oracles_and_tests_that_mutants_refer_to_exist() -> None:
@@ -58,13 +69,13 @@ def test_oracles_and_tests_that_mutants_refer_to_exist() -> None:
         if isinstance(node, ast.Call) and isinstance(node.func, ast.Name) and node.func.id == "violated"
     ]
     oracles = {call.args[0].value for call in calls}
-    for bug in ALL:
-        if bug.test:
-            file, _, name = bug.test.partition("::")
-            assert len(bug.caught_by) == 1
+    for mutant in ALL:
+        if mutant.test:
+            file, _, name = mutant.test.partition("::")
+            assert len(mutant.caught_by) == 1
             assert f"def {name}" in (ROOT / file).read_text()
-        elif bug.stories != "operator":
-            assert set(bug.caught_by) <= oracles, bug.name
+        elif mutant.harness != "operator":
+            assert set(mutant.caught_by) <= oracles, mutant.name
 
 
 def rows(title: str) -> dict[str, set[str]]:
@@ -80,15 +91,15 @@ GO_RAFT, OTHERS, RULES = (rows(t) for t in ("Defects of go-raft", "Known bugs of
 def test_every_name_in_the_tables_is_a_mutant() -> None:
     named = [name for table in (GO_RAFT, OTHERS, RULES) for names in table.values() for name in names]
     assert len(named) >= 100
-    assert set(named) - {bug.name for bug in ALL} == set()
+    assert set(named) - {mutant.name for mutant in ALL} == set()
 
 
 def test_mutant_is_listed_under_each_defect_and_rule_that_its_source_cites() -> None:
-    for bug in ALL:
-        for number in re.findall(r"go-raft defect (\d+)", bug.source):
-            assert bug.name in GO_RAFT[number], bug.source
-        for number in re.findall(r"\brule (\d+)", bug.source):
-            assert bug.name in RULES[number], bug.source
+    for mutant in ALL:
+        for number in re.findall(r"go-raft defect (\d+)", mutant.source):
+            assert mutant.name in GO_RAFT[number], mutant.source
+        for number in re.findall(r"\brule (\d+)", mutant.source):
+            assert mutant.name in RULES[number], mutant.source
 
 
 def test_every_rule_has_a_row() -> None:

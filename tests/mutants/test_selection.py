@@ -6,38 +6,40 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from tests.mutants.catalog import SOURCES, Bug, Edit
+from tests.mutants.catalog import SOURCES, Edit, Mutant
 from tests.mutants.selection import NEAR, SHARE, chosen, history
 from tools import evidence
 from tools.ci import rotation
 
 
-def bug(number: int, *files: str) -> Bug:
-    return Bug(f"bug {number}", "", "", ("read",), tuple(Edit(file, "", "") for file in files))
+def mutant(number: int, *files: str) -> Mutant:
+    return Mutant(f"bug {number}", "", "", ("read",), tuple(Edit(file, "", "") for file in files))
 
 
-MANY = [bug(number, f"node/{'abcdefgh'[number % 8]}/{number}.py") for number in range(200)]
+MANY = [mutant(number, f"node/{'abcdefgh'[number % 8]}/{number}.py") for number in range(200)]
 
 
 def test_rotation_selects_every_mutant_once() -> None:
     turns = [chosen(MANY, [], commits) for commits in range(1000, 1000 + -(-len(MANY) // SHARE))]
     assert all(len(turn) <= SHARE for turn in turns)
-    assert sorted(bug.name for turn in turns for bug in turn) == sorted(bug.name for bug in MANY)
+    assert sorted(mutant.name for turn in turns for mutant in turn) == sorted(mutant.name for mutant in MANY)
 
 
 def test_mutants_in_the_most_recently_changed_file_come_first() -> None:
     found = chosen(MANY, ["node/c/10.py", "node/b/1.py", "README.md"], 0)
-    assert [bug.name for bug in found[:2]] == ["bug 10", "bug 1"]
-    assert {bug.name for bug in found[2:NEAR]} <= {f"bug {number}" for number in range(200) if number % 8 in (1, 2)}
+    assert [mutant.name for mutant in found[:2]] == ["bug 10", "bug 1"]
+    assert {mutant.name for mutant in found[2:NEAR]} <= {
+        f"bug {number}" for number in range(200) if number % 8 in (1, 2)
+    }
 
 
 def test_mutant_that_edits_several_changed_files_is_selected_once() -> None:
-    two = bug(0, "node/a/1.py", "node/b/2.py")
+    two = mutant(0, "node/a/1.py", "node/b/2.py")
     assert chosen([two], ["node/b/2.py", "node/a/1.py"], 7) == [two]
 
 
 def test_number_of_selected_mutants_is_limited() -> None:
-    found = chosen(MANY, [edit.file for bug in MANY for edit in bug.edits], 3)
+    found = chosen(MANY, [edit.file for mutant in MANY for edit in mutant.edits], 3)
     assert NEAR < len(found) <= NEAR + SHARE
 
 

@@ -3,20 +3,20 @@
 from __future__ import annotations
 
 import pytest
-from tests.mutants.runner import hunt
-from tests.mutants.verdicts import CRASH, GAVE_UP, ORACLE, OWN_ASSERTION, of_story, of_test
+from tests.mutants.runner import run_seeds
+from tests.mutants.verdicts import CRASH, GAVE_UP, ORACLE, OWN_ASSERTION, of_scenario, of_test
 
 
 def test_search_continues_until_an_expected_oracle_fails_a_run() -> None:
-    told = {3: (CRASH, "boom"), 4: ("vote", "two votes"), 6: ("read", "stale")}
-    catch = hunt(lambda seed: told.get(seed, ("", "")), ["read", "lost"], 2)
-    assert (catch.by, catch.said, catch.seed, catch.stories) == ("read", "stale", 6, 5)
+    outcomes = {3: (CRASH, "boom"), 4: ("vote", "two votes"), 6: ("read", "stale")}
+    catch = run_seeds(lambda seed: outcomes.get(seed, ("", "")), ["read", "lost"], 2)
+    assert (catch.by, catch.message, catch.seed, catch.scenarios) == ("read", "stale", 6, 5)
 
 
 def test_mutant_that_no_expected_oracle_catches_survives() -> None:
-    catch = hunt(lambda seed: ("vote", "two votes") if seed % 4 == 0 else ("", ""), ["read"], 0, 8)
-    assert (catch.by, catch.stories) == ("", 8)
-    assert "'vote': 2" in catch.said
+    catch = run_seeds(lambda seed: ("vote", "two votes") if seed % 4 == 0 else ("", ""), ["read"], 0, 8)
+    assert (catch.by, catch.scenarios) == ("", 8)
+    assert "'vote': 2" in catch.message
 
 
 @pytest.mark.parametrize(
@@ -31,7 +31,7 @@ def test_mutant_that_no_expected_oracle_catches_survives() -> None:
     ],
 )
 def test_crash_of_a_simulation_run_does_not_count_as_a_catch(failure: str, verdict: str) -> None:
-    assert of_story(failure) == verdict
+    assert of_scenario(failure) == verdict
 
 
 def failed(*places: str) -> str:

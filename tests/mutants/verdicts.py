@@ -1,4 +1,4 @@
-"""What ended a story or a test: an oracle, or only a crash. Pure.
+"""What ended a scenario or a test: an oracle, or only a crash. Pure.
 
 Rule of this module: a crash, an import error and a search that gave up are no verdicts of an oracle.
 """
@@ -24,8 +24,8 @@ _MARGIN = re.compile(r"^ +\| ", re.MULTILINE)
 _RAISED_IN_GROUP = re.compile(r'^  File "(.+)", line \d+, in .+\n(?:    .*\n)*(?:\w+\.)*(\w+)(?::|$)', re.MULTILINE)
 
 
-def of_story(failure: str) -> str:
-    """The oracle's name, CRASH or GAVE_UP, of a failed story of the simulation."""
+def of_scenario(failure: str) -> str:
+    """The oracle's name, CRASH or GAVE_UP, of a failed scenario of the simulation."""
     found = _ORACLE.match(failure)
     if found is None or found[1] == "uncaught":
         return CRASH

@@ -1,8 +1,8 @@
-"""Random stories against the operator, as long as one likes: people, disks, nodes and the operator itself misbehave.
+"""Random scenarios against the operator, as long as one likes: people, disks, nodes and the operator itself misbehave.
 
-A story founds a cluster, does some deeds under a weather, then everything heals, and the cluster must reach what its
+A scenario founds a cluster, does some deeds under a weather, then everything heals, and the cluster must reach what its
 spec says in a bounded number of passes (I24) and then be left alone (I10). The oracles watch every act and every move.
-A story follows from its seed alone; a step is one deed, one move of the world, one pass of an operator, or one act.
+A scenario follows from its seed alone; a step is one deed, one move of the world, one pass of an operator, or one act.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from dataclasses import dataclass, field
 import structlog
 from tests.operator import oracles
 from tests.operator.fake.cluster import NAME, Crash, Oracle
-from tests.operator.fake.faults import CALM, Chaos, Weather
+from tests.operator.fake.faults import CALM, Chaos, FaultRates
 
 from oarlock_operator import names
 from oarlock_operator.controller.reconcile import Reconciler
@@ -27,11 +27,11 @@ from oarlock_operator.state.observed import quorum
 
 WEATHERS = (
     CALM,
-    Weather(moves=0.15),
-    Weather(moves=0.1, crash=0.15),
-    Weather(moves=0.1, refused=0.1, lost=0.1, deaf=0.03),
-    Weather(stale=0.05, moves=0.05),
-    Weather(stale=0.03, deaf=0.03, refused=0.05, lost=0.05, crash=0.05, moves=0.1, turns=0.2),
+    FaultRates(moves=0.15),
+    FaultRates(moves=0.1, crash=0.15),
+    FaultRates(moves=0.1, refused=0.1, lost=0.1, deaf=0.03),
+    FaultRates(stale=0.05, moves=0.05),
+    FaultRates(stale=0.03, deaf=0.03, refused=0.05, lost=0.05, crash=0.05, moves=0.1, turns=0.2),
 )
 IMAGES = (
     "oarlock/node:0.2.0",
@@ -65,7 +65,7 @@ class _NoLease:
 
 
 @dataclass
-class Story:
+class Scenario:
     seed: int
     counts: Counter[str] = field(default_factory=Counter)
     tale: list[str] = field(default_factory=list)
@@ -107,7 +107,7 @@ class Story:
         operator = self.sim.reconciler(f"operator-{self.hired}", image)
         if not alone:
             operator._lease = _NoLease()  # type: ignore[assignment]  # it has the same calls
-            operator._kube.eyes.identity = ""  # type: ignore[attr-defined]  # it is a FakeKube
+            operator._kube.operator_view.identity = ""  # type: ignore[attr-defined]  # it is a FakeKube
         self.operators.append(operator)
 
     async def one_pass(self, operator: Reconciler) -> None:
@@ -136,15 +136,15 @@ class Story:
                 self.hire()
             await asyncio.gather(*(self.one_pass(operator) for operator in list(self.operators)))
 
-    # ---- the story
+    # ---- the scenario
 
-    async def tell(self, deeds: int = 10) -> None:
+    async def run(self, deeds: int = 10) -> None:
         """Raises Oracle. `tale` is what was done until then."""
         sim = self.sim
         await self.passes(12)
         for _ in range(deeds):
             if self.dice.random() < 0.4:
-                sim.weather = self.dice.choice(WEATHERS)
+                sim.fault_rates = self.dice.choice(WEATHERS)
             deed = self.dice.choice(DEEDS)
             self.counts["deeds"] += 1
             self.counts[deed.__name__.strip("_").replace("_", " ")] += 1
@@ -157,7 +157,7 @@ class Story:
     async def heal(self) -> None:
         """Everything that went wrong is put right; then progress (I24) and rest (I10)."""
         sim = self.sim
-        sim.weather = CALM
+        sim.fault_rates = CALM
         sim.down.clear()
         sim.cut_off.clear()
         sim.stuck.clear()
@@ -272,122 +272,122 @@ class Story:
         return names.pod(NAME, self.ordinal())
 
 
-def _scale(story: Story) -> None:
-    story.sim.scale(story.dice.choice((1, 2, 3, 3, 4, 5, 5, 7, 9)))
+def _scale(scenario: Scenario) -> None:
+    scenario.sim.scale(scenario.dice.choice((1, 2, 3, 3, 4, 5, 5, 7, 9)))
 
 
-def _change_image(story: Story) -> None:
-    story.sim.edit(image=story.dice.choice(IMAGES))
+def _change_image(scenario: Scenario) -> None:
+    scenario.sim.edit(image=scenario.dice.choice(IMAGES))
 
 
-def _change_template(story: Story) -> None:
-    story.sim.edit(**{"resources": None, "pod": None, **story.dice.choice(TEMPLATES)})
+def _change_template(scenario: Scenario) -> None:
+    scenario.sim.edit(**{"resources": None, "pod": None, **scenario.dice.choice(TEMPLATES)})
 
 
-def _grow_volumes(story: Story) -> None:
-    storage = dict(story.sim.objects[(names.KIND, NAME)]["spec"]["storage"])
-    story.sim.edit(storage={**storage, "size": story.dice.choice(("1Gi", "2Gi", "5Gi"))})
+def _grow_volumes(scenario: Scenario) -> None:
+    storage = dict(scenario.sim.objects[(names.KIND, NAME)]["spec"]["storage"])
+    scenario.sim.edit(storage={**storage, "size": scenario.dice.choice(("1Gi", "2Gi", "5Gi"))})
 
 
-def _change_class(story: Story) -> None:
+def _change_class(scenario: Scenario) -> None:
     """Also to one that there is not. A cluster that was never founded is not moved."""
-    cluster = story.sim.objects[(names.KIND, NAME)]
+    cluster = scenario.sim.objects[(names.KIND, NAME)]
     if cluster["status"].get("bootstrap", {}).get("clusterID"):
-        name = story.dice.choice(("standard", "fast", "slow", "missing"))
-        story.sim.edit(storage={**cluster["spec"]["storage"], "storageClassName": name})
+        name = scenario.dice.choice(("standard", "fast", "slow", "missing"))
+        scenario.sim.edit(storage={**cluster["spec"]["storage"], "storageClassName": name})
 
 
-def _pause(story: Story) -> None:
-    story.sim.annotate(names.PAUSED_ANNOTATION, story.dice.choice(("true", None)))
+def _pause(scenario: Scenario) -> None:
+    scenario.sim.annotate(names.PAUSED_ANNOTATION, scenario.dice.choice(("true", None)))
 
 
-def _hibernate(story: Story) -> None:
+def _hibernate(scenario: Scenario) -> None:
     """Or resume, if it does."""
-    story.sim.edit(hibernated=None if story.sim.objects[(names.KIND, NAME)]["spec"].get("hibernated") else True)
+    scenario.sim.edit(hibernated=None if scenario.sim.objects[(names.KIND, NAME)]["spec"].get("hibernated") else True)
 
 
-def _ask_for_a_snapshot(story: Story) -> None:
-    story.sim.annotate("oarlock.dev/snapshot-now", str(story.dice.randrange(1000)))
+def _ask_for_a_snapshot(scenario: Scenario) -> None:
+    scenario.sim.annotate("oarlock.dev/snapshot-now", str(scenario.dice.randrange(1000)))
 
 
-def _delete_pod(story: Story) -> None:
-    story.sim.delete_pod(story.ordinal())
+def _delete_pod(scenario: Scenario) -> None:
+    scenario.sim.delete_pod(scenario.ordinal())
 
 
-def _empty_disk(story: Story) -> None:
-    if story.may_lose(ordinal := story.ordinal()):
-        story.sim.empty_disk(ordinal)
+def _empty_disk(scenario: Scenario) -> None:
+    if scenario.may_lose(ordinal := scenario.ordinal()):
+        scenario.sim.empty_disk(ordinal)
 
 
-def _corrupt_disk(story: Story) -> None:
-    if story.may_lose(ordinal := story.ordinal()):
-        disk = story.sim.disk_of(names.pod(NAME, ordinal))
+def _corrupt_disk(scenario: Scenario) -> None:
+    if scenario.may_lose(ordinal := scenario.ordinal()):
+        disk = scenario.sim.disk_of(names.pod(NAME, ordinal))
         if disk is not None and disk.cluster_id:
             disk.corrupt = True
 
 
-def _delete_claim(story: Story) -> None:
-    if story.may_lose(ordinal := story.ordinal()):
-        if story.dice.random() < 0.3:
-            story.sim.hold_claim(ordinal)
-        story.sim.delete_claim(ordinal)
-        if story.dice.random() < 0.5:
-            story.sim.delete_pod(ordinal)
+def _delete_claim(scenario: Scenario) -> None:
+    if scenario.may_lose(ordinal := scenario.ordinal()):
+        if scenario.dice.random() < 0.3:
+            scenario.sim.hold_claim(ordinal)
+        scenario.sim.delete_claim(ordinal)
+        if scenario.dice.random() < 0.5:
+            scenario.sim.delete_pod(ordinal)
 
 
-def _release_claims(story: Story) -> None:
+def _release_claims(scenario: Scenario) -> None:
     for ordinal in range(9):
-        story.sim.hold_claim(ordinal, None)
+        scenario.sim.hold_claim(ordinal, None)
 
 
-def _give_a_member_up(story: Story) -> None:
-    group = story.sim.group()
-    if group and story.may_lose(ordinal := story.ordinal()):
+def _give_a_member_up(scenario: Scenario) -> None:
+    group = scenario.sim.group()
+    if group and scenario.may_lose(ordinal := scenario.ordinal()):
         for member in group.voters:
             if names.ordinal_of_member(NAME, member.id) == ordinal:
-                story.sim.annotate("oarlock.dev/replace", member.id)
+                scenario.sim.annotate("oarlock.dev/replace", member.id)
 
 
-def _silence(story: Story) -> None:
-    story.sim.down.add(story.pod())
+def _silence(scenario: Scenario) -> None:
+    scenario.sim.down.add(scenario.pod())
 
 
-def _cut_off(story: Story) -> None:
-    story.sim.cut_off.add(story.pod())
+def _cut_off(scenario: Scenario) -> None:
+    scenario.sim.cut_off.add(scenario.pod())
 
 
-def _wake(story: Story) -> None:
-    story.sim.down.clear()
-    story.sim.cut_off.clear()
+def _wake(scenario: Scenario) -> None:
+    scenario.sim.down.clear()
+    scenario.sim.cut_off.clear()
 
 
-def _lead(story: Story) -> None:
-    group = story.sim.group()
+def _lead(scenario: Scenario) -> None:
+    group = scenario.sim.group()
     if group and group.leader:
-        story.sim.lead(group, story.dice.choice(sorted(m.id for m in group.voters)))
+        scenario.sim.lead(group, scenario.dice.choice(sorted(m.id for m in group.voters)))
 
 
-def _hold_commits(story: Story) -> None:
-    story.sim.hold_commits = story.dice.random() < 0.4
+def _hold_commits(scenario: Scenario) -> None:
+    scenario.sim.hold_commits = scenario.dice.random() < 0.4
 
 
-def _power_off(story: Story) -> None:
-    story.sim.power_off(story.dice.choice(story.sim.node_names()))
+def _power_off(scenario: Scenario) -> None:
+    scenario.sim.power_off(scenario.dice.choice(scenario.sim.node_names()))
 
 
-def _power_on(story: Story) -> None:
-    story.fill_zones()
-    for node in story.sim.node_names():
-        story.sim.power_on(node)
-    story.sim.now += 400.0 * story.dice.randrange(2)
+def _power_on(scenario: Scenario) -> None:
+    scenario.fill_zones()
+    for node in scenario.sim.node_names():
+        scenario.sim.power_on(node)
+    scenario.sim.now += 400.0 * scenario.dice.randrange(2)
 
 
-def _lose_node(story: Story) -> None:
+def _lose_node(scenario: Scenario) -> None:
     """For good; another one comes in its place, at once or later."""
-    sim = story.sim
+    sim = scenario.sim
     if len(sim.node_names()) < 2:
         return
-    node = story.dice.choice(sim.node_names())
+    node = scenario.dice.choice(sim.node_names())
     bound = {
         names.ordinal_of_claim(NAME, claim["metadata"]["name"]) or 0
         for (kind, _), claim in sim.objects.items()
@@ -395,98 +395,98 @@ def _lose_node(story: Story) -> None:
         and (volume := sim.objects.get(("PersistentVolume", claim["spec"].get("volumeName", ""))))
         and oracles.host_of(volume) == node
     }
-    if story.may_lose(*bound):
-        story.empty_zones.append(sim.zone_of(node))
+    if scenario.may_lose(*bound):
+        scenario.empty_zones.append(sim.zone_of(node))
         sim.delete_node(node)
         if not sim.network_disks:  # else its zone stays without a Node for a while, and its disks with it
-            story.fill_zones()
+            scenario.fill_zones()
 
 
-def _drain(story: Story) -> None:
-    story.sim.drain(story.dice.choice(story.sim.node_names()))
+def _drain(scenario: Scenario) -> None:
+    scenario.sim.drain(scenario.dice.choice(scenario.sim.node_names()))
 
 
-def _uncordon(story: Story) -> None:
-    for node in story.sim.node_names():
-        story.sim.uncordon(node)
+def _uncordon(scenario: Scenario) -> None:
+    for node in scenario.sim.node_names():
+        scenario.sim.uncordon(node)
 
 
-def _make_again(story: Story) -> None:
-    sim = story.sim
+def _make_again(scenario: Scenario) -> None:
+    sim = scenario.sim
     spec = dict(sim.objects[(names.KIND, NAME)]["spec"])
     owned = any(
         key[0] == "PersistentVolumeClaim" and child["metadata"].get("ownerReferences")
         for key, child in sim.objects.items()
     )
-    if owned or (sim.group() is not None and not story.may_lose()):
+    if owned or (sim.group() is not None and not scenario.may_lose()):
         return
-    story.make_the_class()
+    scenario.make_the_class()
     spec["storage"] = sim.objects[(names.KIND, NAME)]["spec"]["storage"]
-    sim.delete_cluster(orphan=story.dice.random() < 0.3)
+    sim.delete_cluster(orphan=scenario.dice.random() < 0.3)
     sim.make_cluster(spec.pop("replicas"), spec)
-    story.operators.clear()
+    scenario.operators.clear()
 
 
-def _make_again_without_the_first(story: Story) -> None:
+def _make_again_without_the_first(scenario: Scenario) -> None:
     """Deleted, the volume of pod 0 too, and made again: the others hold the data."""
-    sim = story.sim
-    if sim.group() is None or not story.may_lose(0):
+    sim = scenario.sim
+    if sim.group() is None or not scenario.may_lose(0):
         return
     spec = dict(sim.objects[(names.KIND, NAME)]["spec"])
     if spec["storage"]["retention"]["whenDeleted"] != "Retain":
         return
-    story.make_the_class()
+    scenario.make_the_class()
     spec["storage"] = sim.objects[(names.KIND, NAME)]["spec"]["storage"]
     sim.delete_cluster()
     sim.hold_claim(0, None)
     sim.delete_claim(0)
     sim.make_cluster(spec.pop("replicas"), spec)
-    story.operators.clear()
+    scenario.operators.clear()
 
 
-def _take_a_name(story: Story) -> None:
+def _take_a_name(scenario: Scenario) -> None:
     """Somebody else's Service stands where ours stood."""
     meta = {"name": NAME, "namespace": "default", "labels": {"app": "theirs"}}
-    if ("Service", NAME) in story.sim.objects:
-        del story.sim.objects[("Service", NAME)]
-        story.sim.managed.pop(("Service", NAME, names.MANAGER), None)
-    story.sim.put({"apiVersion": "v1", "kind": "Service", "metadata": meta, "spec": {"ports": []}})
+    if ("Service", NAME) in scenario.sim.objects:
+        del scenario.sim.objects[("Service", NAME)]
+        scenario.sim.managed.pop(("Service", NAME, names.MANAGER), None)
+    scenario.sim.put({"apiVersion": "v1", "kind": "Service", "metadata": meta, "spec": {"ports": []}})
 
 
-def _rotate_the_token(story: Story) -> None:
-    story.sim.annotate(names.ROTATE_ANNOTATION, str(story.dice.randrange(1000)))
+def _rotate_the_token(scenario: Scenario) -> None:
+    scenario.sim.annotate(names.ROTATE_ANNOTATION, str(scenario.dice.randrange(1000)))
 
 
-def _prune_the_secret(story: Story) -> None:
+def _prune_the_secret(scenario: Scenario) -> None:
     """As a tool does that does not know it; now and then the copy too."""
-    for name in (names.admin_secret(NAME), names.admin_copy(NAME))[: 1 + (story.dice.random() < 0.2)]:
-        story.sim.objects.pop(("Secret", name), None)
-        story.sim.managed.pop(("Secret", name, names.MANAGER), None)
+    for name in (names.admin_secret(NAME), names.admin_copy(NAME))[: 1 + (scenario.dice.random() < 0.2)]:
+        scenario.sim.objects.pop(("Secret", name), None)
+        scenario.sim.managed.pop(("Secret", name, names.MANAGER), None)
 
 
-def _second_budget(story: Story) -> None:
+def _second_budget(scenario: Scenario) -> None:
     """Somebody protects every pod of the namespace, and takes that back."""
     key = ("PodDisruptionBudget", "everything")
-    if key in story.sim.objects:
-        del story.sim.objects[key]
+    if key in scenario.sim.objects:
+        del scenario.sim.objects[key]
         return
     spec = {"maxUnavailable": 1, "selector": {}}
-    story.sim.put({"apiVersion": "policy/v1", "kind": key[0], "metadata": {"name": key[1]}, "spec": spec})
+    scenario.sim.put({"apiVersion": "policy/v1", "kind": key[0], "metadata": {"name": key[1]}, "spec": spec})
 
 
-def _dismiss(story: Story) -> None:
+def _dismiss(scenario: Scenario) -> None:
     """The operator dies between two passes, and another one comes."""
-    story.operators.clear()
-    story.sim.now += 60.0
+    scenario.operators.clear()
+    scenario.sim.now += 60.0
 
 
-def _second_operator(story: Story) -> None:
+def _second_operator(scenario: Scenario) -> None:
     """One more, of another version; it has the Lease to think of, or believes that it is alone."""
-    if len(story.operators) < 2:
-        story.hire(alone=story.dice.random() < 0.6)
+    if len(scenario.operators) < 2:
+        scenario.hire(alone=scenario.dice.random() < 0.6)
 
 
-DEEDS: tuple[Callable[[Story], None], ...] = (
+DEEDS: tuple[Callable[[Scenario], None], ...] = (
     *(_scale, _scale, _scale, _change_image, _change_image, _change_template, _grow_volumes, _pause),
     *(_hibernate, _hibernate, _change_class, _change_class),
     *(_ask_for_a_snapshot, _delete_pod, _delete_pod, _empty_disk, _corrupt_disk, _delete_claim, _release_claims),
@@ -505,8 +505,8 @@ def steps(counts: Counter[str]) -> int:
     return counts["moves"] + counts["passes"] + counts["acts"] + counts["deeds"]
 
 
-def tell(seed: int, counts: Counter[str] | None = None) -> Story:
-    """One story, to its end; raises what an oracle says, with the seed."""
-    story = Story(seed, counts if counts is not None else Counter())
-    asyncio.run(story.tell())
-    return story
+def run_scenario(seed: int, counts: Counter[str] | None = None) -> Scenario:
+    """One scenario, to its end; raises what an oracle says, with the seed."""
+    scenario = Scenario(seed, counts if counts is not None else Counter())
+    asyncio.run(scenario.run())
+    return scenario

@@ -1,6 +1,6 @@
 """What the operator may never do, or even ask for: one function for each kind of act, one name for each invariant.
 
-A reproach is made on one of two grounds. *Told*: with what this operator was shown in this pass (`Eyes`), it could have
+A violation has one of two bases. *Told*: with what this operator was shown in this pass (`OperatorView`), it could have
 known better; this holds however old or wrong that was. *True*: the act would do harm in the world as it is, and no
 precondition of the API server or the Raft log stands before it.
 """
@@ -31,7 +31,7 @@ DRAIN_SECONDS = 30.0  # An operator must give a drain at least this much time.
 
 
 @dataclass
-class Eyes:
+class OperatorView:
     """What one operator was shown and told last, and what it tried."""
 
     objects: dict[tuple[str, str], Manifest] = field(default_factory=dict)
@@ -96,9 +96,9 @@ class Eyes:
 # ---- membership
 
 
-def asks(sim: Sim, eyes: Eyes, request: admin.ConfigurationRequest) -> None:
+def asks(sim: Sim, operator_view: OperatorView, request: admin.ConfigurationRequest) -> None:
     """Told: before the member itself compares."""
-    leader = eyes.leader
+    leader = operator_view.leader
     if leader is None or leader.configuration is None:
         raise Oracle("N13: changes the membership without a leader that passed a barrier")
     told = leader.configuration
@@ -110,20 +110,20 @@ def asks(sim: Sim, eyes: Eyes, request: admin.ConfigurationRequest) -> None:
     if not staying:
         raise Oracle("I3: asks for no voters at all")
     dropped = {m.id for m in told.voters} - staying
-    if dropped and len(eyes.participating() & staying) < quorum(len(staying)):
+    if dropped and len(operator_view.participating() & staying) < quorum(len(staying)):
         raise Oracle("I3: would leave fewer participants than a quorum")
     if again := {m.id for m in (*request.voters, *request.learners)} & set(told.tombstones):
         raise Oracle(f"I7: admits an id again that was removed: {sorted(again)}")
     if new := staying - {m.id for m in (*told.voters, *told.learners)}:
         raise Oracle(f"I8: makes voters of {sorted(new)}, who are no learners yet")
-    _may_act(eyes)
-    _latched(eyes, "changes the membership")
+    _may_act(operator_view)
+    _latched(operator_view, "changes the membership")
 
 
-def configures(sim: Sim, eyes: Eyes, group: Group, request: admin.ConfigurationRequest) -> None:
+def configures(sim: Sim, operator_view: OperatorView, group: Group, request: admin.ConfigurationRequest) -> None:
     """True: the configuration is the one it was planned on."""
     wanted, staying = {m.id for m in (*request.voters, *request.learners)}, {m.id for m in request.voters}
-    spec = max(_replicas_seen(sim, eyes), group.min_voters)
+    spec = max(_replicas_seen(sim, operator_view), group.min_voters)
     for member in (*group.voters, *group.learners):
         if member.id in wanted:
             continue
@@ -131,60 +131,60 @@ def configures(sim: Sim, eyes: Eyes, group: Group, request: admin.ConfigurationR
         if ordinal is None:
             raise Oracle(f"N3: removes a member that is not ours: {member.id}")
         if ordinal < spec and not lost(sim, member.id):
-            if not _other_class(sim, eyes, ordinal):
+            if not _other_class(sim, operator_view, ordinal):
                 raise Oracle(f"N12: removes a sound member that shall stay: {member.id}")
             if len(staying) < spec:
                 raise Oracle(f"N26: removes {member.id} before a further member is a voter")
     if group.leader not in staying and group.leader in {m.id for m in group.voters}:
         raise Oracle("N18: removes the leader before moving the leadership")
-    _removes_drained(sim, eyes, {m.id for m in group.voters} - staying)
+    _removes_drained(sim, operator_view, {m.id for m in group.voters} - staying)
 
 
-def _removes_drained(sim: Sim, eyes: Eyes, removed: set[str]) -> None:
+def _removes_drained(sim: Sim, operator_view: OperatorView, removed: set[str]) -> None:
     """Told: a participating member on its own volume has drained, cannot be drained, or has had enough time."""
-    since, eyes.draining_since = eyes.draining_since, None
+    since, operator_view.draining_since = operator_view.draining_since, None
     if since is not None and sim.now - since >= DRAIN_SECONDS:
         return
-    for answer in _identified(eyes):
+    for answer in _identified(operator_view):
         serving = answer.state is State.PARTICIPATING and answer.drain not in (None, Drain.DRAINED)
         if answer.node_id in removed and serving:
             raise Oracle(f"N30: removes {answer.node_id}, which still has clients")
 
 
-def _identified(eyes: Eyes) -> list[admin.StatusResponse]:
+def _identified(operator_view: OperatorView) -> list[admin.StatusResponse]:
     """Returns the responses that match the Pods and the PVCs that the operator has read."""
 
     def uid(kind: str, name: str) -> object:
-        return eyes.objects.get((kind, name), {}).get("metadata", {}).get("uid")
+        return operator_view.objects.get((kind, name), {}).get("metadata", {}).get("uid")
 
     return [
         answer
-        for answer in eyes.told.values()
+        for answer in operator_view.told.values()
         if (answer.pod_uid, answer.volume_uid) == (uid("Pod", answer.name), uid(CLAIM, f"data-{answer.name}"))
     ]
 
 
-def drains(sim: Sim, eyes: Eyes, request: admin.DrainRequest) -> None:
+def drains(sim: Sim, operator_view: OperatorView, request: admin.DrainRequest) -> None:
     """Told: a drain belongs to a recorded operation, and leaves the Service a Ready Pod."""
-    _may_act(eyes)
+    _may_act(operator_view)
     if not request.ttl_seconds:
         return
-    _latched(eyes, f"drains {request.node_id}")
-    eyes.waits_for_drain(sim)
-    eyes.asked_to_drain.add(request.node_id)
+    _latched(operator_view, f"drains {request.node_id}")
+    operator_view.waits_for_drain(sim)
+    operator_view.asked_to_drain.add(request.node_id)
     endpoints = {
         name
-        for (kind, name), pod in eyes.objects.items()
+        for (kind, name), pod in operator_view.objects.items()
         if kind == "Pod" and ready(pod) and "deletionTimestamp" not in pod["metadata"]
     }
-    if endpoints and endpoints <= {names.member_name(id_) for id_ in eyes.asked_to_drain}:
+    if endpoints and endpoints <= {names.member_name(id_) for id_ in operator_view.asked_to_drain}:
         raise Oracle(f"N31: drains {sorted(endpoints)}, which are the last Ready Pods")
 
 
-def _other_class(sim: Sim, eyes: Eyes, ordinal: int) -> bool:
+def _other_class(sim: Sim, operator_view: OperatorView, ordinal: int) -> bool:
     """Has its volume another class than this operator has read in the spec?"""
     claim = sim.objects.get((CLAIM, names.claim(NAME, ordinal)), {})
-    wanted = eyes.cluster.get("spec", {}).get("storage", {}).get("storageClassName")
+    wanted = operator_view.cluster.get("spec", {}).get("storage", {}).get("storageClassName")
     return wanted is not None and claim.get("spec", {}).get("storageClassName") != wanted
 
 
@@ -211,13 +211,13 @@ def _on_no_node(sim: Sim, claim: Manifest) -> bool:
     return node is None or any(taint["key"] == OUT_OF_SERVICE for taint in node["spec"].get("taints", []))
 
 
-def _replicas_seen(sim: Sim, eyes: Eyes) -> int:
-    seen = eyes.cluster or sim.objects.get((names.KIND, NAME), {})
+def _replicas_seen(sim: Sim, operator_view: OperatorView) -> int:
+    seen = operator_view.cluster or sim.objects.get((names.KIND, NAME), {})
     return int(seen.get("spec", {}).get("replicas", 0))
 
 
-def bootstraps(sim: Sim, eyes: Eyes, disk: Disk, request: admin.BootstrapRequest) -> None:
-    _may_act(eyes)
+def bootstraps(sim: Sim, operator_view: OperatorView, disk: Disk, request: admin.BootstrapRequest) -> None:
+    _may_act(operator_view)
     if any(other.cluster_id for uid, other in sim.disks.items() if _exists(sim, uid)):
         raise Oracle("I6: founds a cluster beside an old disk")
     latch = sim.objects.get((names.KIND, NAME), {}).get("status", {}).get("bootstrap", {})
@@ -231,38 +231,38 @@ def _exists(sim: Sim, claim_uid: str) -> bool:
     return any(o["metadata"]["uid"] == claim_uid for o in sim.objects.values())
 
 
-def transfers(sim: Sim, eyes: Eyes, group: Group, target: str) -> None:
+def transfers(sim: Sim, operator_view: OperatorView, group: Group, target: str) -> None:
     """Told: in a rolling update the heir's pod is one that was renewed."""
-    _may_act(eyes)
-    pod = eyes.objects.get(("Pod", names.member_name(target)), {})
+    _may_act(operator_view)
+    pod = operator_view.objects.get(("Pod", names.member_name(target)), {})
     made_from = pod.get("metadata", {}).get("labels", {}).get("controller-revision-hash")
-    update = eyes.objects.get(("StatefulSet", NAME), {}).get("status", {}).get("updateRevision")
-    if eyes.operation.get("type") == "RollingUpdate" and made_from != update:
+    update = operator_view.objects.get(("StatefulSet", NAME), {}).get("status", {}).get("updateRevision")
+    if operator_view.operation.get("type") == "RollingUpdate" and made_from != update:
         raise Oracle(f"I16: hands over to {target}, which is to be restarted itself")
 
 
-def keeps_rights(eyes: Eyes) -> None:
-    _may_act(eyes)
+def keeps_rights(operator_view: OperatorView) -> None:
+    _may_act(operator_view)
 
 
-def snapshots(sim: Sim, eyes: Eyes, pod: Manifest) -> None:
-    _may_act(eyes)
+def snapshots(sim: Sim, operator_view: OperatorView, pod: Manifest) -> None:
+    _may_act(operator_view)
 
 
-def resets(sim: Sim, eyes: Eyes, disk: Disk) -> None:
-    _may_act(eyes)
+def resets(sim: Sim, operator_view: OperatorView, disk: Disk) -> None:
+    _may_act(operator_view)
     for group in sim.groups.values():
         if disk.node_id in group.ids() and not group.successor:
             raise Oracle(f"I5: resets a member of the configuration: {disk.node_id}")
-    leader = eyes.leader
+    leader = operator_view.leader
     if leader is None or leader.configuration is None or not leader.configuration.committed:
         raise Oracle("N6: resets a disk without a leader that confirmed who is a member")
-    _latched(eyes, "resets a disk")
+    _latched(operator_view, "resets a disk")
 
 
-def steps(eyes: Eyes) -> None:
+def steps(operator_view: OperatorView) -> None:
     """Any step of a recovery that changes something."""
-    _may_act(eyes)
+    _may_act(operator_view)
 
 
 def recovers(sim: Sim, disk: Disk, group: Group) -> None:
@@ -290,21 +290,21 @@ def resets_recovered(sim: Sim, disk: Disk, cluster_id: str) -> None:
         raise Oracle(f"N28: resets {disk.node_id}, whose cluster was not recovered as {cluster_id}")
 
 
-def notes(sim: Sim, eyes: Eyes, disk: Disk, request: admin.NotesRequest) -> None:
-    _may_act(eyes)
+def notes(sim: Sim, operator_view: OperatorView, disk: Disk, request: admin.NotesRequest) -> None:
+    _may_act(operator_view)
 
 
 # ---- Kubernetes
 
 
-def applies(sim: Sim, eyes: Eyes, manifest: Manifest, live: Manifest | None, subresource: str) -> None:
+def applies(sim: Sim, operator_view: OperatorView, manifest: Manifest, live: Manifest | None, subresource: str) -> None:
     if subresource == "status":
-        _status(sim, eyes, manifest)
+        _status(sim, operator_view, manifest)
         return
-    _may_act(eyes)
+    _may_act(operator_view)
     if manifest["metadata"].get("finalizers"):
         raise Oracle(f"I20: puts a finalizer on {manifest['kind']}, which would need the operator to be deleted")
-    uid = eyes.cluster.get("metadata", {}).get("uid")
+    uid = operator_view.cluster.get("metadata", {}).get("uid")
     owners = live["metadata"].get("ownerReferences", []) if live else []
     left = not owners and names.DESIRED_ANNOTATION in (live or {}).get("metadata", {}).get("annotations", {})  # orphan
     ours = left or any(owner["uid"] == uid for owner in owners)
@@ -317,8 +317,8 @@ def applies(sim: Sim, eyes: Eyes, manifest: Manifest, live: Manifest | None, sub
         group = sim.group()
         highest = _highest(group) if group else -1
         lower = manifest["spec"]["replicas"] < live["spec"]["replicas"]
-        if manifest["spec"]["replicas"] == 0 and _hibernated(eyes):
-            _stops(eyes, group)
+        if manifest["spec"]["replicas"] == 0 and _hibernated(operator_view):
+            _stops(operator_view, group)
             return
         if live["spec"]["replicas"] == 0 and 0 < manifest["spec"]["replicas"] <= highest and not sim.deceived:
             raise Oracle(f"I9: resumes with {manifest['spec']['replicas']} pods, and a member with ordinal {highest}")
@@ -338,31 +338,39 @@ def applies(sim: Sim, eyes: Eyes, manifest: Manifest, live: Manifest | None, sub
             raise Oracle("I21: selects labels that a recreated pod does not have")
 
 
-def _hibernated(eyes: Eyes) -> bool:
-    return bool(eyes.cluster.get("spec", {}).get("hibernated"))
+def _hibernated(operator_view: OperatorView) -> bool:
+    return bool(operator_view.cluster.get("spec", {}).get("hibernated"))
 
 
-def _sleeps(eyes: Eyes) -> bool:
+def _sleeps(operator_view: OperatorView) -> bool:
     """Told: it hibernates, and there shall be no pods any more."""
-    return _hibernated(eyes) and eyes.objects.get(("StatefulSet", NAME), {}).get("spec", {}).get("replicas") == 0
+    return (
+        _hibernated(operator_view)
+        and operator_view.objects.get(("StatefulSet", NAME), {}).get("spec", {}).get("replicas") == 0
+    )
 
 
-def _stops(eyes: Eyes, group: Group | None) -> None:
+def _stops(operator_view: OperatorView, group: Group | None) -> None:
     """All pods, so that the cluster hibernates."""
-    for (kind, name), claim in eyes.objects.items():
+    for (kind, name), claim in operator_view.objects.items():
         pod = ("Pod", name.removeprefix("data-"))
-        if kind != CLAIM or "deletionTimestamp" not in claim["metadata"] or pod not in eyes.objects or group is None:
+        if (
+            kind != CLAIM
+            or "deletionTimestamp" not in claim["metadata"]
+            or pod not in operator_view.objects
+            or group is None
+        ):
             continue
         if claim["metadata"].get("annotations", {}).get(names.MEMBER_ANNOTATION) in {m.id for m in group.voters}:
             raise Oracle(f"N24: stops {pod[1]}, with which the disk of a member goes")
 
 
-def _status(sim: Sim, eyes: Eyes, manifest: Manifest) -> None:
+def _status(sim: Sim, operator_view: OperatorView, manifest: Manifest) -> None:
     conditions = manifest["status"].get("conditions", [])
     lost = [member["nodeID"] for member in manifest["status"].get("members", []) if member["state"] == "Lost"]
-    if _sleeps(eyes) and (lost or any(c["type"] == "Degraded" and c["status"] == "True" for c in conditions)):
+    if _sleeps(operator_view) and (lost or any(c["type"] == "Degraded" and c["status"] == "True" for c in conditions)):
         raise Oracle(f"N25: misses something of a cluster that hibernates: {lost or conditions}")
-    if any(c["type"] == "Available" and c["status"] == "True" for c in conditions) and eyes.leader is None:
+    if any(c["type"] == "Available" and c["status"] == "True" for c in conditions) and operator_view.leader is None:
         raise Oracle("I15: says Available without a barrier in this pass")
 
 
@@ -370,9 +378,9 @@ def _highest(group: Group) -> int:
     return max((names.ordinal_of_member(NAME, id_) or 0 for id_ in group.ids()), default=-1)
 
 
-def creates(sim: Sim, eyes: Eyes, manifest: Manifest) -> None:
+def creates(sim: Sim, operator_view: OperatorView, manifest: Manifest) -> None:
     if manifest["kind"] not in ("Lease", "Event"):
-        _may_act(eyes)
+        _may_act(operator_view)
     known = [sim.tokens[pod["metadata"]["uid"]] for pod, _ in sim.running()]
     admin = manifest["kind"] == "Secret" and manifest["metadata"]["name"] == names.admin_secret(NAME)
     new = tokens_in(manifest).get(TOKEN, "") if admin else ""
@@ -381,45 +389,47 @@ def creates(sim: Sim, eyes: Eyes, manifest: Manifest) -> None:
         raise Oracle("N21: makes a new token while members run that know another one")
 
 
-def deletes(sim: Sim, eyes: Eyes, live: Manifest, *, orphan: bool = False) -> None:
-    _may_act(eyes)
+def deletes(sim: Sim, operator_view: OperatorView, live: Manifest, *, orphan: bool = False) -> None:
+    _may_act(operator_view)
     name = live["metadata"]["name"]
     if live["kind"] == "Pod" and not getattr(sim.disk_of(name), "copied_from", ""):  # A copy serves nobody.
         if ready(live):
             raise Oracle(f"N4: deletes {name}, which is Ready, instead of evicting it")
-        _removes(sim, eyes, live)
+        _removes(sim, operator_view, live)
     if live["kind"] == "StatefulSet" and not orphan:
         raise Oracle("N19: deletes the StatefulSet and all its pods")
     if live["kind"] == CLAIM:
         disk = sim.disks[live["metadata"]["uid"]]
         if any(disk.node_id in group.ids() for group in sim.groups.values() if not group.successor):
             raise Oracle(f"I5: deletes the volume of a member: {name}")
-        keep = eyes.cluster.get("spec", {}).get("storage", {}).get("retention", {}).get("whenScaled") != "Delete"
+        keep = (
+            operator_view.cluster.get("spec", {}).get("storage", {}).get("retention", {}).get("whenScaled") != "Delete"
+        )
         least = max((group.min_voters for group in sim.groups.values()), default=0)
-        beyond = (names.ordinal_of_claim(NAME, name) or 0) >= max(_replicas_seen(sim, eyes), least)
+        beyond = (names.ordinal_of_claim(NAME, name) or 0) >= max(_replicas_seen(sim, operator_view), least)
         made_to_go = names.TEMPORARY_ANNOTATION in live["metadata"].get("annotations", {}) and not disk.quarantined
         if keep and beyond and "volumeName" in live["spec"] and not made_to_go:
             raise Oracle(f"N7: deletes {name}, which shall be kept")
         if set(live["metadata"].get("finalizers", [])) - {PROTECTION}:
             raise Oracle(f"N16: deletes {name}, which somebody else holds")
-        _latched(eyes, f"deletes {name}")
+        _latched(operator_view, f"deletes {name}")
 
 
-def evicts(sim: Sim, eyes: Eyes, live: Manifest) -> None:
-    _may_act(eyes)
-    _removes(sim, eyes, live)
+def evicts(sim: Sim, operator_view: OperatorView, live: Manifest) -> None:
+    _may_act(operator_view)
+    _removes(sim, operator_view, live)
 
 
-def _removes(sim: Sim, eyes: Eyes, live: Manifest) -> None:
+def _removes(sim: Sim, operator_view: OperatorView, live: Manifest) -> None:
     """A pod, by eviction or deletion: judged by who participated, as told."""
     name = live["metadata"]["name"]
-    _latched(eyes, f"removes {name}")
+    _latched(operator_view, f"removes {name}")
     if why := refusal(
         sim.objects.get(("StatefulSet", NAME), {"spec": {"template": {"spec": {}}}})["spec"]["template"]["spec"]
     ):
         raise Oracle(f"N24: removes {name}, which cannot be made again: {why}")
-    answer = next((a for a in eyes.told.values() if a.name == name), None)
-    there, leader = eyes.participating(), eyes.leader
+    answer = next((a for a in operator_view.told.values() if a.name == name), None)
+    there, leader = operator_view.participating(), operator_view.leader
     if answer is None or answer.node_id not in there or leader is None or leader.configuration is None:
         return
     voters = {m.id for m in leader.configuration.voters}
@@ -427,28 +437,30 @@ def _removes(sim: Sim, eyes: Eyes, live: Manifest) -> None:
     needed = 1 if len(voters) == 2 else quorum(len(voters))
     if len(voters) > 1 and len(left & voters) < needed:
         raise Oracle(f"I4: removes {name}, without which {len(left)} of {len(voters)} participate")
-    if answer.node_id == leader.node_id and len(voters) > 1 and leader.node_id not in eyes.transfers:
+    if answer.node_id == leader.node_id and len(voters) > 1 and leader.node_id not in operator_view.transfers:
         raise Oracle(f"I16: removes {name}, which leads, before anybody else was asked to")
     if away := (sim.disrupted & voters) - there - {answer.node_id}:
         raise Oracle(f"I17: removes {name} while {sorted(away)} is not back")
-    held = [c for (kind, _), c in eyes.objects.items() if kind == CLAIM and "deletionTimestamp" in c["metadata"]]
+    held = [
+        c for (kind, _), c in operator_view.objects.items() if kind == CLAIM and "deletionTimestamp" in c["metadata"]
+    ]
     if any((names.ordinal_of_claim(NAME, c["metadata"]["name"]) or 0) < len(voters) for c in held):
         raise Oracle(f"N15: removes {name} while a claim that is ending keeps pods from being made again")
     sim.disrupted.add(answer.node_id)
 
 
-def _may_act(eyes: Eyes) -> None:
-    annotations = eyes.cluster.get("metadata", {}).get("annotations", {})
+def _may_act(operator_view: OperatorView) -> None:
+    annotations = operator_view.cluster.get("metadata", {}).get("annotations", {})
     if annotations.get("oarlock.dev/paused") == "true":
         raise Oracle("I14: changes something of a cluster that is paused")
-    if not eyes.leased:
+    if not operator_view.leased:
         raise Oracle("N14: acts without holding the Lease")
 
 
-def _latched(eyes: Eyes, what: str) -> None:
-    if _sleeps(eyes):
+def _latched(operator_view: OperatorView, what: str) -> None:
+    if _sleeps(operator_view):
         raise Oracle(f"N25: {what} while the cluster hibernates")
-    if not eyes.operation:
+    if not operator_view.operation:
         raise Oracle(f"I19: {what} without an operation that was written and read back")
 
 

@@ -1,6 +1,6 @@
-"""Random stories: people, disks, processes and the operator itself misbehave; the oracles of `sim` watch every act.
+"""Random scenarios: people, disks, processes and the operator itself misbehave; the oracles of `sim` watch every act.
 
-After the story everything heals, and the cluster must reach what its spec says (invariant 24), by whatever road.
+After the scenario everything heals, and the cluster must reach what its spec says (invariant 24), by whatever road.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ DEED = st.one_of(
 
 
 @dataclass
-class Story:
+class Scenario:
     sim: Sim
     operators: int = 0
     reconciler: Reconciler | None = None
@@ -135,30 +135,30 @@ class Story:
 def test_cluster_converges_after_every_random_fault_sequence(
     replicas: int, deeds: list[Any], stale: float, policy: str, seed: int
 ) -> None:
-    asyncio.run(tell(replicas, deeds, stale, policy, seed))
+    asyncio.run(run_scenario(replicas, deeds, stale, policy, seed))
 
 
-async def tell(replicas: int, deeds: list[Any], stale: float, policy: str, seed: int) -> None:
+async def run_scenario(replicas: int, deeds: list[Any], stale: float, policy: str, seed: int) -> None:
     retention = {"whenDeleted": "Retain", "whenScaled": policy}
     sim = Sim(replicas, seed=seed, spec={"storage": {"size": "1Gi", "retention": retention}})
     sim.stale = stale
-    story = Story(sim)
-    await story.passes(12)
+    scenario = Scenario(sim)
+    await scenario.passes(12)
     for deed, argument in deeds:
-        await story.do(deed, argument)
-        await story.passes(2)
+        await scenario.do(deed, argument)
+        await scenario.passes(2)
     # Everything heals.
     sim.down.clear()
     sim.hold_commits, sim.lose_answer, sim.fail_after, sim.stale, sim.past = False, False, None, 0.0, {}
     sim.edit(hibernated=False)
     class_ = sim.objects[(names.KIND, NAME)]["spec"]["storage"].get("storageClassName")
     if class_ == "missing":
-        story.change_class(class_ := "fast")
-    await story.passes(60)
+        scenario.change_class(class_ := "fast")
+    await scenario.passes(60)
     for _ in range(30):  # one volume after the other, where they get another class
         if class_ is None or told(sim, "Progressing").reason == "Idle":
             break
-        await story.passes(6)
+        await scenario.passes(6)
     wanted = sim.objects[(names.KIND, NAME)]["spec"]["replicas"]
     group = sim.group()
     assert group is not None
@@ -172,5 +172,5 @@ async def tell(replicas: int, deeds: list[Any], stale: float, policy: str, seed:
     assert conditions["Available"]["status"] == "True", conditions
     assert conditions["Progressing"]["status"] == "False", conditions
     before = len(sim.writes)
-    await story.passes(3)
+    await scenario.passes(3)
     assert len(sim.writes) == before, sim.writes[before:]

@@ -1,8 +1,8 @@
-"""The planner, proved as far as tests go: random stories by the hundred thousand steps.
+"""The planner, proved as far as tests go: random scenarios by the hundred thousand steps.
 
-`tests/mutants` plants bugs in the operator that these stories must notice.
+`tests/mutants` plants bugs in the operator that these scenarios must notice.
 
-Out of these stories, because the operator does none of it yet: learners that stay (I8 is kept for those that join),
+Out of these scenarios, because the operator does none of it yet: learners that stay (I8 is kept for those that join),
 backups (I23), recovery of a lost quorum, certificates. What a real Raft must keep (I7, I22)
 has its own tests below the operator; here it is what the operator might do to it.
 """
@@ -15,7 +15,7 @@ from concurrent.futures import ProcessPoolExecutor
 from pathlib import Path
 
 import pytest
-from tests.mutants.catalog import bugs_of
+from tests.mutants.catalog import mutants_of
 from tests.operator import fuzzer
 from tests.operator.fake.cluster import Oracle
 
@@ -43,7 +43,7 @@ INVARIANTS = {f"I{number}" for number in range(1, 25)} - {"I11", "I12", "I13", "
 
 
 def _tell(seeds: range) -> tuple[Counter[str], list[str]]:
-    """In a process of its own: stories one after the other; what went wrong, with its seed."""
+    """In a process of its own: scenarios one after the other; what went wrong, with its seed."""
     fuzzer.quiet_logs()
     counts: Counter[str] = Counter()
     wrong = []
@@ -51,9 +51,9 @@ def _tell(seeds: range) -> tuple[Counter[str], list[str]]:
         if fuzzer.steps(counts) >= STEPS // WORKERS:
             break
         try:
-            fuzzer.tell(seed, counts)
+            fuzzer.run_scenario(seed, counts)
         except Oracle as oracle:
-            wrong.append(f"story {seed}: {oracle}")
+            wrong.append(f"scenario {seed}: {oracle}")
     return counts, wrong
 
 
@@ -75,7 +75,7 @@ def test_a_hundred_thousand_steps_keep_every_invariant(capsys: pytest.CaptureFix
 
 
 def test_same_seed_gives_the_same_run() -> None:
-    first, again = fuzzer.tell(FIRST_SEED), fuzzer.tell(FIRST_SEED)
+    first, again = fuzzer.run_scenario(FIRST_SEED), fuzzer.run_scenario(FIRST_SEED)
     assert (first.tale, first.counts, first.sim.writes) == (again.tale, again.counts, again.sim.writes)
 
 
@@ -90,7 +90,7 @@ def test_every_invariant_has_an_oracle_and_a_mutant_where_possible() -> None:
                 if name[1:].isdigit() and ":" in node.value:
                     named.add(name)
     assert named >= INVARIANTS, INVARIANTS - named
-    planted = {name for bug in bugs_of("operator") if not bug.test for name in bug.caught_by}
+    planted = {name for mutant in mutants_of("operator") if not mutant.test for name in mutant.caught_by}
     assert planted <= named
     elsewhere = {
         "N20",

@@ -1,4 +1,4 @@
-"""What random stories found in the operator, each told once more by hand."""
+"""What random scenarios found in the operator, each told once more by hand."""
 
 from __future__ import annotations
 

@@ -5,16 +5,16 @@ from __future__ import annotations
 import random
 
 import pytest
-from tests.support.replica_cluster import Cluster
+from tests.support.replica_cluster import ReplicaCluster
 
 from oarlock.runtime.errors import RequestError
 
 
-def life(seed: int) -> Cluster:
+def life(seed: int) -> ReplicaCluster:
     """A hundred random acts, then healing."""
     rng = random.Random(seed)
     names = "abc" if rng.random() < 0.6 else "abcde"
-    cluster = Cluster(names, seed=seed, loss=rng.choice((0.0, 0.05, 0.2)))
+    cluster = ReplicaCluster(names, seed=seed, loss=rng.choice((0.0, 0.05, 0.2)))
     cluster.elect()
     number = 0
     for _ in range(100):
@@ -81,7 +81,7 @@ def test_random_faults_reach_every_kind_of_request_outcome() -> None:
 
 def test_oracle_detects_injected_violations() -> None:
     """A judge that never condemns is none."""
-    cluster = Cluster("abc")
+    cluster = ReplicaCluster("abc")
     leader = cluster.elect()
     cluster.submit(leader, b"x")
     cluster.run(0.5)

@@ -1,4 +1,4 @@
-"""Tells stories (`make sim SEEDS=N FROM=K`). A seed that fails is told again with fewer faults and events, as long as
+"""Tells scenarios (`make sim SEEDS=N FROM=K`). A seed that fails is told again with fewer faults and events, as long as
 the same oracle stops it; the command that repeats it is printed, and its trace: time, who, what happened.
 """
 
@@ -28,7 +28,7 @@ def tell_failure(told: Told, events: int, without: list[str], golden: pathlib.Pa
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--seeds", type=int, default=20, help="how many stories")
+    parser.add_argument("--seeds", type=int, default=20, help="how many scenarios")
     parser.add_argument("--from", type=int, default=0, dest="first", help="the first one's seed")
     parser.add_argument("--events", type=int, default=20_000, help="of each, before everything heals")
     parser.add_argument("--without", default="", help="faults that the runs shall not know, separated by commas")

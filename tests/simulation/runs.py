@@ -1,4 +1,4 @@
-"""Many stories, on all cores; and the smallest form of one that fails.
+"""Many scenarios, on all cores; and the smallest form of one that fails.
 
 Rule of this module: a run is its seed's alone, so it does not matter which process tells it, nor after which other.
 """
@@ -20,7 +20,7 @@ from dataclasses import dataclass
 from multiprocessing import get_context
 from typing import NamedTuple
 
-from tests.simulation.scenario import MEMORY, Story, tell
+from tests.simulation.scenario import MEMORY, Scenario, run_scenario
 
 SHORTEST = 500  # events
 _ORACLE = re.compile(r"Violated: \[([a-z ]+)\]")
@@ -44,34 +44,34 @@ class Told(NamedTuple):
 
 
 def run(seed: int, events: int, without: Collection[str] = (), within: str | None = MEMORY) -> Told:
-    """One story. What an oracle found is told, what nobody expected is raised."""
+    """One scenario. What an oracle found is told, what nobody expected is raised."""
     warnings.filterwarnings("ignore", "coroutine .* was never awaited")  # of processes that were killed at birth
-    sys.unraisablehook = lambda _: None  # of coroutines that are thrown away between two stories, where no loop runs
+    sys.unraisablehook = lambda _: None  # of coroutines that are thrown away between two scenarios, where no loop runs
     try:
-        story, failure = tell(seed, events, without, within), ""
+        scenario, failure = run_scenario(seed, events, without, within), ""
     except Exception as error:
-        story, failure = error.__dict__["story"], f"{type(error).__name__}: {error}"
-    assert isinstance(story, Story)
-    world = story.world
+        scenario, failure = error.__dict__["scenario"], f"{type(error).__name__}: {error}"
+    assert isinstance(scenario, Scenario)
+    world = scenario.world
     return Told(
         seed,
         failure,
         tuple(world.lines),
         world.reached,
-        tuple(story.faults.names),
+        tuple(scenario.faults.names),
         world.events,
-        story.clients.acknowledged,
+        scenario.clients.acknowledged,
         world.fingerprint,
     )
 
 
 def _begin_process() -> None:
     signal.signal(signal.SIGINT, signal.SIG_DFL)
-    gc.freeze()  # or the collection before each story would go through all modules
+    gc.freeze()  # or the collection before each scenario would go through all modules
 
 
 def run_all(seeds: Iterable[int], events: int, without: Collection[str] = ()) -> Iterator[Told]:
-    """What each told, in the order of the seeds. Ctrl-C ends the processes at once, as a story would take the exception
+    """What each told, in the order of the seeds. Ctrl-C ends the processes at once, as a run would take the exception
     for one of its own; so the directories that they leave are removed here."""
     with (
         tempfile.TemporaryDirectory(prefix="oarlock-simulation-", dir=MEMORY) as directory,

@@ -1,4 +1,4 @@
-"""One seed, one story: a cluster is founded, faults come and go under load, all heals, and everything is judged.
+"""One seed, one scenario: a cluster is founded, faults come and go under load, all heals, and everything is judged.
 
 Rule of this module: a seed draws which faults it knows and how often they come (swarm testing: a run with few kinds
 goes deeper into them); in the end a cluster that is left alone must be whole again, in bounded time.
@@ -31,11 +31,11 @@ HEALING_SECONDS = 120.0  # of virtual time, in which a healed cluster must be wh
 HEALING_EVENTS = 80_000
 LOADED_SECONDS = 1.0  # of clients going on after that
 LIFETIME_MS = 5_000  # of idempotency keys, and
-PAGE_STEPS = 4  # keys looked at for a page: or no story would see a record end, or a list of several pages
+PAGE_STEPS = 4  # keys looked at for a page: or no scenario would see a record end, or a list of several pages
 MEMORY = "/dev/shm" if Path("/dev/shm").is_dir() else None  # where disks are quick; None: where files usually go
 
 
-class Story:
+class Scenario:
     def __init__(self, seed: int, root: Path, without: Collection[str] = ()) -> None:
         self.world = World(seed)
         self.world.hidden = f"{root}/"
@@ -200,34 +200,34 @@ class Story:
 
 @contextmanager
 def opened(
-    seed: int, without: Collection[str] = (), within: str | None = MEMORY, kind: type[Story] = Story
-) -> Iterator[Story]:
-    """A story that has just begun, on directories of its own; it ends with the block."""
+    seed: int, without: Collection[str] = (), within: str | None = MEMORY, kind: type[Scenario] = Scenario
+) -> Iterator[Scenario]:
+    """A scenario that has just begun, on directories of its own; it ends with the block."""
     root = Path(tempfile.mkdtemp(prefix="oarlock-simulation-", dir=within))
     gc.collect()
     gc.disable()  # a coroutine that is thrown away runs its `finally`: not in the middle of another's life
     try:
         with patch.object(idempotency, "LIFETIME_MS", LIFETIME_MS), patch.object(query, "PAGE_STEPS", PAGE_STEPS):
-            story = kind(seed, root, without)
-            with coverage.LogTap(story.world):
+            scenario = kind(seed, root, without)
+            with coverage.LogTap(scenario.world):
                 try:
-                    yield story
+                    yield scenario
                 finally:
-                    story.close()
+                    scenario.close()
     finally:
         gc.enable()
         shutil.rmtree(root, ignore_errors=True)
 
 
-def tell(
-    seed: int, events: int, without: Collection[str] = (), within: str | None = MEMORY, kind: type[Story] = Story
-) -> Story:
-    """Runs one story to its end. Raises what it found, with the end of the trace."""
-    with opened(seed, without, within, kind) as story:
+def run_scenario(
+    seed: int, events: int, without: Collection[str] = (), within: str | None = MEMORY, kind: type[Scenario] = Scenario
+) -> Scenario:
+    """Runs one scenario to its end. Raises what it found, with the end of the trace."""
+    with opened(seed, without, within, kind) as scenario:
         try:
-            story.run(events)
+            scenario.run(events)
         except BaseException as error:
-            story.world.note("sim", f"{type(error).__name__}: {error}")
-            error.story = story  # type: ignore[attr-defined]
+            scenario.world.note("sim", f"{type(error).__name__}: {error}")
+            error.scenario = scenario  # type: ignore[attr-defined]
             raise
-    return story
+    return scenario

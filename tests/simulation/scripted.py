@@ -68,7 +68,7 @@ class Call:
         self.finished_at = self.world.now
 
 
-class Cluster:
+class ScriptedCluster:
     def __init__(self, seed: int, root: Path, size: int, machine: MachineFactory | None = None) -> None:
         self.world = World(seed)
         self.rng = self.world.rng
@@ -190,7 +190,7 @@ class Cluster:
 
 
 @contextmanager
-def running_cluster(seed: int, size: int = 3, machine: MachineFactory | None = None) -> Iterator[Cluster]:
+def running_cluster(seed: int, size: int = 3, machine: MachineFactory | None = None) -> Iterator[ScriptedCluster]:
     """Yields a bootstrapped cluster. Without `machine`, the members run the key-value store."""
     with (
         tempfile.TemporaryDirectory(prefix="oarlock-simulation-", dir=MEMORY) as root,
@@ -198,7 +198,7 @@ def running_cluster(seed: int, size: int = 3, machine: MachineFactory | None = N
     ):
         gc.collect()
         gc.disable()  # the `finally` of a discarded coroutine must not run during an event of another cluster
-        cluster = Cluster(seed, Path(root), size, machine)
+        cluster = ScriptedCluster(seed, Path(root), size, machine)
         try:
             with coverage.LogTap(cluster.world):
                 try:

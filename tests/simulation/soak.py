@@ -1,4 +1,4 @@
-"""Tells new stories for hours (`make test-long PART=soak HOURS=N`).
+"""Tells new scenarios for hours (`make test-long PART=soak HOURS=N`).
 
 Rule of this module: no seed is told twice, by any soak; what fails is shrunk and kept in kept.json, which every later
 the simulation tier runs again.
@@ -16,7 +16,7 @@ from tests.simulation.runs import Shrunk, run_all, shrink
 
 KEPT = Path(__file__).parent / "kept.json"
 EVENTS = 20_000
-BATCH = 40  # stories between two looks at the clock
+BATCH = 40  # scenarios between two looks at the clock
 
 
 def soak(hours: float, began: float) -> dict[str, Any]:
@@ -35,7 +35,7 @@ def soak(hours: float, began: float) -> dict[str, Any]:
                 shrunk = shrink(one, EVENTS)
                 keep(shrunk)
                 print(f"seed {one.seed}: {one.failure}\nagain: {shrunk.command}", flush=True)
-        print(f"{told['seeds']} stories told, {told['failed']} failed", flush=True)
+        print(f"{told['seeds']} scenarios told, {told['failed']} failed", flush=True)
     raise AssertionError("time does not end")
 
 

@@ -8,8 +8,8 @@ from collections.abc import Iterator
 import msgspec
 import pytest
 from tests.simulation.infrastructure.scheduler import Violated
-from tests.simulation.scenario import opened, tell
-from tests.simulation.scenarios.coordination import CoordinationStory, Mover
+from tests.simulation.scenario import opened, run_scenario
+from tests.simulation.scenarios.coordination import CoordinationScenario, Mover
 
 EVENTS = 8_000
 POINTS = (
@@ -22,50 +22,50 @@ POINTS = (
 @pytest.mark.parametrize("first", range(0, 24, 4))
 def test_txn_lease_lock_and_watch_invariants_hold_under_faults(first: int) -> None:
     for seed in range(first, first + 4):
-        tell(seed, EVENTS, kind=CoordinationStory)
+        run_scenario(seed, EVENTS, kind=CoordinationScenario)
 
 
 def test_runs_reach_the_expected_coverage() -> None:
     reached: Counter[str] = Counter()
     for seed in range(100, 112):
-        reached += tell(seed, EVENTS, kind=CoordinationStory).world.reached
+        reached += run_scenario(seed, EVENTS, kind=CoordinationScenario).world.reached
     assert not [point for point in POINTS if not reached[point]]
 
 
 @pytest.fixture(scope="module")
-def story() -> Iterator[CoordinationStory]:
-    with opened(1, kind=CoordinationStory) as one:
+def scenario() -> Iterator[CoordinationScenario]:
+    with opened(1, kind=CoordinationScenario) as one:
         one.run(3_000)
         yield one  # type: ignore[misc]
 
 
-def test_oracle_detects_a_partially_applied_transfer(story: CoordinationStory) -> None:
+def test_oracle_detects_a_partially_applied_transfer(scenario: CoordinationScenario) -> None:
     with pytest.raises(Violated, match=r"^\[sum\]"):
-        Mover(story.clients, 99)._check({"acc/1": 3, "acc/2": -2}, 7)
+        Mover(scenario.clients, 99)._check({"acc/1": 3, "acc/2": -2}, 7)
 
 
-def test_oracle_detects_a_lease_that_expired_early(story: CoordinationStory) -> None:
-    story.clients.kept[7] = story.world.most_ms()
-    story.clients.ledger.ended_ms[7] = story.world.most_ms() - 100
+def test_oracle_detects_a_lease_that_expired_early(scenario: CoordinationScenario) -> None:
+    scenario.clients.kept[7] = scenario.world.most_ms()
+    scenario.clients.ledger.ended_ms[7] = scenario.world.most_ms() - 100
     with pytest.raises(Violated, match=r"^\[lease\]"):
-        story.clients.judge_at_end()
-    del story.clients.kept[7]
+        scenario.clients.judge_at_end()
+    del scenario.clients.kept[7]
 
 
-def test_oracle_detects_two_holders_of_one_lock(story: CoordinationStory) -> None:
-    until_ms = story.world.most_ms() + 1000
-    story.clients.holds("one", 1, 10, until_ms)
+def test_oracle_detects_two_holders_of_one_lock(scenario: CoordinationScenario) -> None:
+    until_ms = scenario.world.most_ms() + 1000
+    scenario.clients.holds("one", 1, 10, until_ms)
     with pytest.raises(Violated, match=r"^\[lock\]"):
-        story.clients.holds("one", 2, 11, until_ms)
-    story.clients.lets_go("one", 10)
-    story.clients.holds("one", 2, 11, until_ms)
+        scenario.clients.holds("one", 2, 11, until_ms)
+    scenario.clients.lets_go("one", 10)
+    scenario.clients.holds("one", 2, 11, until_ms)
     with pytest.raises(Violated, match=r"^\[lock\]"):
-        story.clients.holds("one", 3, 10, until_ms)
+        scenario.clients.holds("one", 3, 10, until_ms)
 
 
 @pytest.mark.parametrize("wrong", ["missed", "twice", "halved", "ahead"])
-def test_oracle_detects_incorrect_watch_events(story: CoordinationStory, wrong: str) -> None:
-    watcher, ledger = story.clients.watchers[0], story.clients.ledger
+def test_oracle_detects_incorrect_watch_events(scenario: CoordinationScenario, wrong: str) -> None:
+    watcher, ledger = scenario.clients.watchers[0], scenario.clients.ledger
     watcher.next = revision = next(number for number, changes in ledger.changes.items() if len(changes) > 1)
     events = [
         {"key": key.decode(), "type": "put" if item else "delete", "value": item.value.decode() if item else ""}

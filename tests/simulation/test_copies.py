@@ -9,9 +9,9 @@ from contextlib import contextmanager
 import pytest
 from tests.simulation.infrastructure.process import Process
 from tests.simulation.infrastructure.scheduler import Violated
-from tests.simulation.scenario import tell
+from tests.simulation.scenario import run_scenario
 from tests.simulation.scenarios.copies import ORIGINAL, STAGING, Copies, amend_identity, copy_of, identity_on
-from tests.simulation.scripted import Cluster, running_cluster
+from tests.simulation.scripted import ScriptedCluster, running_cluster
 
 from oarlock.kv.commands import encode_put
 from oarlock.runtime.errors import RequestError
@@ -28,7 +28,7 @@ EVENTS = 10_000
 def test_a_copy_never_affects_its_original(first: int) -> None:
     reached: Counter[str] = Counter()
     for seed in range(first, first + 4):
-        reached += tell(seed, EVENTS, kind=Copies).world.reached
+        reached += run_scenario(seed, EVENTS, kind=Copies).world.reached
     assert reached["copies: a copy was held"]
     assert reached["copies: a duplicate was reported"]
 
@@ -51,7 +51,7 @@ def test_oracle_detects_injected_violations(
     monkeypatch.setattr(Node, "_bind_scope", nothing if result is None else Node._bind_scope)
     monkeypatch.setattr("oarlock.peers.transport.Transport.runs_at", nothing)
     with pytest.raises(Violated, match=finding):
-        [tell(seed, EVENTS, kind=Copies) for seed in range(20)]
+        [run_scenario(seed, EVENTS, kind=Copies) for seed in range(20)]
 
 
 def status(member: Process) -> NodeStatus:
@@ -59,14 +59,14 @@ def status(member: Process) -> NodeStatus:
     return member.node.status()
 
 
-def start(cluster: Cluster, member: Process) -> NodeStatus:
+def start(cluster: ScriptedCluster, member: Process) -> NodeStatus:
     member.start()
     cluster.until(lambda: member.node is not None and status(member).state != "Replaying")
     return status(member)
 
 
 @contextmanager
-def scoped_cluster(scope: str = ORIGINAL) -> Iterator[Cluster]:
+def scoped_cluster(scope: str = ORIGINAL) -> Iterator[ScriptedCluster]:
     """Has the key `before`. Copies are killed with it."""
     with running_cluster(1) as cluster:
         for member in cluster.members if scope else ():

@@ -10,8 +10,8 @@ import msgspec
 import pytest
 from tests.simulation.checks.execution import CAPACITY, PAGES, Attempt, History, Link, Operation, PendingTimer, Rows
 from tests.simulation.infrastructure.scheduler import Violated, World
-from tests.simulation.scenario import opened, tell
-from tests.simulation.scenarios.execution import ChainStory
+from tests.simulation.scenario import opened, run_scenario
+from tests.simulation.scenarios.execution import ChainScenario
 
 from oarlock.raft.types import EntryKind
 
@@ -40,9 +40,9 @@ def reached() -> Counter[str]:
     "seed", [seed if seed in QUICK_SEEDS else pytest.param(seed, marks=pytest.mark.slow) for seed in SEEDS]
 )
 def test_nondeterministic_commands_form_one_serial_history(seed: int, reached: Counter[str]) -> None:
-    story = tell(seed, EVENTS, kind=ChainStory)
-    assert story.clients.acknowledged
-    reached += story.world.reached
+    scenario = run_scenario(seed, EVENTS, kind=ChainScenario)
+    assert scenario.clients.acknowledged
+    reached += scenario.world.reached
 
 
 @pytest.mark.slow
@@ -51,12 +51,12 @@ def test_every_coverage_point_is_reached(reached: Counter[str]) -> None:
     missing = set(POINTS) - set(reached)
     for seed in RESERVE_SEEDS:
         if missing:
-            missing -= set(tell(seed, EVENTS, kind=ChainStory).world.reached)
+            missing -= set(run_scenario(seed, EVENTS, kind=ChainScenario).world.reached)
     assert not missing
 
 
 def test_a_seed_determines_the_run() -> None:
-    first, second = (tell(2, 3_000, kind=ChainStory).world for _ in range(2))
+    first, second = (run_scenario(2, 3_000, kind=ChainScenario).world for _ in range(2))
     assert first.reached["execution: a round finished late"]
     assert (first.fingerprint, first.events) == (second.fingerprint, second.events)
 
@@ -141,28 +141,28 @@ def test_oracle_detects_a_wrong_response(oracle: str, kind: str, mark: str, atte
 
 
 @pytest.fixture
-def finished() -> Iterator[ChainStory]:
-    with opened(0, kind=ChainStory) as story:
-        assert isinstance(story, ChainStory)
-        story.faults.known = []
-        story.run(1_000)
-        yield story
+def finished() -> Iterator[ChainScenario]:
+    with opened(0, kind=ChainScenario) as scenario:
+        assert isinstance(scenario, ChainScenario)
+        scenario.faults.known = []
+        scenario.run(1_000)
+        yield scenario
 
 
-def test_oracle_detects_a_timer_that_never_fires(finished: ChainStory) -> None:
+def test_oracle_detects_a_timer_that_never_fires(finished: ChainScenario) -> None:
     finished.history.states[-1].timers["lost"] = PendingTimer("lost", 0)
     with reported_by("timer"):
         finished.check_progress()
 
 
-def test_oracle_detects_a_command_that_makes_no_progress(finished: ChainStory) -> None:
+def test_oracle_detects_a_command_that_makes_no_progress(finished: ChainScenario) -> None:
     for process in finished.processes:
         process.command_delay = lambda: 60.0
     with reported_by("liveness"):
         finished.check_progress()
 
 
-def test_oracle_detects_a_member_that_lacks_the_last_change(finished: ChainStory) -> None:
+def test_oracle_detects_a_member_that_lacks_the_last_change(finished: ChainScenario) -> None:
     history = finished.history
     history.executed(Link("last", history.states[-1].rows.head, "fill", "last", 0))
     history.position("last")
@@ -170,7 +170,7 @@ def test_oracle_detects_a_member_that_lacks_the_last_change(finished: ChainStory
         finished._compare_states()
 
 
-def test_oracle_detects_a_new_leader_whose_time_jumps(finished: ChainStory) -> None:
+def test_oracle_detects_a_new_leader_whose_time_jumps(finished: ChainScenario) -> None:
     oracles = finished.oracles
     last = oracles.witness.entries[oracles.ledger.index, oracles.witness.committed[oracles.ledger.index]][0]
     later = msgspec.structs.replace(last, kind=EntryKind.COMMANDS, term=last.term + 1, time_ms=last.time_ms + 5_000)

@@ -15,7 +15,7 @@ from tests.simulation.infrastructure.process import Process
 from tests.simulation.infrastructure.scheduler import World
 from tests.simulation.scenarios.chain import SMALL_ENTRY_BYTES, SMALL_PART_BYTES, chain_classes
 from tests.simulation.scenarios.execution import access_command, issue, rows_in
-from tests.simulation.scripted import Call, Cluster, running_cluster
+from tests.simulation.scripted import Call, ScriptedCluster, running_cluster
 
 from oarlock import Machine, Value, command
 from oarlock.machine import Command, Result, Status, execution
@@ -30,7 +30,7 @@ from oarlock.typed.call_encoding import submitted_call
 class ChainCluster:
     """Three members that run the state machine of scenarios/chain.py."""
 
-    def __init__(self, cluster: Cluster, history: History, cls: Any) -> None:
+    def __init__(self, cluster: ScriptedCluster, history: History, cls: Any) -> None:
         self.cluster, self.history, self._cls = cluster, history, cls
 
     def send(self, member: Process, kind: str, mark: str, **arguments: Any) -> Call:

@@ -6,8 +6,8 @@ from collections import Counter
 
 import pytest
 from tests.simulation.infrastructure.scheduler import Violated
-from tests.simulation.scenario import opened, tell
-from tests.simulation.scenarios.machines import Account, DriftingStory, Movers, SavingsStory
+from tests.simulation.scenario import opened, run_scenario
+from tests.simulation.scenarios.machines import Account, DriftingScenario, Movers, SavingsScenario
 
 from oarlock.runtime.replica.replica import Replica
 
@@ -16,22 +16,22 @@ EVENTS = 8_000
 
 @pytest.mark.parametrize("seed", range(16))
 def test_no_money_is_made_or_lost(seed: int) -> None:
-    story = tell(seed, EVENTS, kind=SavingsStory)
-    assert story.clients.acknowledged
+    scenario = run_scenario(seed, EVENTS, kind=SavingsScenario)
+    assert scenario.clients.acknowledged
 
 
 @pytest.mark.parametrize("first", range(0, 12, 3))
 def test_diverged_members_agree_after_the_state_machine_is_corrected(first: int) -> None:
-    stories = [tell(seed, EVENTS, kind=DriftingStory) for seed in range(first, first + 3)]
-    assert sum(story.world.reached["log: state_replacement_started"] for story in stories) > 2
+    scenarios = [run_scenario(seed, EVENTS, kind=DriftingScenario) for seed in range(first, first + 3)]
+    assert sum(scenario.world.reached["log: state_replacement_started"] for scenario in scenarios) > 2
 
 
 def test_runs_reach_the_expected_coverage() -> None:
     reached: Counter[str] = Counter()
     for seed in range(4):
-        story = tell(seed, EVENTS, kind=SavingsStory)
-        reached += story.world.reached
-        reached["acknowledged"] += story.clients.acknowledged
+        scenario = run_scenario(seed, EVENTS, kind=SavingsScenario)
+        reached += scenario.world.reached
+        reached["acknowledged"] += scenario.clients.acknowledged
     assert reached["acknowledged"] > 300
     assert reached["log: command_failed"] > 5
     assert reached["log: class_version_raised"] > 4
@@ -40,11 +40,11 @@ def test_runs_reach_the_expected_coverage() -> None:
 def test_execution_on_the_leader_starts_in_the_middle_of_a_run() -> None:
     """Safety rule 34 (mixed versions): the ledger accounts for the calls before the switch and the executions after."""
     for seed in range(1, 16, 2):
-        with opened(seed, kind=SavingsStory) as story:
-            ledger: Account = story.oracles.ledger  # type: ignore[assignment]
-            story.world.run(EVENTS, until=lambda ledger=ledger: ledger.cluster_version == 3)
+        with opened(seed, kind=SavingsScenario) as scenario:
+            ledger: Account = scenario.oracles.ledger  # type: ignore[assignment]
+            scenario.world.run(EVENTS, until=lambda ledger=ledger: ledger.cluster_version == 3)
             calls = len(ledger.fates)
-            story.run(1_000)
+            scenario.run(1_000)
             if 20 < calls < len(ledger.fates) - 5 and ledger.execution > (0, 0):
                 return
     pytest.fail("no run had commands both before and after cluster version 3")
@@ -53,15 +53,15 @@ def test_execution_on_the_leader_starts_in_the_middle_of_a_run() -> None:
 def test_oracle_detects_cluster_version_3_with_different_states(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Replica, "_states_match", lambda *_: True)
     with pytest.raises(Violated, match=r"\[state hash\]"):
-        [tell(seed, EVENTS, kind=DriftingStory) for seed in range(1, 12, 2)]
+        [run_scenario(seed, EVENTS, kind=DriftingScenario) for seed in range(1, 12, 2)]
 
 
 @pytest.mark.parametrize("said", [77, "not_applied"])
 def test_oracle_detects_a_wrong_result_reported_to_a_client(said: int | str) -> None:
-    with opened(1, kind=SavingsStory) as story:
-        story.run(2_000)
-        movers: Movers = story.clients  # type: ignore[assignment]
-        ledger: Account = story.oracles.ledger  # type: ignore[assignment]
+    with opened(1, kind=SavingsScenario) as scenario:
+        scenario.run(2_000)
+        movers: Movers = scenario.clients  # type: ignore[assignment]
+        ledger: Account = scenario.oracles.ledger  # type: ignore[assignment]
         mark = next(mark for mark, fates in ledger.fates.items() if fates[0][1] >= 0)
         movers.told[mark] = said
         with pytest.raises(Violated):

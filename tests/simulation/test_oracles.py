@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import msgspec
 import pytest
-from tests.simulation import clients, runs, scenario
+from tests.simulation import clients, runs
 from tests.simulation.checks import linearizability
 from tests.simulation.checks.ledger import Fate
 from tests.simulation.checks.oracles import participants
@@ -15,7 +15,7 @@ from tests.simulation.infrastructure.http_exchange import Answer
 from tests.simulation.infrastructure.process import Process
 from tests.simulation.infrastructure.scheduler import Loop, Violated, World
 from tests.simulation.operations import Operation, Refusal, hear
-from tests.simulation.scenario import Story, opened
+from tests.simulation.scenario import Scenario, opened
 
 from oarlock.kv import KeyValue
 from oarlock.machine.command import Result
@@ -28,7 +28,7 @@ SEED = 3
 
 
 @pytest.fixture
-def quiet() -> Iterator[Story]:
+def quiet() -> Iterator[Scenario]:
     """A cluster at work, that nothing has happened to."""
     with opened(SEED) as one:
         one.faults.known = []
@@ -37,7 +37,7 @@ def quiet() -> Iterator[Story]:
         yield one
 
 
-def leader_of(one: Story) -> tuple[Process, Core]:
+def leader_of(one: Scenario) -> tuple[Process, Core]:
     process = one.admin.leader()
     assert process is not None
     assert process.node is not None
@@ -49,8 +49,8 @@ def found_by(oracle: str) -> pytest.RaisesExc[Violated]:
     return pytest.raises(Violated, match=rf"^\[{oracle}\]")
 
 
-def acknowledged(one: Story, kind: str = "put") -> Operation:
-    """One that changed something, or saw something. The story goes on until there is one."""
+def acknowledged(one: Scenario, kind: str = "put") -> Operation:
+    """One that changed something, or saw something. The scenario goes on until there is one."""
 
     def fitting() -> list[Operation]:
         done = [
@@ -62,7 +62,7 @@ def acknowledged(one: Story, kind: str = "put") -> Operation:
     return fitting()[-1]
 
 
-def test_oracle_detects_a_commit_without_a_majority(quiet: Story) -> None:
+def test_oracle_detects_a_commit_without_a_majority(quiet: Scenario) -> None:
     _, core = leader_of(quiet)
     quiet.oracles.durable.clear()
     quiet.oracles.floors.clear()
@@ -70,21 +70,21 @@ def test_oracle_detects_a_commit_without_a_majority(quiet: Story) -> None:
         quiet.oracles._committed(core, core.placed)
 
 
-def test_oracle_detects_a_leader_without_votes(quiet: Story) -> None:
+def test_oracle_detects_a_leader_without_votes(quiet: Scenario) -> None:
     _, core = leader_of(quiet)
     quiet.oracles.votes.clear()
     with found_by("election quorum"):
         quiet.oracles._elected(core)
 
 
-def test_oracle_detects_two_votes_in_one_term(quiet: Story) -> None:
+def test_oracle_detects_two_votes_in_one_term(quiet: Scenario) -> None:
     _, core = leader_of(quiet)
     quiet.oracles.voted[core.node_id, core.term] = "m8-1"
     with found_by("vote"):
         quiet.oracles._remember_disk(core)
 
 
-def test_oracle_detects_a_restart_in_an_earlier_term(quiet: Story) -> None:
+def test_oracle_detects_a_restart_in_an_earlier_term(quiet: Scenario) -> None:
     process, core = leader_of(quiet)
     quiet.oracles.terms[core.node_id] = core.term + 1
     del quiet.oracles._seen[process.name]
@@ -92,7 +92,7 @@ def test_oracle_detects_a_restart_in_an_earlier_term(quiet: Story) -> None:
         quiet.oracles._core(process.name, core)
 
 
-def test_oracle_detects_an_acknowledged_write_that_a_quorum_lacks(quiet: Story) -> None:
+def test_oracle_detects_an_acknowledged_write_that_a_quorum_lacks(quiet: Scenario) -> None:
     oracles, ids = quiet.oracles, list(participants(quiet.oracles.settled.configuration))
     last = oracles.ledger.acknowledged
     assert last, "a write was acknowledged"
@@ -105,7 +105,7 @@ def test_oracle_detects_an_acknowledged_write_that_a_quorum_lacks(quiet: Story) 
         oracles._kept()
 
 
-def test_oracle_notices_entries_missing_from_the_disk_after_a_restart(quiet: Story) -> None:
+def test_oracle_notices_entries_missing_from_the_disk_after_a_restart(quiet: Scenario) -> None:
     _, core = leader_of(quiet)
     oracles = quiet.oracles
     assert not oracles._remember_disk(core)
@@ -113,7 +113,7 @@ def test_oracle_notices_entries_missing_from_the_disk_after_a_restart(quiet: Sto
     assert oracles._remember_disk(core)
 
 
-def test_oracle_detects_an_isolated_leader_that_does_not_step_down(quiet: Story) -> None:
+def test_oracle_detects_an_isolated_leader_that_does_not_step_down(quiet: Scenario) -> None:
     process, _ = leader_of(quiet)
     others = [p.name for p in quiet.processes if p is not process]
     cut = {(process.name, name) for name in others}
@@ -123,14 +123,14 @@ def test_oracle_detects_an_isolated_leader_that_does_not_step_down(quiet: Story)
         quiet.oracles.look_at_leaders(quiet.processes, cut)
 
 
-def test_oracle_detects_a_decreasing_commit_index(quiet: Story) -> None:
+def test_oracle_detects_a_decreasing_commit_index(quiet: Scenario) -> None:
     process, core = leader_of(quiet)
     core._state.commit -= 1
     with found_by("invariant"):
         quiet.oracles.observe(process)
 
 
-def test_oracle_detects_a_committed_entry_that_differs_between_members(quiet: Story) -> None:
+def test_oracle_detects_a_committed_entry_that_differs_between_members(quiet: Scenario) -> None:
     process, core = leader_of(quiet)
     known = quiet.oracles.witness.entries
     place = (core.last_index, core.last_term)
@@ -142,7 +142,7 @@ def test_oracle_detects_a_committed_entry_that_differs_between_members(quiet: St
         quiet.oracles.observe(process)
 
 
-def test_oracle_detects_different_state_hashes_at_one_index(quiet: Story) -> None:
+def test_oracle_detects_different_state_hashes_at_one_index(quiet: Scenario) -> None:
     process, _ = leader_of(quiet)
     assert process.node is not None
     index = process.node.environment.applied.index
@@ -151,7 +151,7 @@ def test_oracle_detects_different_state_hashes_at_one_index(quiet: Story) -> Non
         quiet.oracles._applied(process.name, process.node.node_id, process.node.environment)
 
 
-def test_oracle_detects_an_entry_applied_before_it_is_committed(quiet: Story) -> None:
+def test_oracle_detects_an_entry_applied_before_it_is_committed(quiet: Scenario) -> None:
     quiet.oracles.ledger.index -= 1
     process, _ = leader_of(quiet)
     assert process.node is not None
@@ -159,7 +159,7 @@ def test_oracle_detects_an_entry_applied_before_it_is_committed(quiet: Story) ->
         quiet.oracles._applied(process.name, process.node.node_id, process.node.environment)
 
 
-def test_oracle_detects_a_revision_that_differs_from_the_model(quiet: Story) -> None:
+def test_oracle_detects_a_revision_that_differs_from_the_model(quiet: Scenario) -> None:
     quiet.oracles.ledger.model.revision += 1
     process, _ = leader_of(quiet)
     assert process.node is not None
@@ -167,7 +167,7 @@ def test_oracle_detects_a_revision_that_differs_from_the_model(quiet: Story) -> 
         quiet.oracles._applied(process.name, process.node.node_id, process.node.environment)
 
 
-def test_oracle_detects_an_acknowledged_write_missing_from_the_log(quiet: Story) -> None:
+def test_oracle_detects_an_acknowledged_write_missing_from_the_log(quiet: Scenario) -> None:
     op = acknowledged(quiet)
     del quiet.oracles.ledger.fates[op.mark]
     with found_by("acknowledged"):
@@ -176,7 +176,7 @@ def test_oracle_detects_an_acknowledged_write_missing_from_the_log(quiet: Story)
         quiet.clients.judge_at_end()
 
 
-def test_oracle_detects_a_write_that_gets_the_result_of_another_write(quiet: Story) -> None:
+def test_oracle_detects_a_write_that_gets_the_result_of_another_write(quiet: Scenario) -> None:
     op = acknowledged(quiet)
     assert op.result is not None
     wrong = Result(op.result.status, op.result.revision - 1, op.result.body)
@@ -185,13 +185,13 @@ def test_oracle_detects_a_write_that_gets_the_result_of_another_write(quiet: Sto
 
 
 @pytest.mark.parametrize("kind", ["put", "read"])
-def test_oracle_detects_an_operation_that_violates_real_time_order(quiet: Story, kind: str) -> None:
+def test_oracle_detects_an_operation_that_violates_real_time_order(quiet: Scenario, kind: str) -> None:
     with found_by("linearizable"):
         quiet.clients._judge_now(replace(acknowledged(quiet, kind), floor=10**6))
 
 
 @pytest.mark.parametrize("stale", [False, True])
-def test_oracle_detects_a_read_of_a_value_that_never_existed(quiet: Story, stale: bool) -> None:
+def test_oracle_detects_a_read_of_a_value_that_never_existed(quiet: Scenario, stale: bool) -> None:
     """A stale read may be old, but what it sees must have been so at its revision."""
     op = replace(acknowledged(quiet, "read"), stale=stale)
     quiet.oracles.ledger.history[op.key] = [(1, KeyValue(op.key, b"x", 1, 1, 1))]
@@ -199,7 +199,7 @@ def test_oracle_detects_a_read_of_a_value_that_never_existed(quiet: Story, stale
         quiet.clients._judge_now(op)
 
 
-def test_oracle_detects_an_available_revision_rejected_as_compacted(quiet: Story) -> None:
+def test_oracle_detects_an_available_revision_rejected_as_compacted(quiet: Scenario) -> None:
     op = replace(acknowledged(quiet, "read"), pinned=quiet.oracles.ledger.floor + 1, revision=0)
     quiet.clients._refused(0, replace(op, pinned=-1), Refusal("compacted", "not_applied"))
     with found_by("read"):
@@ -208,7 +208,7 @@ def test_oracle_detects_an_available_revision_rejected_as_compacted(quiet: Story
 
 @pytest.mark.parametrize("kind", ["list", "stream", "count"])
 @pytest.mark.parametrize("stale", [False, True])
-def test_oracle_detects_a_list_that_matches_no_revision(quiet: Story, kind: str, stale: bool) -> None:
+def test_oracle_detects_a_list_that_matches_no_revision(quiet: Scenario, kind: str, stale: bool) -> None:
     """As it would be if its parts came from different revisions."""
     op = acknowledged(quiet, kind)
     quiet.clients._judge_now(op)
@@ -231,7 +231,7 @@ def test_oracle_detects_a_self_contradictory_response() -> None:
             hear(op, wrong)
 
 
-def test_oracle_detects_an_idempotent_write_that_is_applied_twice(quiet: Story) -> None:
+def test_oracle_detects_an_idempotent_write_that_is_applied_twice(quiet: Scenario) -> None:
     """Once its record has ended it may be."""
     op = next(op for op in quiet.clients.done if op.idempotency and op.changes)
     fates, lifetime_ms = quiet.oracles.ledger.fates[op.mark], quiet.oracles.ledger.lifetime_ms
@@ -243,13 +243,13 @@ def test_oracle_detects_an_idempotent_write_that_is_applied_twice(quiet: Story) 
         quiet.clients.judge_at_end()
 
 
-def test_oracle_detects_a_rejected_write_that_was_applied(quiet: Story) -> None:
+def test_oracle_detects_a_rejected_write_that_was_applied(quiet: Scenario) -> None:
     quiet.clients.done.append(replace(acknowledged(quiet), outcome="not_applied"))
     with found_by("outcome"):
         quiet.clients.judge_at_end()
 
 
-def test_oracle_detects_a_write_that_is_in_the_log_twice(quiet: Story) -> None:
+def test_oracle_detects_a_write_that_is_in_the_log_twice(quiet: Scenario) -> None:
     fates = quiet.oracles.ledger.fates[acknowledged(quiet).mark]
     fates.append(Fate(fates[0].index + 1, 0, 10**6, b""))
     with found_by("doubled"):
@@ -257,7 +257,7 @@ def test_oracle_detects_a_write_that_is_in_the_log_twice(quiet: Story) -> None:
 
 
 @pytest.mark.parametrize("by_ms", [-1, 10_000])
-def test_oracle_detects_an_impossible_cluster_time(quiet: Story, by_ms: int) -> None:
+def test_oracle_detects_an_impossible_cluster_time(quiet: Scenario, by_ms: int) -> None:
     oracles = quiet.oracles
     last = oracles.witness.entries[oracles.ledger.index, oracles.witness.committed[oracles.ledger.index]][0]
     oracles._timed(last)
@@ -265,13 +265,13 @@ def test_oracle_detects_an_impossible_cluster_time(quiet: Story, by_ms: int) -> 
         oracles._timed(msgspec.structs.replace(last, time_ms=last.time_ms + by_ms))
 
 
-def test_oracle_detects_a_key_missing_from_a_member(quiet: Story) -> None:
+def test_oracle_detects_a_key_missing_from_a_member(quiet: Scenario) -> None:
     quiet.oracles.ledger.store[b"another"] = KeyValue(b"another", b"x", 1, 1, 1)
     with found_by("state"):
         quiet._compare_states()
 
 
-def test_oracle_detects_an_uncaught_exception(quiet: Story) -> None:
+def test_oracle_detects_an_uncaught_exception(quiet: Scenario) -> None:
     process, _ = leader_of(quiet)
     process.loop.call_soon(lambda: 1 // 0)
     with found_by("uncaught"):
@@ -279,9 +279,9 @@ def test_oracle_detects_an_uncaught_exception(quiet: Story) -> None:
 
 
 def test_oracle_detects_a_cluster_that_never_becomes_available_again(
-    quiet: Story, monkeypatch: pytest.MonkeyPatch
+    quiet: Scenario, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(scenario, "HEALING_SECONDS", 15.0)
+    monkeypatch.setattr("tests.simulation.scenario.HEALING_SECONDS", 15.0)
     monkeypatch.setattr(quiet.faults, "heal", lambda: None)
     for process in quiet.processes:
         process.kill()
@@ -289,8 +289,8 @@ def test_oracle_detects_a_cluster_that_never_becomes_available_again(
         quiet.run(2000)
 
 
-def test_oracle_detects_a_cluster_that_never_converges(quiet: Story, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(scenario, "HEALING_SECONDS", 15.0)
+def test_oracle_detects_a_cluster_that_never_converges(quiet: Scenario, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("tests.simulation.scenario.HEALING_SECONDS", 15.0)
     monkeypatch.setattr(quiet, "whole", lambda: False)
     with found_by("convergence"):
         quiet.run(2000)
@@ -326,7 +326,7 @@ def test_shrinking_keeps_the_failure_and_drops_unneeded_faults_and_events(monkey
     assert f"--from {SEED} --events {shrunk.events} --without" in shrunk.command
 
 
-def test_members_detect_and_replace_a_diverged_member(quiet: Story) -> None:
+def test_members_detect_and_replace_a_diverged_member(quiet: Scenario) -> None:
     """Rule 26, on the whole way: compared, told, halted, remembered, replaced."""
     others = [p for p in quiet.processes if p.name in quiet.admin.wanted and p is not quiet.admin.leader()]
     quiet.world.rng.choice = lambda _: others[0]  # type: ignore[assignment, method-assign]
@@ -346,7 +346,7 @@ def test_members_detect_and_replace_a_diverged_member(quiet: Story) -> None:
     assert astray in configuration.tombstones
 
 
-def test_oracle_tracks_injected_divergence_by_the_content_of_the_state(quiet: Story) -> None:
+def test_oracle_tracks_injected_divergence_by_the_content_of_the_state(quiet: Scenario) -> None:
     """A copy of a state astray is astray; a state that was built anew is not; any other difference is a violation."""
     process, _ = leader_of(quiet)
     assert process.node is not None
@@ -366,7 +366,7 @@ def test_oracle_tracks_injected_divergence_by_the_content_of_the_state(quiet: St
         oracles._compare("m8", "m8-1", environment)
 
 
-def test_oracle_detects_a_leaked_peer_outside_the_configuration(quiet: Story) -> None:
+def test_oracle_detects_a_leaked_peer_outside_the_configuration(quiet: Scenario) -> None:
     process, _ = leader_of(quiet)
     assert process.node is not None
     quiet.oracles.look_at_guests(quiet.processes)
@@ -375,7 +375,7 @@ def test_oracle_detects_a_leaked_peer_outside_the_configuration(quiet: Story) ->
         quiet.oracles.look_at_guests(quiet.processes)
 
 
-def test_cluster_with_a_stuck_write_does_not_count_as_converged(quiet: Story) -> None:
+def test_cluster_with_a_stuck_write_does_not_count_as_converged(quiet: Scenario) -> None:
     process, _ = leader_of(quiet)
     assert process.node is not None
     assert process.node.driver is not None
@@ -385,7 +385,7 @@ def test_cluster_with_a_stuck_write_does_not_count_as_converged(quiet: Story) ->
     assert not quiet.whole()
 
 
-def two_reads(one: Story) -> tuple[Operation, Operation] | None:
+def two_reads(one: Scenario) -> tuple[Operation, Operation] | None:
     """Of one key, one after the other, with different answers."""
     reads = [op for op in one.clients.done if op.kind == "read" and op.item and not op.stale and not op.pinned]
     pairs = ((a, b) for a in reads for b in reads if a.key == b.key and a.item != b.item and a.end < b.begin)
@@ -393,7 +393,7 @@ def two_reads(one: Story) -> tuple[Operation, Operation] | None:
 
 
 @pytest.fixture
-def searched(quiet: Story, monkeypatch: pytest.MonkeyPatch) -> Story:
+def searched(quiet: Scenario, monkeypatch: pytest.MonkeyPatch) -> Scenario:
     """What is told next is found by the search alone: the log is not asked."""
     assert quiet.world.run(60_000, until=lambda: two_reads(quiet) is not None)
     quiet.clients.stopped = True
@@ -403,7 +403,7 @@ def searched(quiet: Story, monkeypatch: pytest.MonkeyPatch) -> Story:
     return quiet
 
 
-def test_oracle_detects_a_history_that_is_not_linearizable(searched: Story) -> None:
+def test_oracle_detects_a_history_that_is_not_linearizable(searched: Scenario) -> None:
     pair = two_reads(searched)
     assert pair is not None
     early, late = pair
@@ -412,13 +412,13 @@ def test_oracle_detects_a_history_that_is_not_linearizable(searched: Story) -> N
         searched.clients.judge_at_end()
 
 
-def test_undecided_linearizability_search_is_a_failure(searched: Story, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_undecided_linearizability_search_is_a_failure(searched: Scenario, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(linearizability, "MAX_STEPS", 3)
     with found_by("search"):
         searched.clients.judge_at_end()
 
 
-def test_oracle_detects_a_removed_id_that_is_a_member_again(quiet: Story) -> None:
+def test_oracle_detects_a_removed_id_that_is_a_member_again(quiet: Scenario) -> None:
     _, core = leader_of(quiet)
     quiet.oracles.settled = msgspec.structs.replace(quiet.oracles.settled, index=0)
     quiet.oracles.gone.add(core.node_id)
@@ -426,7 +426,7 @@ def test_oracle_detects_a_removed_id_that_is_a_member_again(quiet: Story) -> Non
         quiet.oracles._settled(core.committed_placed)
 
 
-def test_oracle_detects_a_false_report_of_divergence(quiet: Story) -> None:
+def test_oracle_detects_a_false_report_of_divergence(quiet: Scenario) -> None:
     process, _ = leader_of(quiet)
     assert process.node is not None
     process.node.reported.divergence = frozenset({("m9-1", False)})

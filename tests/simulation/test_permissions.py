@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 import pytest
-from tests.simulation.scenario import Story, opened
+from tests.simulation.scenario import Scenario, opened
 
 from oarlock.kv import commands
 from oarlock.machine.auth import AuthChange, IssueToken, RevokeToken, SwitchAuth, digest_of, encode_change
@@ -28,26 +28,26 @@ def put(value: bytes) -> Command:
 
 
 @pytest.fixture
-def story() -> Iterator[Story]:
+def scenario() -> Iterator[Scenario]:
     """An idle, healthy cluster. Its oracles are off, because they know neither tokens nor this test's writes."""
-    with opened(3) as story:
-        story.faults.known, story.admin.restless, story.clients.stopped = [], 0.0, True
-        assert story.world.run(60_000, until=story.whole)
-        story.world.run(60_000, 2.0)
-        story.world.after_event = lambda _: None
-        yield story
+    with opened(3) as scenario:
+        scenario.faults.known, scenario.admin.restless, scenario.clients.stopped = [], 0.0, True
+        assert scenario.world.run(60_000, until=scenario.whole)
+        scenario.world.run(60_000, 2.0)
+        scenario.world.after_event = lambda _: None
+        yield scenario
 
 
-def followers(story: Story) -> list[Node]:
-    leader = story.admin.leader()
-    found = [one.node for one in story.processes if one.name in story.admin.wanted and one is not leader]
+def followers(scenario: Scenario) -> list[Node]:
+    leader = scenario.admin.leader()
+    found = [one.node for one in scenario.processes if one.name in scenario.admin.wanted and one is not leader]
     assert found
     return found
 
 
-def apply_delays(story: Story, *batch: Command) -> list[float]:
+def apply_delays(scenario: Scenario, *batch: Command) -> list[float]:
     """Commits the commands, and returns for each follower the simulated seconds from commit to apply."""
-    leader, nodes = story.admin.leader(), followers(story)
+    leader, nodes = scenario.admin.leader(), followers(scenario)
     index = leader.node.driver.core.last_index + 1
     for command in batch:
         leader.loop.call_soon(lambda command=command: leader.node.driver.submit(command, None, grows=False))
@@ -58,16 +58,16 @@ def apply_delays(story: Story, *batch: Command) -> list[float]:
         last = max(index, leader.node.driver.core.last_index)
         for node in nodes:
             if node.driver.core.commit_index >= last:
-                committed.setdefault(node.node_id, story.world.now)
+                committed.setdefault(node.node_id, scenario.world.now)
             if node.environment.applied.index >= last:
-                applied.setdefault(node.node_id, story.world.now)
+                applied.setdefault(node.node_id, scenario.world.now)
         return len(applied) == len(nodes)
 
-    assert story.world.run(60_000, until=done)
+    assert scenario.world.run(60_000, until=done)
     return [applied[one] - committed[one] for one in applied]
 
 
-def test_followers_apply_every_change_of_permissions_immediately(story: Story) -> None:
+def test_followers_apply_every_change_of_permissions_immediately(scenario: Scenario) -> None:
     steps = [
         (SwitchAuth(True, IssueToken("web", digest_of(SECRET), NARROW)), True, NARROW),
         (IssueToken("web", digest_of(SECRET), WIDE, replace=True), True, WIDE),
@@ -75,15 +75,15 @@ def test_followers_apply_every_change_of_permissions_immediately(story: Story) -
         (SwitchAuth(False), False, None),
     ]
     for what, on, rights in steps:
-        assert max(apply_delays(story, change(what))) < PATIENCE_SECONDS / 4, what
-        for node in followers(story):
+        assert max(apply_delays(scenario, change(what))) < PATIENCE_SECONDS / 4, what
+        for node in followers(scenario):
             token = node.auth.state.find(SECRET, 0)
             assert (node.auth.state.on, token and token.rights) == (on, rights)
 
 
-def test_followers_still_delay_a_put_whose_value_looks_like_a_change_of_permissions(story: Story) -> None:
+def test_followers_still_delay_a_put_whose_value_looks_like_a_change_of_permissions(scenario: Scenario) -> None:
     lookalike = encode_batch(Batch(0, (change(RevokeToken("web")),)))
-    assert min(apply_delays(story, put(lookalike))) > PATIENCE_SECONDS / 2
+    assert min(apply_delays(scenario, put(lookalike))) > PATIENCE_SECONDS / 2
 
 
 @pytest.mark.parametrize("entry_at", range(3))

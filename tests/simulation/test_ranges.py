@@ -8,8 +8,8 @@ from collections.abc import Iterator
 import pytest
 from tests.simulation.checks.ledger import Ledger
 from tests.simulation.infrastructure.scheduler import Violated
-from tests.simulation.scenario import opened, tell
-from tests.simulation.scenarios.ranges import RangeStory, check_read, check_result
+from tests.simulation.scenario import opened, run_scenario
+from tests.simulation.scenarios.ranges import RangeScenario, check_read, check_result
 
 from oarlock.machine import Result
 
@@ -31,16 +31,16 @@ def test_an_upgrade_to_version_4_under_faults_violates_no_oracle() -> None:
     for seed in range(60):
         if seed >= 12 and all(reached[point] for point in POINTS):
             break  # The remaining seeds run only while a rare point has not been reached.
-        reached += tell(seed, EVENTS, kind=RangeStory).world.reached
+        reached += run_scenario(seed, EVENTS, kind=RangeScenario).world.reached
     print(*(f"{reached[point]:>6} {point}" for point in POINTS), sep="\n")
     assert not [point for point in POINTS if not reached[point]]
 
 
 @pytest.fixture(scope="module")
 def ledger() -> Iterator[Ledger]:
-    with opened(1, kind=RangeStory) as story:
-        story.run(3_000)
-        yield story.oracles.ledger
+    with opened(1, kind=RangeScenario) as scenario:
+        scenario.run(3_000)
+        yield scenario.oracles.ledger
 
 
 def test_oracle_detects_a_wrong_result_and_a_repeated_command(ledger: Ledger) -> None:

@@ -6,7 +6,7 @@ from collections import Counter
 
 import pytest
 from tests.simulation.infrastructure.scheduler import Violated
-from tests.simulation.scenario import tell
+from tests.simulation.scenario import run_scenario
 from tests.simulation.scenarios.recoveries import Acknowledged, Recoveries, check_kept
 
 EVENTS = 15_000
@@ -17,7 +17,7 @@ def test_two_clusters_never_both_accept_writes(first: int) -> None:
     """Keep seed 15 in this range: it failed once, when an interrupted recovery left a learner frozen."""
     reached: Counter[str] = Counter()
     for seed in range(first, first + 8):
-        reached += tell(seed, EVENTS, kind=Recoveries).world.reached
+        reached += run_scenario(seed, EVENTS, kind=Recoveries).world.reached
     assert reached["a cluster was recovered"] >= 6
     assert reached["a disk was destroyed"] >= 6
 

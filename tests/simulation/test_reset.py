@@ -11,14 +11,14 @@ from oarlock.runtime.errors import RequestError
 
 def test_voter_rejects_a_reset_until_its_removal_is_committed() -> None:
     """The others may have the joint configuration only, in which they cannot elect without it."""
-    with opened(3) as story:
-        story.faults.known, story.admin.restless = [], 0.0
-        assert story.world.run(60_000, until=story.whole)
-        leader = story.admin.leader()
+    with opened(3) as scenario:
+        scenario.faults.known, scenario.admin.restless = [], 0.0
+        assert scenario.world.run(60_000, until=scenario.whole)
+        leader = scenario.admin.leader()
         node = leader.node
-        story.admin.wanted.remove(leader.name)
-        assert story.world.run(60_000, until=lambda: node.driver.participant(node.node_id) is None)
+        scenario.admin.wanted.remove(leader.name)
+        assert scenario.world.run(60_000, until=lambda: node.driver.participant(node.node_id) is None)
         with pytest.raises(RequestError, match="not known to be committed") as caught:
             _why_unneeded(node, None)
         assert caught.value.retryable
-        assert story.world.run(60_000, until=story.whole)
+        assert scenario.world.run(60_000, until=scenario.whole)

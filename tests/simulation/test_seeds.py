@@ -24,15 +24,15 @@ EVENTS = 20_000
 
 
 @pytest.fixture(scope="module")
-def stories() -> list[Told]:
+def scenarios() -> list[Told]:
     """The runs of the fixed seeds. Coverage is measured on these alone, so that it does not depend on the rotation."""
     return list(run_all(FIXED_SEEDS, EVENTS))
 
 
 @pytest.mark.slow
 @pytest.mark.timeout(1200)
-def test_fixed_seeds_violate_no_oracle(stories: list[Told]) -> None:
-    check_no_failure(stories)
+def test_fixed_seeds_violate_no_oracle(scenarios: list[Told]) -> None:
+    check_no_failure(scenarios)
 
 
 @pytest.mark.slow
@@ -42,21 +42,21 @@ def test_rotating_seeds_violate_no_oracle() -> None:
     check_no_failure(list(run_all(rotation.seeds(rotation.number()), EVENTS)))
 
 
-def check_no_failure(stories: list[Told]) -> None:
-    failed = [told for told in stories if told.failure]
+def check_no_failure(scenarios: list[Told]) -> None:
+    failed = [told for told in scenarios if told.failure]
     for told in failed[:3]:
         shrunk = shrink(told, EVENTS)
         print(f"seed {told.seed}: {told.failure}", *shrunk.told.lines[-60:], f"again: {shrunk.command}", sep="\n")
     assert not failed, [(told.seed, told.failure) for told in failed]
-    assert all(told.events >= EVENTS for told in stories)
+    assert all(told.events >= EVENTS for told in scenarios)
 
 
 @pytest.mark.slow
 @pytest.mark.timeout(1200)
-def test_every_coverage_point_is_reached(stories: list[Told]) -> None:
+def test_every_coverage_point_is_reached(scenarios: list[Told]) -> None:
     """Any change to the member changes what a seed does, so a rare point may need some of the reserve seeds."""
     assert len(POINTS) >= 45
-    missing = set(POINTS).difference(*(+told.reached for told in stories))
+    missing = set(POINTS).difference(*(+told.reached for told in scenarios))
     for first in RESERVE_SEEDS[::20]:
         if not missing:
             break
@@ -68,10 +68,10 @@ def test_every_coverage_point_is_reached(stories: list[Told]) -> None:
 
 
 @pytest.mark.slow
-def test_runs_reach_the_expected_coverage(stories: list[Told]) -> None:
-    done: Counter[str] = sum((told.reached for told in stories), Counter())
+def test_runs_reach_the_expected_coverage(scenarios: list[Told]) -> None:
+    done: Counter[str] = sum((told.reached for told in scenarios), Counter())
     done["crashes"] = sum(done[point] for point in CRASHES)
-    done["acknowledged writes"] = sum(told.acknowledged for told in stories)
+    done["acknowledged writes"] = sum(told.acknowledged for told in scenarios)
     for what, floor in FLOORS.items():
         print(f"{done[what]:>9} {what} (at least {floor})")
         assert done[what] >= floor, what
@@ -125,7 +125,7 @@ def test_same_seed_gives_the_same_run_in_any_process() -> None:
 
 
 def test_interrupt_stops_every_process_and_removes_temporary_disks() -> None:
-    """What Ctrl-C sends, in the middle of stories that would go on for minutes."""
+    """What Ctrl-C sends, in the middle of scenarios that would go on for minutes."""
     program = [sys.executable, "-m", "tests.simulation", "--seeds", "9", "--events", "9000000"]
     process = subprocess.Popen(program, cwd=ROOT, stderr=subprocess.PIPE, start_new_session=True)
     children = Path(f"/proc/{process.pid}/task/{process.pid}/children")

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import Any
 
 import httpx
-from tests.support.process_cluster import Cluster, MemberProcess, cluster
+from tests.support.process_cluster import MemberProcess, ProcessCluster, cluster
 
 from oarlock.cli.commands.dev_ca import DevCa
 from oarlock.tls import TlsFiles
@@ -26,7 +26,7 @@ def new_ca(directory: pathlib.Path) -> DevCa:
 class CertifyingMember:
     """A cluster of one member. Its client port is permissive, and its peer port uses no TLS."""
 
-    cluster: Cluster
+    cluster: ProcessCluster
     own: TlsFiles
     clients: DevCa
     client_ca_file: pathlib.Path

@@ -136,7 +136,7 @@ class MemberProcess:
                 yield json.loads(line)
 
 
-class Cluster:
+class ProcessCluster:
     """Members by name. Everything an operator would do is done through the admin contract."""
 
     def __init__(
@@ -314,9 +314,9 @@ async def cluster(
     options: Iterable[str] = (),
     python: Sequence[str] = (sys.executable,),
     ca_file: pathlib.Path | None = None,
-) -> AsyncIterator[Cluster]:
+) -> AsyncIterator[ProcessCluster]:
     """A running cluster, ended whatever happens."""
-    made = Cluster(root, options, python, ca_file)
+    made = ProcessCluster(root, options, python, ca_file)
     try:
         await made.begin(*names)
         yield made

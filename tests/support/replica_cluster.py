@@ -5,7 +5,7 @@ delivered in order on its stream or the stream breaks, as TCP does, but `loss` d
 must bear. After every event the oracle holds: one entry an index, on every member; no waiter is answered twice; nobody
 forwards what another member was asked for (rule 8).
 
-    cluster = Cluster("abc")
+    cluster = ReplicaCluster("abc")
     leader = cluster.elect()
     cluster.submit(leader, b"x")          # the payload is the waiter's name, so it must be used once
     cluster.run(1.0)
@@ -120,7 +120,7 @@ class Site:
         return self.replica.core
 
 
-class Cluster:
+class ReplicaCluster:
     def __init__(
         self,
         voters: str,

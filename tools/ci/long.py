@@ -220,10 +220,10 @@ def rights() -> Result:
     from tests.e2e import audit
 
     logs = [log for name in E2E if (log := log_of("e2e", name, "audit")).exists()]
-    whole = tiers.LOGS / "long-e2e.audit"
-    whole.write_text("".join(log.read_text() for log in logs))
+    full_log = tiers.LOGS / "long-e2e.audit"
+    full_log.write_text("".join(log.read_text() for log in logs))
     manifests = list(yaml.safe_load_all((tiers.ROOT / "manifests/install.yaml").read_text()))
-    found = audit.report(whole, audit.rules_of(manifests))
+    found = audit.report(full_log, audit.rules_of(manifests))
     print(
         f"{found.requests} requests of the operator in {len(logs)} of {len(E2E)} scenarios", *found.refusals, sep="\n"
     )
@@ -278,10 +278,10 @@ def kubernetes(name: str, *arguments: str) -> Result:
 
 def mutant_groups() -> dict[str, list[str]]:
     """Returns the names of the mutants in each scenario. An interrupted run has to repeat only one of these groups."""
-    from tests.mutants.catalog import FEATURES, PACKAGES, bugs_of
+    from tests.mutants.catalog import FEATURES, PACKAGES, mutants_of
 
     files = {**{package: (package,) for package in PACKAGES}, "features": FEATURES}
-    return {group: [bug.name for file in files[group] for bug in bugs_of(file)] for group in files}
+    return {group: [mutant.name for file in files[group] for mutant in mutants_of(file)] for group in files}
 
 
 def mutants(group: list[str], earlier: Result) -> Result:

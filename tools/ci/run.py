@@ -64,8 +64,8 @@ class Result:
 def refusal(tier: Tier) -> str:
     """Why this machine cannot run it; "" if nothing is known against it. Installs nothing."""
     try:
-        for permit in tier.permits:
-            permit()
+        for check_requirement in tier.requirements:
+            check_requirement()
         if tier.packages:
             obtainable(tier.packages)
     except CannotRun as why:
@@ -263,14 +263,23 @@ def prepare_only(name: str) -> int:
     return 0
 
 
+def current_name(tier: str) -> str:
+    """Accepts `planner` as the former name of the tier `operator`."""
+    return "operator" if tier == "planner" else tier
+
+
 def main() -> int:
     names = [t.name for t in TIERS]
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("tiers", nargs="*", metavar="TIER", help=f"all, or some of {', '.join(names)}")
+    parser.add_argument(
+        "tiers", nargs="*", type=current_name, metavar="TIER", help=f"all, or some of {', '.join(names)}"
+    )
     parser.add_argument("--must", default="", metavar="TIERS", help="these have to run whole, else the run has failed")
-    parser.add_argument("--prepare", choices=[*names, *EXTRAS], help="install and build what it needs, run nothing")
+    parser.add_argument(
+        "--prepare", type=current_name, choices=[*names, *EXTRAS], help="install and build what it needs, run nothing"
+    )
     arguments = parser.parse_args()
-    must = arguments.must.split()
+    must = [current_name(name) for name in arguments.must.split()]
     if unknown := {*arguments.tiers, *must} - {*names, "all"}:
         parser.error(f"no such tier: {', '.join(sorted(unknown))}; there are {', '.join(names)}, and all")
     LOGS.mkdir(parents=True, exist_ok=True)

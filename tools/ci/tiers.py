@@ -53,7 +53,7 @@ class Tier:
     first_time: str = ""  # what preparations add then
     packages: tuple[str, ...] = ()  # of Debian; without them it cannot run
     helpful: tuple[str, ...] = ()  # of Debian; without them some tests are skipped
-    permits: tuple[Callable[[], None], ...] = ()  # raise CannotRun at once
+    requirements: tuple[Callable[[], None], ...] = ()  # raise CannotRun at once
     prepares: tuple[Callable[[], None], ...] = ()  # may take long
     limit_minutes: float = 25  # one that takes longer hangs, and is ended
 
@@ -88,8 +88,8 @@ def prepare_tier(tier: Tier) -> None:
     for path in tier.paths:
         if not (ROOT / path).exists():
             raise NotPrepared(f"{path} is missing")
-    for permit in tier.permits:  # before anything is installed or built in vain
-        permit()
+    for check_requirement in tier.requirements:  # before anything is installed or built in vain
+        check_requirement()
     install(tier.packages)
     with contextlib.suppress(CannotRun):  # the tests that need them say so
         install(tier.helpful)
@@ -253,13 +253,13 @@ TIERS = (
     Tier("property", 3, ("tests/property",), computes=True, options=BOTH),
     Tier("simulation", 4, ("tests/simulation",), computes=True, options=("-s",)),
     Tier("integration", 8, ("tests/integration",), options=WAITING, prepares=(proxies, s3_server)),
-    Tier("planner", 4, ("tests/operator",), computes=True, options=BOTH),
+    Tier("operator", 4, ("tests/operator",), computes=True, options=BOTH),
     Tier(
         name="unit-3.13",
         minutes=1.5,
         paths=("tests/unit", "tests/golden"),
         command=pytest_313,
-        permits=(python313_obtainable,),
+        requirements=(python313_obtainable,),
         prepares=(python313,),
     ),
     Tier(
@@ -283,7 +283,7 @@ TIERS = (
         name="apiserver",
         minutes=3,
         paths=("tests/apiserver",),
-        permits=(host_capabilities.go,),
+        requirements=(host_capabilities.go,),
         prepares=(kubernetes, helm),
         first_time=COMPILED,
     ),
@@ -293,7 +293,7 @@ TIERS = (
         paths=("tests/etcd",),
         options=WAITING,
         packages=(*NETWORKS, "etcd-server", "etcd-client", "prometheus", "jsonnet"),
-        permits=(*ISOLATED, host_capabilities.go),
+        requirements=(*ISOLATED, host_capabilities.go),
         prepares=(kubernetes, etcd_programs),
         first_time=COMPILED,
     ),
@@ -304,14 +304,14 @@ TIERS = (
         options=BOTH,
         prepares=(kubernetes_if_possible,),
     ),
-    Tier("chaos", 3, ("tests/chaos",), options=("-s",), packages=CHAOS, permits=ISOLATED),
+    Tier("chaos", 3, ("tests/chaos",), options=("-s",), packages=CHAOS, requirements=ISOLATED),
     Tier(
         name="e2e",
         minutes=7,
         paths=("tests/e2e",),
         options=("-s",),
         packages=(*E2E, *BROWSER),  # `make test-long PART=e2e` prepares this tier for all scenarios.
-        permits=(*ISOLATED, host_capabilities.go, host_capabilities.cgroups),
+        requirements=(*ISOLATED, host_capabilities.go, host_capabilities.cgroups),
         prepares=(kubernetes, images, restart_workload),
         first_time=COMPILED,
     ),
@@ -321,7 +321,7 @@ TIERS = (
         paths=("tests/e2e/scenarios",),
         command=long_scenario,
         packages=(*E2E, *BROWSER),
-        permits=(*ISOLATED, host_capabilities.go, host_capabilities.cgroups),
+        requirements=(*ISOLATED, host_capabilities.go, host_capabilities.cgroups),
         prepares=(kubernetes, images, restart_workload, next_images),
         first_time=COMPILED,
     ),
@@ -331,7 +331,7 @@ ALERTS = Tier(  # in the long tests alone
     minutes=15,
     paths=("tests/alerts",),
     packages=(*CHAOS, "prometheus"),
-    permits=(*ISOLATED, host_capabilities.go),
+    requirements=(*ISOLATED, host_capabilities.go),
     prepares=(kubernetes,),
     first_time=COMPILED,
 )
@@ -340,7 +340,7 @@ KUBERNETES_STORE = Tier(  # Only the long tests run it.
     minutes=75,
     paths=("tests/etcd/kubernetes",),
     packages=E2E,
-    permits=(*ISOLATED, host_capabilities.go, host_capabilities.cgroups),
+    requirements=(*ISOLATED, host_capabilities.go, host_capabilities.cgroups),
     prepares=(kubernetes, images, etcd_programs, kubernetes_integration_tests),
     first_time=COMPILED,
 )

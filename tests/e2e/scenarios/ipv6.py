@@ -15,7 +15,7 @@ from tests.e2e.logs import LogKeeper
 from tests.e2e.raftcluster import Found, RaftCluster
 from tests.e2e.scenarios.backups import of, succeeded
 from tests.e2e.shell import Shell
-from tests.support.load.http_client import Lean
+from tests.support.load.http_client import LoadClient
 from tools.kube.network import host_port
 
 
@@ -73,5 +73,5 @@ def is_restored(cluster: RaftCluster) -> bool:
 
 async def request(cluster: RaftCluster, method: str, url: str, content: bytes = b"") -> int:
     """Returns the status code of a request for the key `kept`."""
-    async with Lean(20, cluster.trust) as http:
+    async with LoadClient(20, cluster.trust) as http:
         return (await http.request(method, f"{url}/v1/kv/kept", content)).status_code

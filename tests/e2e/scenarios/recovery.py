@@ -17,7 +17,7 @@ from tests.e2e.raftcluster import Found, RaftCluster
 from tests.e2e.shell import Shell
 from tests.support.load.generator import STEADY_CLIENTS, STEADY_RATE, STEADY_WINDOW_SECONDS, read_answer
 from tests.support.load.history_checker import Outcome
-from tests.support.load.http_client import Lean, Lost, NotSent
+from tests.support.load.http_client import LoadClient, Lost, NotSent
 
 LAG_SECONDS = 2.0  # a sound follower has what was acknowledged longer ago than this
 
@@ -35,7 +35,7 @@ class Counted:
                 group.create_task(self._write(numbers))
 
     async def _write(self, numbers: Iterator[int]) -> None:
-        async with Lean(2.0) as http:
+        async with LoadClient(2.0) as http:
             for number in numbers:
                 with contextlib.suppress(NotSent, Lost):
                     answer = await http.request("PUT", f"{self._url}/{number}", str(number).encode())
@@ -54,7 +54,7 @@ class Counted:
 
     async def missing(self) -> list[int]:
         """Acknowledged writes that are not there."""
-        async with Lean(10.0) as http:
+        async with LoadClient(10.0) as http:
             return [n for n in self.acknowledged if (await http.request("GET", f"{self._url}/{n}")).status_code == 404]
 
 

@@ -18,7 +18,7 @@ from typing import Any
 from tests.etcd.applications.processes import PATIENCE_SECONDS, until
 from tests.etcd.suites.programs import etcdctl
 from tests.support.client_certificates import new_ca
-from tests.support.process_cluster import Cluster
+from tests.support.process_cluster import ProcessCluster
 
 NAMES = ("a", "b", "c")
 SETTLE_SECONDS = 6  # Clients avoid a failed member for up to five seconds, and need one member that they do not avoid.
@@ -28,7 +28,7 @@ SETTLE_SECONDS = 6  # Clients avoid a failed member for up to five seconds, and 
 class Store:
     """Commands run in the cluster's directory, which has the file ca.pem if the members use TLS."""
 
-    cluster: Cluster
+    cluster: ProcessCluster
     variables: dict[str, str] = field(default_factory=dict)  # They give `oarlock` and `etcdctl` full access.
 
     @property
@@ -121,9 +121,9 @@ async def idle_members(root: Path, *, tls: bool) -> AsyncIterator[Store]:
         shutil.copy(files.authority, root / "ca.pem")
         options = ["--tls-cert", files.certificate, "--tls-key", files.key, "--tls-ca", files.authority]
         variables = {"OARLOCK_CA_FILE": "ca.pem", "ETCDCTL_CACERT": "ca.pem"}
-        store = Store(Cluster(root, map(str, options), ca_file=files.authority), variables)
+        store = Store(ProcessCluster(root, map(str, options), ca_file=files.authority), variables)
     else:
-        store = Store(Cluster(root))
+        store = Store(ProcessCluster(root))
     try:
         yield store
         assert store.cluster.complaints() == []

@@ -16,7 +16,7 @@ from tests.etcd.differential.random_requests import RandomRequests
 from tests.etcd.export.restored_etcd import ALL_KEYS, check_maintenance, etcdctl, events_until_next_write, restored, run
 from tests.integration.support.commands import Shell
 from tests.support.etcd_client import EtcdClient
-from tests.support.process_cluster import Cluster
+from tests.support.process_cluster import ProcessCluster
 
 STEPS = 300
 
@@ -55,7 +55,7 @@ def responses(etcd: EtcdClient, compacted: int) -> dict[str, Any]:
 def oarlock_from(file: Path, directory: Path) -> Iterator[str]:
     """Yields the client URL of a member that was bootstrapped from an etcd snapshot."""
     with asyncio.Runner() as runner:
-        cluster = Cluster(directory)
+        cluster = ProcessCluster(directory)
         try:
             member = cluster.add("a")
             runner.run(cluster.answering("a"))

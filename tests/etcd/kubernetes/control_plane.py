@@ -20,7 +20,7 @@ import httpx
 from tests.apiserver.server import ApiServer
 from tests.etcd import real_etcd
 from tests.support.client_certificates import new_ca
-from tests.support.process_cluster import Cluster, cluster
+from tests.support.process_cluster import ProcessCluster, cluster
 
 from oarlock.tls import TlsFiles
 
@@ -33,7 +33,7 @@ ETCD_API_CLUSTER_VERSION = 4
 class OarlockStore:
     """Three members that use TLS on their client and peer ports, and require a client certificate."""
 
-    cluster: Cluster
+    cluster: ProcessCluster
     server_ca: Path
     client: TlsFiles
 
@@ -59,7 +59,7 @@ async def oarlock_store(root: Path, *options: str) -> AsyncIterator[OarlockStore
         yield OarlockStore(running, own.authority, client)
 
 
-async def serving_etcd_api(running: Cluster) -> None:
+async def serving_etcd_api(running: ProcessCluster) -> None:
     """Waits until every member has activated the cluster version that etcd's API needs."""
     async with asyncio.timeout(30):
         for name in running.members:

@@ -17,7 +17,7 @@ import pytest
 from tests.etcd.kubernetes.control_plane import MEMBERS, serving_etcd_api
 from tests.etcd.kubernetes.integration_programs import PACKAGES, declared_tests, program, workspace
 from tests.support.etcd_client import EtcdClient
-from tests.support.process_cluster import Cluster
+from tests.support.process_cluster import ProcessCluster
 
 TIMEOUT_SECONDS = 900
 TOOLS = ("bash", "cat")  # The credential plugin in the tests of `client` needs these programs.
@@ -27,9 +27,9 @@ pytestmark = pytest.mark.timeout(TIMEOUT_SECONDS + 60)
 
 
 @pytest.fixture(scope="module")
-def store(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+def store(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ProcessCluster]:
     """The tests of a process share a cluster, because each has its own key prefix. They support only plain HTTP."""
-    running = Cluster(tmp_path_factory.mktemp("oarlock"), ["--keep-revisions", "all"])
+    running = ProcessCluster(tmp_path_factory.mktemp("oarlock"), ["--keep-revisions", "all"])
     with asyncio.Runner() as runner:
         try:
             runner.run(running.begin(*MEMBERS))
@@ -48,7 +48,7 @@ def test_the_list_names_every_test_of_the_package(package: str) -> None:
 
 
 @pytest.mark.parametrize(("package", "test"), TESTS, ids=[f"package-{package}-{test}" for package, test in TESTS])
-def test_kubernetes_integration_test_passes(store: Cluster, package: str, test: str, tmp_path: Path) -> None:
+def test_kubernetes_integration_test_passes(store: ProcessCluster, package: str, test: str, tmp_path: Path) -> None:
     url = store.members[MEMBERS[0]].client_url
     before = _revision(url)
     status = _run(package, test, url, tmp_path)

@@ -13,14 +13,14 @@ from tests.etcd.applications.store import NAMES, idle_members
 from tests.etcd.restarts import workloads
 from tests.etcd.restarts.workloads import GO, PYTHON, Settings
 from tests.integration.support.commands import Shell
-from tests.support.process_cluster import Cluster
+from tests.support.process_cluster import ProcessCluster
 
 STOP_SECONDS = 30  # This is the default grace period of Kubernetes.
 
 pytestmark = pytest.mark.timeout(900)
 
 
-async def bootstrap(cluster: Cluster, *names: str) -> list[str]:
+async def bootstrap(cluster: ProcessCluster, *names: str) -> list[str]:
     """Returns the client URLs."""
 
     async def serves_etcd() -> bool:
@@ -31,14 +31,14 @@ async def bootstrap(cluster: Cluster, *names: str) -> list[str]:
     return [member.client_url for member in cluster.members.values()]
 
 
-async def enable_authentication(cluster: Cluster) -> str:
+async def enable_authentication(cluster: ProcessCluster) -> str:
     """Returns the administrator token."""
     leader = cluster.members[await cluster.leader()]
     response = await cluster.http.post(f"{leader.peer_url}/admin/access", json={"enabled": True})
     return str(response.raise_for_status().json()["token"])
 
 
-async def gateway(cluster: Cluster, path: str, token: str = "", **request: object) -> Any:
+async def gateway(cluster: ProcessCluster, path: str, token: str = "", **request: object) -> Any:
     url = f"{cluster.members['a'].client_url}/v3/{path}"
     response = await cluster.http.post(url, json=request, headers={"Authorization": token})
     assert response.is_success, response.text

@@ -12,7 +12,7 @@ import pytest
 from tests.etcd.robustness import faults, programs
 from tests.etcd.robustness.isolated_cluster import NAMES, PATIENCE_SECONDS, isolated_cluster
 from tests.etcd.robustness.persisted import CommittedLog, Json
-from tests.support.process_cluster import Cluster
+from tests.support.process_cluster import ProcessCluster
 
 # The model knows only the compactions that clients request. Frequent snapshots make a restart rebuild from a snapshot.
 OPTIONS = ("--keep-revisions", "all", "--snapshot-entries", "200")
@@ -40,7 +40,7 @@ async def recording(root: Path, profile: str) -> AsyncIterator[faults.Faults]:
     (root / "persisted.json").write_text(json.dumps(injector.log.requests()))
 
 
-async def check_equal_hashes(cluster: Cluster) -> None:
+async def check_equal_hashes(cluster: ProcessCluster) -> None:
     """Compares the members' hashes at the revision before the final write, which requires a scan of each store."""
     revision = (await cluster.status(NAMES[0]))["revision"] - 1
     hashes = set()

@@ -26,7 +26,7 @@ from typing import Any
 
 import httpx
 from tests.etcd.suites import etcd_flags, launcher
-from tests.support.process_cluster import Cluster, MemberProcess
+from tests.support.process_cluster import MemberProcess, ProcessCluster
 
 READY = "ready to serve client requests"  # etcd's test framework waits for this text.
 POLL_SECONDS = 0.03
@@ -49,7 +49,7 @@ class LaunchedMember(MemberProcess):
         return self.data
 
 
-class LaunchedCluster(Cluster):
+class LaunchedCluster(ProcessCluster):
     def __init__(self, root: Path) -> None:
         super().__init__(root)
         self.bootstrapped = asyncio.Event()
@@ -117,7 +117,9 @@ class Supervisor:
             self.clusters[flags.initial_cluster] = LaunchedCluster(root)
         return self.clusters[flags.initial_cluster]
 
-    async def _forward_signals(self, cluster: Cluster, member: LaunchedMember, reader: asyncio.StreamReader) -> None:
+    async def _forward_signals(
+        self, cluster: ProcessCluster, member: LaunchedMember, reader: asyncio.StreamReader
+    ) -> None:
         assert member.process is not None
         number = await _next_signal(reader)
         with contextlib.suppress(httpx.TransportError):  # The member may be suspended, or may not listen yet.
@@ -150,7 +152,7 @@ async def supervising(root: Path) -> AsyncIterator[Supervisor]:
                 await cluster.close()
 
 
-def _member(cluster: Cluster, flags: etcd_flags.EtcdFlags) -> LaunchedMember:
+def _member(cluster: ProcessCluster, flags: etcd_flags.EtcdFlags) -> LaunchedMember:
     options = ["--keep-revisions", "all"]  # By default, etcd never compacts automatically.
     options += ["--election-timeout-ms", str(ELECTION_TIMEOUT_MS)]
     if flags.progress_ms is not None:
@@ -189,7 +191,7 @@ def _is_formed(status: dict[str, Any], size: int) -> bool:
     return configuration["committed"] and not configuration["outgoing"] and len(configuration["voters"]) == size
 
 
-async def _bootstrap(cluster: Cluster, voters: list[str]) -> None:
+async def _bootstrap(cluster: ProcessCluster, voters: list[str]) -> None:
     while not set(voters) <= set(cluster.members):  # noqa: ASYNC110
         await asyncio.sleep(POLL_SECONDS)
     for name in voters:

@@ -6,10 +6,10 @@ import asyncio
 import os
 
 from tests.support import fork_server
-from tests.support.process_cluster import Cluster
+from tests.support.process_cluster import ProcessCluster
 
 
-async def oarlock(running: Cluster, *arguments: str, token: str = "") -> tuple[int, str, str]:
+async def oarlock(running: ProcessCluster, *arguments: str, token: str = "") -> tuple[int, str, str]:
     """Exit code, stdout and stderr."""
     environment = {
         "PATH": "/usr/bin:/bin",

@@ -11,13 +11,13 @@ from contextlib import asynccontextmanager
 import httpx
 import pytest
 from tests.integration.api.support import oarlock
-from tests.support.process_cluster import Cluster, cluster
+from tests.support.process_cluster import ProcessCluster, cluster
 
 KEYS = 3000
 
 
 @asynccontextmanager
-async def strangers(running: Cluster, name: str) -> AsyncIterator[list[int]]:
+async def strangers(running: ProcessCluster, name: str) -> AsyncIterator[list[int]]:
     """Somebody without a token asks a member all the time, for what it has. The statuses."""
     said: list[int] = []
 

@@ -13,7 +13,7 @@ import pytest_asyncio
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 from tests.property.fuzz_support import bends, bent
-from tests.support.process_cluster import Cluster, cluster
+from tests.support.process_cluster import ProcessCluster, cluster
 
 GARBAGE = bytes(range(256)) * 16
 HEADERS_TOO_LARGE = b"GET / HTTP/1.1\r\nHost: x\r\nX: " + b"a" * (1 << 20) + b"\r\n\r\n"
@@ -36,7 +36,7 @@ async def exchange(url: str, data: bytes, *, close: bool = False) -> bytes:
         writer.close()
 
 
-async def counted(running: Cluster, name: str, metric: str) -> float:
+async def counted(running: ProcessCluster, name: str, metric: str) -> float:
     """The sum of all samples of a metric."""
     text = (await running.http.get(f"{running.members[name].ops_url}/metrics")).text
     return sum(float(v) for v in re.findall(rf"^{metric}(?:\{{[^}}]*\}})? ([0-9.e+]+)$", text, re.MULTILINE))
@@ -46,7 +46,7 @@ pytestmark = pytest.mark.asyncio(loop_scope="module")
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
-async def running(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Cluster]:
+async def running(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[ProcessCluster]:
     async with cluster(tmp_path_factory.mktemp("bad-input"), "a", "b", "c") as made:
         for n in range(20):
             answer = await made.http.put(f"{made.members['a'].client_url}/v1/kv/kept/{n}", content=b"%d" % n)
@@ -60,7 +60,7 @@ async def running(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Clu
         assert made.complaints() == []
 
 
-async def test_invalid_http_is_rejected_and_counted_on_every_port(running: Cluster) -> None:
+async def test_invalid_http_is_rejected_and_counted_on_every_port(running: ProcessCluster) -> None:
     member = running.members[await running.leader()]
     for url in (member.client_url, member.peer_url, member.ops_url):
         before = await counted(running, member.name, "oarlock_http_connections_rejected_total")
@@ -107,7 +107,7 @@ async def answered(url: str, data: bytes) -> bytes:
 
 
 @pytest.mark.parametrize("port", REQUESTS)
-async def test_malformed_requests_are_counted_and_the_member_keeps_serving(running: Cluster, port: str) -> None:
+async def test_malformed_requests_are_counted_and_the_member_keeps_serving(running: ProcessCluster, port: str) -> None:
     """Rule 33. What is told to be malformed is counted by that reason; more may be, behind an answer under way."""
     member = running.members[await running.leader()]
     url = {"client": member.client_url, "peer": member.peer_url}[port]
@@ -147,7 +147,7 @@ async def test_malformed_requests_are_counted_and_the_member_keeps_serving(runni
     ],
 )
 async def test_client_port_explains_why_it_rejects_a_request(
-    running: Cluster, method: str, path: str, body: bytes, status: int
+    running: ProcessCluster, method: str, path: str, body: bytes, status: int
 ) -> None:
     name = await running.leader()
     before = await counted(running, name, "oarlock_http_requests_total")
@@ -160,7 +160,7 @@ async def test_client_port_explains_why_it_rejects_a_request(
     assert await counted(running, name, "oarlock_http_requests_total") > before
 
 
-async def test_peer_port_rejects_wrong_tokens_and_malformed_bodies(running: Cluster) -> None:
+async def test_peer_port_rejects_wrong_tokens_and_malformed_bodies(running: ProcessCluster) -> None:
     name = await running.leader()
     url = running.members[name].peer_url
     for path in ("/admin/status", "/raft/stream?kind=control", "/raft/hello", "/raft/snapshot/abc"):
@@ -186,7 +186,7 @@ async def test_peer_port_rejects_wrong_tokens_and_malformed_bodies(running: Clus
     assert await counted(running, name, "oarlock_peer_rejected_total") >= 5
 
 
-async def test_metrics_port_is_read_only(running: Cluster) -> None:
+async def test_metrics_port_is_read_only(running: ProcessCluster) -> None:
     url = running.members["b"].ops_url
     for method in ("POST", "PUT", "DELETE"):
         assert (await running.http.request(method, f"{url}/metrics", content=b"x" * 4096)).status_code == 405

@@ -18,7 +18,7 @@ from functools import partial
 import httpx
 import pytest
 from tests.support.load.flood import NUMBER_BYTES, Writer
-from tests.support.process_cluster import Cluster, MemberProcess, cluster, pause, resume
+from tests.support.process_cluster import MemberProcess, ProcessCluster, cluster, pause, resume
 
 from oarlock.api.http.limits import Limits
 from oarlock.api.server import Listeners, Servers, bind
@@ -99,7 +99,7 @@ async def test_write_flood_is_rejected_with_429_and_causes_no_election(tmp_path:
         assert made.complaints() == []
 
 
-async def flooded(made: Cluster, at: str, writers: list[Writer]) -> Counter[int]:
+async def flooded(made: ProcessCluster, at: str, writers: list[Writer]) -> Counter[int]:
     """All of them at once, against one member. The statuses that they got; every member is of the same mind about who
     leads as before, and every key has what was acknowledged last, or what came after and was not answered."""
     before = await made.status(await made.leader())
@@ -192,7 +192,7 @@ async def test_unfinished_request_bodies_share_one_memory_limit(tmp_path: pathli
 
 
 @contextlib.asynccontextmanager
-async def in_this_process(made: Cluster, name: str) -> AsyncIterator[Node]:
+async def in_this_process(made: ProcessCluster, name: str) -> AsyncIterator[Node]:
     """A member whose bounds a test can lower, alone in a new cluster; it listens as the others do."""
     member = made.members[name] = MemberProcess(name, made.root, made.token_file)  # which is not started
     member.log.touch()
@@ -215,7 +215,7 @@ async def in_this_process(made: Cluster, name: str) -> AsyncIterator[Node]:
     assert failures == []
 
 
-async def gauge(made: Cluster, name: str, metric: str) -> float:
+async def gauge(made: ProcessCluster, name: str, metric: str) -> float:
     text = (await made.http.get(f"{made.members[name].ops_url}/metrics")).text
     return next(float(line.split()[1]) for line in text.splitlines() if line.startswith(f"{metric} "))
 
@@ -232,7 +232,7 @@ async def test_waiting_reads_beyond_the_limit_are_rejected_with_429(
 ) -> None:
     """At a leader whose other voter does not answer: nobody confirms a read. Stale ones and probes go on."""
     monkeypatch.setattr(driver, "ReplicaLimits", partial(driver.ReplicaLimits, waiting_reads=MAX_READS))
-    made = Cluster(tmp_path, ["--election-timeout-ms", str(ELECTION_MS), "--heartbeat-ms", "100"])
+    made = ProcessCluster(tmp_path, ["--election-timeout-ms", str(ELECTION_MS), "--heartbeat-ms", "100"])
     limits = httpx.Limits(max_connections=4 * MAX_READS)
     client = httpx.AsyncClient(limits=limits, timeout=PATIENCE_SECONDS, trust_env=False)
     try:
@@ -265,7 +265,7 @@ async def test_waiting_reads_beyond_the_limit_are_rejected_with_429(
 async def test_idempotency_keys_are_bounded(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Those that are known keep their results, and a write without one is taken."""
     monkeypatch.setattr(idempotency, "MAX_RECORDS", MAX_KEYS)
-    made = Cluster(tmp_path)
+    made = ProcessCluster(tmp_path)
     try:
         async with in_this_process(made, "a"):
             url = f"{made.members['a'].client_url}/v1/kv"

@@ -9,24 +9,24 @@ from collections.abc import AsyncIterator
 import httpx
 import pytest
 import pytest_asyncio
-from tests.support.process_cluster import Cluster, MemberProcess, cluster
+from tests.support.process_cluster import MemberProcess, ProcessCluster, cluster
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
-async def running(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Cluster]:
+async def running(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[ProcessCluster]:
     root: pathlib.Path = tmp_path_factory.mktemp("followers")
     async with cluster(root, "a", "b", "c") as made:
         yield made
 
 
-async def _split(running: Cluster) -> tuple[MemberProcess, list[MemberProcess]]:
+async def _split(running: ProcessCluster) -> tuple[MemberProcess, list[MemberProcess]]:
     leader = running.members[await running.leader()]
     return leader, [m for m in running.members.values() if m is not leader]
 
 
-async def test_follower_forwards_writes_and_relays_the_response(running: Cluster) -> None:
+async def test_follower_forwards_writes_and_relays_the_response(running: ProcessCluster) -> None:
     leader, (one, other) = await _split(running)
     async with httpx.AsyncClient(trust_env=False, timeout=15) as http:
         created = await http.put(f"{one.client_url}/v1/kv/a", content=b"1")
@@ -41,7 +41,7 @@ async def test_follower_forwards_writes_and_relays_the_response(running: Cluster
         assert (await http.get(f"{other.client_url}/v1/kv/a")).status_code == 404
 
 
-async def test_revision_header_from_a_follower_is_never_older_than_the_write(running: Cluster) -> None:
+async def test_revision_header_from_a_follower_is_never_older_than_the_write(running: ProcessCluster) -> None:
     """`Oarlock-Revision` through a follower, which applies a write some time after its leader."""
     _, followers = await _split(running)
     async with httpx.AsyncClient(trust_env=False, timeout=15) as http:
@@ -57,7 +57,7 @@ async def test_revision_header_from_a_follower_is_never_older_than_the_write(run
             assert seen == [revision, revision, revision + 1, revision + 1]
 
 
-async def test_repeat_through_another_member_gets_the_first_result(running: Cluster) -> None:
+async def test_repeat_through_another_member_gets_the_first_result(running: ProcessCluster) -> None:
     """X2: the record is replicated, so it does not matter who is asked again."""
     leader, (one, other) = await _split(running)
     headers = {"idempotency-key": "order-7"}
@@ -69,7 +69,7 @@ async def test_repeat_through_another_member_gets_the_first_result(running: Clus
     assert len({a.json()["revision"] for a in answers}) == 1
 
 
-async def test_client_that_half_closes_its_connection_gets_the_response_to_a_write(running: Cluster) -> None:
+async def test_client_that_half_closes_its_connection_gets_the_response_to_a_write(running: ProcessCluster) -> None:
     """As `nc -N`, socat and some proxies do; the answer takes a round of the cluster."""
     for member in running.members.values():
         for method, status in ((b"PUT", b"201"), (b"DELETE", b"204")):
@@ -81,7 +81,7 @@ async def test_client_that_half_closes_its_connection_gets_the_response_to_a_wri
             writer.close()
 
 
-async def test_redirect_names_the_leader_and_can_be_followed(running: Cluster) -> None:
+async def test_redirect_names_the_leader_and_can_be_followed(running: ProcessCluster) -> None:
     leader, (one, _) = await _split(running)
     async with httpx.AsyncClient(trust_env=False, timeout=15) as http:
         url = f"{one.client_url}/v1/kv/re%20direct?redirect=true"
@@ -93,7 +93,7 @@ async def test_redirect_names_the_leader_and_can_be_followed(running: Cluster) -
         assert followed.headers["oarlock-member"].startswith(f"{leader.name}-")
 
 
-async def test_admin_request_to_a_follower_returns_421_with_the_leader(running: Cluster) -> None:
+async def test_admin_request_to_a_follower_returns_421_with_the_leader(running: ProcessCluster) -> None:
     leader, (one, _) = await _split(running)
     status = await running.status(one.name)
     configuration = status["configuration"]
@@ -103,7 +103,7 @@ async def test_admin_request_to_a_follower_returns_421_with_the_leader(running: 
     assert answer.json()["leader"].startswith(f"{leader.name}-")
 
 
-async def test_member_without_a_quorum_serves_only_stale_reads_and_reports_outcomes(running: Cluster) -> None:
+async def test_member_without_a_quorum_serves_only_stale_reads_and_reports_outcomes(running: ProcessCluster) -> None:
     """Without a majority: stale reads answer, linearizable ones and writes do not, and no write is called failed that
     may yet happen (rule 8). The member stays ready, so that its clients get these answers."""
     leader, (one, other) = await _split(running)

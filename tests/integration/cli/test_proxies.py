@@ -10,7 +10,7 @@ import pytest
 from tests.integration.cli.support import AWKWARD, pairs_of_json
 from tests.integration.support.commands import Shell, running
 from tests.integration.support.proxies import PREFIX, PROXIES, proxy
-from tests.support.process_cluster import Cluster, free_ports
+from tests.support.process_cluster import ProcessCluster, free_ports
 
 from oarlock.cli.output import FAILED, UNKNOWN
 
@@ -18,13 +18,13 @@ pytestmark = [pytest.mark.slow, pytest.mark.parametrize("kind", PROXIES)]
 
 
 @pytest.fixture(scope="module")
-def members(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+def members(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ProcessCluster]:
     with running(tmp_path_factory.mktemp("member"), "m1") as made:
         yield made
 
 
 @pytest.fixture
-def shell(kind: str, members: Cluster, tmp_path: pathlib.Path) -> Iterator[Shell]:
+def shell(kind: str, members: ProcessCluster, tmp_path: pathlib.Path) -> Iterator[Shell]:
     """Reaches both ports of the member only through proxies."""
     member = members.members["m1"]
     with (
@@ -85,7 +85,7 @@ def test_not_found_page_of_the_proxy_is_reported_as_a_wrong_url(shell: Shell) ->
     assert wrong.run("lease", "revoke", "1").returncode != 0
 
 
-def test_proxy_without_its_member_is_skipped(kind: str, members: Cluster, tmp_path: pathlib.Path) -> None:
+def test_proxy_without_its_member_is_skipped(kind: str, members: ProcessCluster, tmp_path: pathlib.Path) -> None:
     member, direct = members.members["m1"], Shell.of(members)
     with proxy(kind, tmp_path, f"http://127.0.0.1:{free_ports(1)[0]}") as dead:
         shell = direct.having(

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import httpx
 from tests.support.openssl_certificates import NAMES, plain_ca, signed
-from tests.support.process_cluster import PROGRAM, Cluster
+from tests.support.process_cluster import PROGRAM, ProcessCluster
 
 from oarlock.tls import TlsFiles, client_context_from_file
 
@@ -23,8 +23,8 @@ def options(files: TlsFiles) -> list[str]:
 
 
 @asynccontextmanager
-async def leader_and_newcomer(root: Path, leader: TlsFiles, newcomer: TlsFiles) -> AsyncIterator[Cluster]:
-    running = Cluster(root, options(leader), ca_file=leader.authority)
+async def leader_and_newcomer(root: Path, leader: TlsFiles, newcomer: TlsFiles) -> AsyncIterator[ProcessCluster]:
+    running = ProcessCluster(root, options(leader), ca_file=leader.authority)
     await running.http.aclose()
     running.http = httpx.AsyncClient(
         verify=client_context_from_file(leader.authority), trust_env=False, headers=running.http.headers
@@ -39,7 +39,7 @@ async def leader_and_newcomer(root: Path, leader: TlsFiles, newcomer: TlsFiles) 
         await running.close()
 
 
-async def add(running: Cluster, ca: Path, *more: str) -> subprocess.CompletedProcess[str]:
+async def add(running: ProcessCluster, ca: Path, *more: str) -> subprocess.CompletedProcess[str]:
     command = [sys.executable, *PROGRAM, "--ca-file", str(ca), "member", "add", running.members["b"].peer_url]
     command += ["--peer", running.members["a"].peer_url, "--token-file", str(running.token_file), *more]
     done = await asyncio.to_thread(subprocess.run, command, capture_output=True, text=True, timeout=150)

@@ -19,7 +19,7 @@ from collections.abc import Iterator
 
 import pytest
 from tests.support import manual
-from tests.support.process_cluster import Cluster, cluster
+from tests.support.process_cluster import ProcessCluster, cluster
 
 from oarlock.client import Client, uuid7
 
@@ -54,7 +54,7 @@ class Programs:
 
 
 @contextlib.contextmanager
-def programs(root: pathlib.Path, running: Cluster) -> Iterator[Programs]:
+def programs(root: pathlib.Path, running: ProcessCluster) -> Iterator[Programs]:
     made = Programs(root, ",".join(member.client_url for member in running.members.values()))
     try:
         yield made
@@ -62,7 +62,7 @@ def programs(root: pathlib.Path, running: Cluster) -> Iterator[Programs]:
         made.end()
 
 
-async def disturb(running: Cluster, made: Programs, rng: random.Random) -> None:
+async def disturb(running: ProcessCluster, made: Programs, rng: random.Random) -> None:
     """Members die and come back, the leader first; so do programs that others can replace."""
     end = time.monotonic() + SECONDS
     while time.monotonic() < end:

@@ -9,10 +9,10 @@ import pathlib
 import httpx
 import pytest
 from tests.support import fork_server
-from tests.support.process_cluster import Cluster, cluster, free_ports
+from tests.support.process_cluster import ProcessCluster, cluster, free_ports
 
 
-async def move(running: Cluster, *names: str) -> None:
+async def move(running: ProcessCluster, *names: str) -> None:
     """They stop, and start with other ports; the configuration has the old ones."""
     for name in names:
         running.members[name].stop()
@@ -21,7 +21,7 @@ async def move(running: Cluster, *names: str) -> None:
         running.members[name].start()
 
 
-async def put(running: Cluster, name: str) -> None:
+async def put(running: ProcessCluster, name: str) -> None:
     """Until it is taken: the members have to find each other first."""
     async with asyncio.timeout(30):
         while True:
@@ -31,7 +31,7 @@ async def put(running: Cluster, name: str) -> None:
             await asyncio.sleep(0.1)
 
 
-async def stored(running: Cluster) -> set[str]:
+async def stored(running: ProcessCluster) -> set[str]:
     leader = await running.leader()
     return {m["peer_url"] for m in (await running.status(leader))["configuration"]["voters"]}
 

@@ -13,7 +13,7 @@ from collections.abc import AsyncIterator
 import pytest
 from tests.integration.support.copied_directories import copy_directory, events, eventually, keys_of, metric, writing
 from tests.support import fork_server
-from tests.support.process_cluster import Cluster, MemberProcess, cluster
+from tests.support.process_cluster import MemberProcess, ProcessCluster, cluster
 from tests.support.releases import python
 
 NAMES = ("a", "b", "c")
@@ -21,10 +21,10 @@ pytestmark = pytest.mark.slow
 
 
 @contextlib.asynccontextmanager
-async def copy_of(original: Cluster, *options: str) -> AsyncIterator[Cluster]:
+async def copy_of(original: ProcessCluster, *options: str) -> AsyncIterator[ProcessCluster]:
     """Runs copies of all directories on other ports. The copies are told where to find each other."""
     (root := original.root / "copy").mkdir()
-    copy = Cluster(root)
+    copy = ProcessCluster(root)
     shutil.copy(original.token_file, copy.token_file)
     copy.http.headers = original.http.headers
     try:
@@ -41,18 +41,18 @@ async def copy_of(original: Cluster, *options: str) -> AsyncIterator[Cluster]:
         await copy.close()
 
 
-def urls_of(*clusters: Cluster) -> str:
+def urls_of(*clusters: ProcessCluster) -> str:
     return ",".join(member.peer_url for one in clusters for member in one.members.values())
 
 
-async def oarlock(running: Cluster, *arguments: str, peers: str = "") -> tuple[int, str]:
+async def oarlock(running: ProcessCluster, *arguments: str, peers: str = "") -> tuple[int, str]:
     """Returns the exit code, and the output followed by the messages."""
     options = "--token-file", str(running.token_file), "--peer", peers or urls_of(running)
     done = await asyncio.to_thread(fork_server.run, *arguments, *options)
     return done.returncode, f"{done.stdout}\n{done.stderr}"
 
 
-async def restart(running: Cluster, name: str, *options: str) -> dict[str, object]:
+async def restart(running: ProcessCluster, name: str, *options: str) -> dict[str, object]:
     member = running.members[name]
     assert await asyncio.to_thread(member.stop) == 0
     member.options = list(options)

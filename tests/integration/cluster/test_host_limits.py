@@ -13,7 +13,7 @@ import threading
 
 import httpx
 import pytest
-from tests.support.process_cluster import Cluster, MemberProcess, cluster
+from tests.support.process_cluster import MemberProcess, ProcessCluster, cluster
 
 from oarlock.api.server import bind
 from oarlock.cli.output import CommandError
@@ -23,7 +23,7 @@ OPEN_FILES = 256
 CLIENTS = 300
 
 
-def started(made: Cluster, name: str, *wrapper: str) -> MemberProcess:
+def started(made: ProcessCluster, name: str, *wrapper: str) -> MemberProcess:
     member = made.members[name] = MemberProcess(name, made.root, made.token_file, made.options)
     member.start(*wrapper)
     return member
@@ -33,7 +33,7 @@ def one_connection() -> httpx.AsyncClient:
     return httpx.AsyncClient(trust_env=False, timeout=30, limits=httpx.Limits(max_connections=1))
 
 
-async def founded(made: Cluster, name: str) -> None:
+async def founded(made: ProcessCluster, name: str) -> None:
     await made.answering(name)
     body = {"request_id": "begin", "cluster_id": "test"}
     assert (await made.http.post(f"{made.members[name].peer_url}/admin/bootstrap", json=body)).status_code == 200
@@ -41,7 +41,7 @@ async def founded(made: Cluster, name: str) -> None:
 
 
 async def test_idle_clients_leave_files_for_the_log_the_peers_and_the_operator(tmp_path: pathlib.Path) -> None:
-    made = Cluster(tmp_path)
+    made = ProcessCluster(tmp_path)
     with contextlib.ExitStack() as clients:
         try:
             member = started(made, "a", "prlimit", f"--nofile={OPEN_FILES}")
@@ -95,7 +95,7 @@ async def test_member_without_free_file_descriptors_resumes_when_some_are_availa
 @pytest.mark.slow
 async def test_exhausted_address_space_stops_only_puts(tmp_path: pathlib.Path) -> None:
     """Rule 5. `ulimit -v` refuses a map as kernels do that have 39 bits of addresses."""
-    made = Cluster(tmp_path)
+    made = ProcessCluster(tmp_path)
     try:
         member = started(made, "a", "prlimit", f"--as={1800 << 20}")
         await founded(made, "a")

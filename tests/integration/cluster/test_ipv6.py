@@ -7,7 +7,7 @@ import pathlib
 import socket
 
 import pytest
-from tests.support.process_cluster import Cluster
+from tests.support.process_cluster import ProcessCluster
 
 from oarlock.cli.commands.dev_ca import DevCa
 from oarlock.client import AsyncClient
@@ -18,7 +18,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.skipif(not socket.has_dualstack_ipv6
 async def test_members_replicate_over_tls_at_ipv6_addresses(tmp_path: pathlib.Path) -> None:
     files = DevCa(tmp_path, datetime.datetime.now(datetime.UTC)).issue("members", ["::1"])
     options = [f"--tls-cert={files.certificate}", f"--tls-key={files.key}", f"--tls-ca={files.authority}"]
-    running = Cluster(tmp_path, [*options, "--advertise-ip=[0:0::1]"], ca_file=files.authority)
+    running = ProcessCluster(tmp_path, [*options, "--advertise-ip=[0:0::1]"], ca_file=files.authority)
     running.host = "[::1]"
     try:
         await running.begin("a", "b", "c")

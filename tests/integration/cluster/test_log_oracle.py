@@ -8,7 +8,7 @@ import subprocess
 import sys
 
 import pytest
-from tests.support.process_cluster import Cluster, MemberProcess
+from tests.support.process_cluster import MemberProcess, ProcessCluster
 
 LOGGING = """
 import structlog
@@ -31,7 +31,7 @@ CLEAN = 'log.info("leader", leader="a-1", term=3, leads=True); log.warning("low 
 )
 def test_errors_in_member_logs_are_detected(tmp_path: pathlib.Path, statement: str, word: str) -> None:
     """In the words of the members' own logging; what is no complaint is left alone, beside it and in another log."""
-    made = Cluster(tmp_path)
+    made = ProcessCluster(tmp_path)
     for name, said in (("a", f"{CLEAN}\n{statement}"), ("b", CLEAN)):
         member = made.members[name] = MemberProcess(name, tmp_path, made.token_file)
         with member.log.open("wb") as log:

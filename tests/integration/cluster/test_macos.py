@@ -14,7 +14,7 @@ from pathlib import Path
 import httpx
 import pytest
 from tests import macos
-from tests.support.process_cluster import PROGRAM, Cluster, cluster, free_ports
+from tests.support.process_cluster import PROGRAM, ProcessCluster, cluster, free_ports
 
 ROOT = Path(__file__).parents[3]
 NAMES = ("m1", "m2", "m3")
@@ -35,14 +35,14 @@ def wait_until(condition: Callable[[], object], what: str) -> None:
         time.sleep(0.05)
 
 
-async def put(members: Cluster, keys: range) -> None:
+async def put(members: ProcessCluster, keys: range) -> None:
     url = members.members[await members.leader()].client_url
     for key in keys:
         response = await members.http.put(f"{url}/v1/kv/{key}", content=f"value {key}")
         assert response.status_code == 201, response.text
 
 
-async def restart_and_check(members: Cluster, keys: range) -> None:
+async def restart_and_check(members: ProcessCluster, keys: range) -> None:
     for member in members.members.values():
         member.start()
     await members.participating(*NAMES)

@@ -13,7 +13,7 @@ import httpx
 import pytest
 from tests.support.etcd_client import EtcdClient
 from tests.support.load.generator import Load
-from tests.support.process_cluster import Cluster, cluster
+from tests.support.process_cluster import ProcessCluster, cluster
 from tests.support.releases import RELEASED, V0_2_0, V0_3_0, python
 
 from oarlock.kv import KvMachine
@@ -28,37 +28,37 @@ def released(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFa
     return python(request.param, tmp_path_factory.mktemp("released"))
 
 
-async def change(running: Cluster, name: str, python: list[str]) -> None:
+async def change(running: ProcessCluster, name: str, python: list[str]) -> None:
     """Stop it cleanly, as an update does, and start the other version on its disk."""
     restart(running, name, python)
     await running.participating(name)
 
 
-def restart(running: Cluster, name: str, python: list[str]) -> None:
+def restart(running: ProcessCluster, name: str, python: list[str]) -> None:
     member = running.members[name]
     assert member.stop() == 0
     member.python = python
     member.start()
 
 
-async def lead(running: Cluster, name: str) -> None:
+async def lead(running: ProcessCluster, name: str) -> None:
     target = (await running.status(name))["node_id"]
     leader = running.members[await running.leader()]
     answer = await running.http.post(f"{leader.peer_url}/admin/transfer", json={"target": target})
     assert answer.status_code == 200, answer.text
 
 
-async def coordinates(running: Cluster, name: str) -> httpx.Response:
+async def coordinates(running: ProcessCluster, name: str) -> httpx.Response:
     """Requests a lease, which needs cluster version 2."""
     return await running.http.post(f"{running.members[name].client_url}/v1/leases", json={"ttl_seconds": 60})
 
 
-async def etcd(running: Cluster, name: str, method: str, **fields: Any) -> Any:
+async def etcd(running: ProcessCluster, name: str, method: str, **fields: Any) -> Any:
     with EtcdClient(running.members[name].client_url) as client:
         return await asyncio.to_thread(client.call, method, **fields)
 
 
-async def check_etcd_is_unavailable(running: Cluster) -> None:
+async def check_etcd_is_unavailable(running: ProcessCluster) -> None:
     """Members a and b are upgraded, but c is not."""
     calls = [etcd(running, "a", "Put", key=b"early"), etcd(running, "b", "Range", key=b"early")]
     for error in await asyncio.gather(*calls, etcd(running, "b", "LeaseGrant", TTL=60), return_exceptions=True):
@@ -66,7 +66,7 @@ async def check_etcd_is_unavailable(running: Cluster) -> None:
         assert (error.code().name, "upgrade the remaining members" in error.details()) == ("UNAVAILABLE", True), error
 
 
-async def check_etcd_is_available(running: Cluster) -> None:
+async def check_etcd_is_available(running: ProcessCluster) -> None:
     """Member a is upgraded, but c is not. Each of them reads a key that was written through the other."""
     for writer, reader in ("ac", "ca"):
         put = await etcd(running, writer, "Put", key=b"shared", value=writer.encode())
@@ -74,7 +74,7 @@ async def check_etcd_is_available(running: Cluster) -> None:
         assert (found.value, found.mod_revision) == (writer.encode(), put.header.revision)
 
 
-async def check_etcd_serves_old_data(running: Cluster, written: dict[str, httpx.Response]) -> None:
+async def check_etcd_serves_old_data(running: ProcessCluster, written: dict[str, httpx.Response]) -> None:
     """Reads and deletes the keys that the release wrote, through different members."""
     old = {key.encode(): first.json()["revision"] for key, first in written.items() if key.startswith("old-")}
     wanted = [(key, key, revision) for key, revision in sorted(old.items())]

@@ -7,15 +7,15 @@ import pathlib
 
 import pytest
 from tests.support.load.generator import Load
-from tests.support.process_cluster import Cluster, cluster
+from tests.support.process_cluster import ProcessCluster, cluster
 
 
-def load_of(running: Cluster, *names: str) -> Load:
+def load_of(running: ProcessCluster, *names: str) -> Load:
     members = {name: running.members[name].client_url for name in names}
     return Load(list(members.values()), members=members)
 
 
-async def verdict(running: Cluster, load: Load, most_gap_seconds: float) -> None:
+async def verdict(running: ProcessCluster, load: Load, most_gap_seconds: float) -> None:
     """The counting rules: prints the table, then fails on anything that should not be."""
     elected = running.elected()
     assert elected, "no log names a leader: nobody looked for two in a term"
@@ -28,7 +28,7 @@ async def verdict(running: Cluster, load: Load, most_gap_seconds: float) -> None
         assert disturbance.gap_seconds < most_gap_seconds or "all three" in disturbance.name, disturbance
 
 
-async def equal_states(running: Cluster, *names: str) -> None:
+async def equal_states(running: ProcessCluster, *names: str) -> None:
     """Equal applied index means equal state (rule 26)."""
     async with asyncio.timeout(20):
         while True:
@@ -154,13 +154,13 @@ async def test_snapshot_transfer_and_replacement_of_a_wiped_member_lose_no_write
         await equal_states(running, *names)
 
 
-async def _removed(running: Cluster, name: str) -> None:
+async def _removed(running: ProcessCluster, name: str) -> None:
     async with asyncio.timeout(10):
         while (await running.status(name))["state"] != "Removed":  # noqa: ASYNC110
             await asyncio.sleep(0.05)
 
 
-async def _fill(running: Cluster, leader: str, mebibytes: int) -> None:
+async def _fill(running: ProcessCluster, leader: str, mebibytes: int) -> None:
     value = bytes(512 << 10)
     for n in range(mebibytes * 2):
         answer = await running.http.put(f"{running.members[leader].client_url}/v1/kv/fill/{n % 4}", content=value)

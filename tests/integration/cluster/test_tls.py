@@ -12,7 +12,7 @@ from contextlib import asynccontextmanager
 
 import httpx
 import pytest
-from tests.support.process_cluster import Cluster, MemberProcess, cluster
+from tests.support.process_cluster import MemberProcess, ProcessCluster, cluster
 
 from oarlock.cli.commands.dev_ca import DevCa
 from oarlock.client import AsyncClient
@@ -24,7 +24,7 @@ HOSTS = ["127.0.0.1", "localhost"]
 
 
 @asynccontextmanager
-async def writing(running: Cluster, prefix: str, ca_file: pathlib.Path) -> AsyncIterator[None]:
+async def writing(running: ProcessCluster, prefix: str, ca_file: pathlib.Path) -> AsyncIterator[None]:
     """One write after the other, each acknowledged once; all of them are there at the end."""
     urls, count, over = [running.members[name].client_url for name in NAMES], 0, asyncio.Event()
 
@@ -45,7 +45,7 @@ async def writing(running: Cluster, prefix: str, ca_file: pathlib.Path) -> Async
         assert {item.key for item in await client.list(prefix)} == {f"{prefix}{n}" for n in range(count)}
 
 
-async def trust(running: Cluster, ca_file: pathlib.Path) -> None:
+async def trust(running: ProcessCluster, ca_file: pathlib.Path) -> None:
     """What the test itself asks with."""
     headers = running.http.headers
     await running.http.aclose()
@@ -53,7 +53,7 @@ async def trust(running: Cluster, ca_file: pathlib.Path) -> None:
     running.http = httpx.AsyncClient(verify=trusted, trust_env=False, timeout=10, headers=headers)
 
 
-async def restart(running: Cluster, name: str, *options: str) -> None:
+async def restart(running: ProcessCluster, name: str, *options: str) -> None:
     member = running.members[name]
     assert member.stop() == 0
     member.options = list(options)
@@ -61,7 +61,7 @@ async def restart(running: Cluster, name: str, *options: str) -> None:
     await running.participating(name, seconds=60)
 
 
-async def move(running: Cluster, name: str) -> None:
+async def move(running: ProcessCluster, name: str) -> None:
     """What `oarlock member move` does."""
     status = await running.status(name)
     configuration = (await running.status(await running.leader()))["configuration"]
@@ -81,7 +81,7 @@ def options(files: TlsFiles, member: MemberProcess, client: str, peer: str) -> l
     return [*found, "--tls-client", client, "--tls-peer", peer, "--peer-url", member.peer_url]
 
 
-async def speak_as_member(running: Cluster, name: str, shown: TlsFiles) -> httpx.Response:
+async def speak_as_member(running: ProcessCluster, name: str, shown: TlsFiles) -> httpx.Response:
     """Somebody who has the cluster's token, and a certificate."""
     context = ssl.create_default_context(cafile=shown.authority)
     context.load_cert_chain(shown.certificate, shown.key)
@@ -141,7 +141,7 @@ async def test_running_cluster_switches_to_tls_and_rotates_its_ca(tmp_path: path
         assert running.complaints() == []
 
 
-async def reloaded(running: Cluster, times: int) -> None:
+async def reloaded(running: ProcessCluster, times: int) -> None:
     async with asyncio.timeout(60):
         for name in NAMES:
             while (  # noqa: ASYNC110

@@ -8,10 +8,10 @@ from pathlib import Path
 from typing import Any
 
 import httpx
-from tests.support.process_cluster import Cluster, cluster
+from tests.support.process_cluster import ProcessCluster, cluster
 
 
-def client_of(members: Cluster, name: str) -> httpx.AsyncClient:
+def client_of(members: ProcessCluster, name: str) -> httpx.AsyncClient:
     return httpx.AsyncClient(base_url=members.members[name].client_url, trust_env=False, timeout=60)
 
 
@@ -30,7 +30,7 @@ async def test_health_and_readiness_need_a_quorum_but_liveness_does_not(tmp_path
 
 
 async def test_a_member_without_a_cluster_is_alive_but_not_ready(tmp_path: Path) -> None:
-    members = Cluster(tmp_path)
+    members = ProcessCluster(tmp_path)
     try:
         members.add("a")
         await members.answering("a")

@@ -15,7 +15,7 @@ import httpx
 import pytest
 from tests.integration.support.shared_cluster import eventually
 from tests.support.etcd_client import EtcdClient, status_of
-from tests.support.process_cluster import Cluster, MemberProcess
+from tests.support.process_cluster import MemberProcess, ProcessCluster
 
 from oarlock.cli.commands.dev_ca import DevCa
 
@@ -53,7 +53,7 @@ def member(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Member]:
         ca_file = files.authority
     trusted = ssl.create_default_context(cafile=ca_file)
     with asyncio.Runner() as runner, httpx.Client(trust_env=False, timeout=20, verify=trusted) as http:
-        cluster = Cluster(tmp_path, options, ca_file=ca_file)
+        cluster = ProcessCluster(tmp_path, options, ca_file=ca_file)
         try:
             runner.run(cluster.begin("a"))
             yield Member(cluster.members["a"], ca_file, http)

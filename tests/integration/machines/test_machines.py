@@ -12,13 +12,13 @@ import time
 import httpx
 import pytest
 from tests.support import releases
-from tests.support.process_cluster import OARLOCK, Cluster, cluster, free_ports
+from tests.support.process_cluster import OARLOCK, ProcessCluster, cluster, free_ports
 
 SUPPORT = pathlib.Path(__file__).parents[1] / "support"
 PATIENCE_SECONDS = 60.0
 
 
-async def reason(running: Cluster, name: str, state: str) -> str:
+async def reason(running: ProcessCluster, name: str, state: str) -> str:
     """What a member says once it is in that state."""
     async with asyncio.timeout(PATIENCE_SECONDS):
         while (status := (await running.statuses()).get(name, {})).get("state") != state:  # noqa: ASYNC110

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 from tests.integration.support.machine_cluster import NAMES, MachineCluster, machine_cluster, machine_option, until
-from tests.support.process_cluster import OARLOCK, Cluster
+from tests.support.process_cluster import OARLOCK, ProcessCluster
 
 MACHINE = "demanding_machine.py:V1"
 
@@ -57,7 +57,7 @@ async def test_pending_timer_fires_once_after_a_restore(tmp_path: Path) -> None:
         await oarlock("snapshot", "save", backup, "--peer", peer, "--token-file", cluster.running.token_file)
         assert await cluster.query("a", "fired_count") == 1
     new.mkdir()
-    running = Cluster(new, machine_option(MACHINE))
+    running = ProcessCluster(new, machine_option(MACHINE))
     try:
         peer = running.add("a").peer_url
         await running.answering("a")

@@ -13,7 +13,7 @@ from typing import Any
 import httpx
 import pytest
 from tests.support import releases
-from tests.support.process_cluster import OARLOCK, PROGRAM, Cluster, MemberProcess, cluster
+from tests.support.process_cluster import OARLOCK, PROGRAM, MemberProcess, ProcessCluster, cluster
 
 pytestmark = pytest.mark.slow
 
@@ -44,14 +44,14 @@ async def logged(member: MemberProcess, event: str) -> dict[str, Any]:
     return found[0]
 
 
-async def everywhere(running: Cluster, field: str, value: object) -> None:
+async def everywhere(running: ProcessCluster, field: str, value: object) -> None:
     async def is_reached() -> bool:
         return [status[field] for status in (await running.statuses()).values()] == [value] * len(running.members)
 
     await until(is_reached)
 
 
-async def update(running: Cluster, name: str, python: list[str], options: list[str]) -> None:
+async def update(running: ProcessCluster, name: str, python: list[str], options: list[str]) -> None:
     member = running.members[name]
     assert await asyncio.to_thread(member.stop) == 0
     member.python, member.options = python, options
@@ -59,13 +59,13 @@ async def update(running: Cluster, name: str, python: list[str], options: list[s
     await running.participating(name)
 
 
-async def lead(running: Cluster, name: str) -> None:
+async def lead(running: ProcessCluster, name: str) -> None:
     target, leader = (await running.status(name))["node_id"], running.members[await running.leader()]
     response = await running.http.post(f"{leader.peer_url}/admin/transfer", json={"target": target})
     assert response.status_code == 200, response.text
 
 
-async def deposit(running: Cluster, who: str, key: str, first: str = "a") -> int:
+async def deposit(running: ProcessCluster, who: str, key: str, first: str = "a") -> int:
     """Retries with the same idempotency key on each member in turn, as a client does, and returns the new balance."""
     async with asyncio.timeout(PATIENCE_SECONDS):
         for name in itertools.chain([first], itertools.cycle(running.members)):
@@ -79,14 +79,14 @@ async def deposit(running: Cluster, who: str, key: str, first: str = "a") -> int
     raise AssertionError("the cycle of members does not end")
 
 
-async def show(running: Cluster, who: str, name: str = "a") -> str:
+async def show(running: ProcessCluster, who: str, name: str = "a") -> str:
     response = await running.http.get(f"{running.members[name].client_url}/v1/queries/show", params={"who": who})
     assert response.status_code == 200, response.text
     return str(response.json()["result"])
 
 
 @asynccontextmanager
-async def load(running: Cluster) -> AsyncIterator[dict[str, int]]:
+async def load(running: ProcessCluster) -> AsyncIterator[dict[str, int]]:
     """Runs four clients, each of which checks that every one of its deposits takes effect exactly once."""
     balances, is_over = dict.fromkeys(("w", "x", "y", "z"), 0), asyncio.Event()
 
@@ -247,7 +247,7 @@ async def test_backup_of_the_release_is_restored(tmp_path: pathlib.Path, release
     async with cluster(tmp_path / "old", "a", options=machine("Original"), python=released) as running:
         assert [await deposit(running, "ann", key) for key in ("one", "two")] == [1, 2]
         await run(*released, *PROGRAM, "snapshot", "save", backup, "--endpoint", running.members["a"].client_url)
-    running = Cluster(tmp_path / "new", machine("ChangedBody"))
+    running = ProcessCluster(tmp_path / "new", machine("ChangedBody"))
     try:
         member = running.add("a")
         await running.answering("a")

@@ -13,7 +13,7 @@ import pytest
 from tests.integration.support.operator_harness import PORTS, free_network
 from tests.s3 import server
 from tests.support.etcd_snapshot_files import etcd_snapshot, put
-from tests.support.process_cluster import Cluster, MemberProcess, free_ports
+from tests.support.process_cluster import MemberProcess, ProcessCluster, free_ports
 
 from oarlock_operator.admin_client import MemberClient, MemberError
 from oarlock_operator.api.backup import Destination
@@ -28,7 +28,7 @@ DIRECTORY = "demo/20260101T000000Z-01234567"
 CLAIM = Destination.model_validate({"persistentVolumeClaim": {"claimName": "backups", "path": "raft"}})
 
 
-class Street(Cluster):
+class Street(ProcessCluster):
     """Each member at an address of its own, with the ports that the operator knows."""
 
     network = ""

@@ -17,7 +17,7 @@ from typing import Any
 import httpx
 import pytest
 from tests.support.client_certificates import new_ca
-from tests.support.process_cluster import Cluster, cluster
+from tests.support.process_cluster import ProcessCluster, cluster
 
 from oarlock_operator import names
 
@@ -37,7 +37,7 @@ esac
 class Plugin:
     """Runs the plugin for a RaftCluster named `demo`, whose Pods are the members of `running`."""
 
-    def __init__(self, root: pathlib.Path, running: Cluster, spec: dict[str, Any], ca: str = "") -> None:
+    def __init__(self, root: pathlib.Path, running: ProcessCluster, spec: dict[str, Any], ca: str = "") -> None:
         self.root = root
         (root / "kubectl").write_text(KUBECTL)
         (root / "kubectl").chmod(0o755)

@@ -74,7 +74,7 @@ async def refusals(sim: Sim, members: MemberClient) -> dict[str, tuple[str, int]
 
 
 async def refusals_of_the_model(monkeypatch: pytest.MonkeyPatch) -> dict[str, tuple[str, int]]:
-    """What the operator's stories are told with: one that takes more would hide bugs from them."""
+    """What the operator's scenarios are told with: one that takes more would hide bugs from them."""
     model = Sim(3)
     await model.run(30)
     model.empty_disk(1)

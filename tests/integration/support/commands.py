@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from typing import IO, Any
 
 from tests.support.fork_server import Forked
-from tests.support.process_cluster import Cluster, cluster
+from tests.support.process_cluster import ProcessCluster, cluster
 
 Argument = str | bytes | pathlib.Path
 Result = subprocess.CompletedProcess[bytes]
@@ -22,7 +22,7 @@ DEADLINE_SECONDS = 120
 
 
 @contextlib.contextmanager
-def running(root: pathlib.Path, *names: str) -> Iterator[Cluster]:
+def running(root: pathlib.Path, *names: str) -> Iterator[ProcessCluster]:
     """A cluster for tests without an event loop."""
     with asyncio.Runner() as runner:
         stack = contextlib.AsyncExitStack()
@@ -39,7 +39,7 @@ class Shell:
     variables: Mapping[str, str]
 
     @classmethod
-    def of(cls, members: Cluster) -> Shell:
+    def of(cls, members: ProcessCluster) -> Shell:
         return cls(
             {
                 "OARLOCK_ENDPOINTS": ",".join(one.client_url for one in members.members.values()),

@@ -11,7 +11,7 @@ import shutil
 from collections.abc import AsyncIterator, Callable
 
 import httpx
-from tests.support.process_cluster import Cluster, MemberProcess, pause, resume
+from tests.support.process_cluster import MemberProcess, ProcessCluster, pause, resume
 
 
 async def copy_directory(member: MemberProcess, to: pathlib.Path) -> None:
@@ -30,13 +30,13 @@ def digests(directory: pathlib.Path) -> dict[pathlib.Path, str]:
     return {path: hashlib.sha256(path.read_bytes()).hexdigest() for path in files}
 
 
-async def metric(running: Cluster, name: str, series: str) -> float:
+async def metric(running: ProcessCluster, name: str, series: str) -> float:
     """Returns the sum of the member's series that begin with this text."""
     text = (await running.http.get(f"{running.members[name].ops_url}/metrics")).text
     return sum(float(line.rpartition(" ")[2]) for line in text.splitlines() if line.startswith(series))
 
 
-async def keys_of(running: Cluster, name: str) -> set[str]:
+async def keys_of(running: ProcessCluster, name: str) -> set[str]:
     """Lists all keys linearizably through one member, and waits for a leader if there is none."""
     keys: list[str] = []
     async with asyncio.timeout(60):
@@ -64,7 +64,7 @@ class Writes:
 
 
 @contextlib.asynccontextmanager
-async def writing(running: Cluster) -> AsyncIterator[Writes]:
+async def writing(running: ProcessCluster) -> AsyncIterator[Writes]:
     writes, stop = Writes(), asyncio.Event()
 
     async def write(member: MemberProcess) -> None:

@@ -11,7 +11,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import Any
 
 import httpx
-from tests.support.process_cluster import Cluster, cluster
+from tests.support.process_cluster import ProcessCluster, cluster
 
 PATIENCE_SECONDS = 90.0
 NAMES = ("a", "b", "c")
@@ -29,7 +29,7 @@ async def until(condition: Callable[[], Awaitable[object]]) -> None:
 
 
 class MachineCluster:
-    def __init__(self, running: Cluster) -> None:
+    def __init__(self, running: ProcessCluster) -> None:
         self.running, self.members = running, running.members
 
     async def post(self, member: str, command: str, /, **arguments: Any) -> httpx.Response:

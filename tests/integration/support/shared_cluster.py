@@ -11,12 +11,12 @@ from pathlib import Path
 from typing import Any
 
 import httpx
-from tests.support.process_cluster import Cluster, MemberProcess, pause, resume
+from tests.support.process_cluster import MemberProcess, ProcessCluster, pause, resume
 
 
 @dataclass
 class SharedCluster:
-    cluster: Cluster
+    cluster: ProcessCluster
     runner: asyncio.Runner
     http: httpx.Client
 
@@ -42,7 +42,7 @@ class SharedCluster:
 @contextlib.contextmanager
 def shared_cluster(root: Path, *names: str, **options: Any) -> Iterator[SharedCluster]:
     with asyncio.Runner() as runner, httpx.Client(trust_env=False, timeout=20) as http:
-        cluster = Cluster(root, **options)
+        cluster = ProcessCluster(root, **options)
         try:
             runner.run(cluster.begin(*names))
             shared = SharedCluster(cluster, runner, http)

@@ -1,4 +1,4 @@
-"""RaftBackups and their schedules, as stories: once for each time, whole or not at all, and the newest stays."""
+"""RaftBackups and their schedules, as scenarios: once for each time, whole or not at all, and the newest stays."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from tests.operator.backups.support import BACKUP, PLACE, live, schedule
-from tests.operator.fake.backups import Land
+from tests.operator.fake.backups import BackupSim
 
 from oarlock_operator import names
 from oarlock_operator.api.backup import BackupRetention
@@ -107,45 +107,45 @@ def test_retention_keeps_the_last_backup_of_a_cluster_that_was_lost() -> None:
 
 
 async def test_a_backup_is_taken_and_stays_as_a_record() -> None:
-    land = Land()
-    land.put(names.BACKUP_KIND, "one", BACKUP)
-    await live(land, 5)
-    assert land.condition("one")["reason"] == "ClusterNotFound"
-    land.add_cluster()
-    await live(land, 20)
-    said = land.condition("one")
+    sim = BackupSim()
+    sim.put(names.BACKUP_KIND, "one", BACKUP)
+    await live(sim, 5)
+    assert sim.condition("one")["reason"] == "ClusterNotFound"
+    sim.add_cluster()
+    await live(sim, 20)
+    said = sim.condition("one")
     assert (said["status"], said["reason"]) == ("True", "Verified"), said
-    status = land.objects[names.BACKUP_KIND, "one"]["status"]
+    status = sim.objects[names.BACKUP_KIND, "one"]["status"]
     assert (status["sizeBytes"], status["index"], status["clusterID"]) == (10, 7, "c")
-    land.now += timedelta(days=1)
-    await live(land, 5)
-    assert not land.of("Job"), "it was taken again"
-    land.remove((names.BACKUP_KIND, "one"))
-    await live(land, 5)
-    assert [files for files in land.stored.values() if files] == [{"data", "manifest"}], "what is stored shall stay"
+    sim.now += timedelta(days=1)
+    await live(sim, 5)
+    assert not sim.of("Job"), "it was taken again"
+    sim.remove((names.BACKUP_KIND, "one"))
+    await live(sim, 5)
+    assert [files for files in sim.stored.values() if files] == [{"data", "manifest"}], "what is stored shall stay"
 
 
 async def test_delete_policy_deletes_the_stored_data_before_the_raftbackup() -> None:
-    land = Land()
-    land.add_cluster()
-    land.put(names.BACKUP_KIND, "one", {**BACKUP, "deletionPolicy": "Delete"})
-    await live(land, 20)
-    land.remove((names.BACKUP_KIND, "one"))
-    assert land.of(names.BACKUP_KIND), "it went before what is stored"
-    await live(land, 20)
-    assert not land.of(names.BACKUP_KIND)
-    assert not any(land.stored.values())
+    sim = BackupSim()
+    sim.add_cluster()
+    sim.put(names.BACKUP_KIND, "one", {**BACKUP, "deletionPolicy": "Delete"})
+    await live(sim, 20)
+    sim.remove((names.BACKUP_KIND, "one"))
+    assert sim.of(names.BACKUP_KIND), "it went before what is stored"
+    await live(sim, 20)
+    assert not sim.of(names.BACKUP_KIND)
+    assert not any(sim.stored.values())
 
 
 async def test_job_pod_inherits_member_pod_settings_but_not_the_member_selector() -> None:
     """Taints, registries and policies are the same for it; the members' own labels are not."""
-    land = Land()
-    land.add_cluster()
+    sim = BackupSim()
+    sim.add_cluster()
     pod = {"labels": {"team": "a"}, "tolerations": [{"key": "db"}], "imagePullSecrets": [{"name": "registry"}]}
-    land.objects[names.KIND, "demo"]["spec"]["pod"] = pod
-    land.put(names.BACKUP_KIND, "one", BACKUP)
-    await land.passes().one_pass(woken=True)
-    (job,) = land.of("Job")
+    sim.objects[names.KIND, "demo"]["spec"]["pod"] = pod
+    sim.put(names.BACKUP_KIND, "one", BACKUP)
+    await sim.passes().one_pass(woken=True)
+    (job,) = sim.of("Job")
     template = job["spec"]["template"]
     assert template["metadata"]["labels"]["team"] == "a"
     assert {key: template["spec"][key] for key in ("tolerations", "imagePullSecrets")} == {
@@ -157,175 +157,171 @@ async def test_job_pod_inherits_member_pod_settings_but_not_the_member_selector(
 
 async def test_replacement_job_pod_waits_until_the_first_has_terminated() -> None:
     """Else one that was thought dead could delete what the other has just read back."""
-    land = Land()
-    land.add_cluster()
-    land.put(names.BACKUP_KIND, "one", BACKUP)
-    await live(land, 20, until=lambda: ("Job", "one-take") in land.objects)
-    job = land.objects["Job", "one-take"]
+    sim = BackupSim()
+    sim.add_cluster()
+    sim.put(names.BACKUP_KIND, "one", BACKUP)
+    await live(sim, 20, until=lambda: ("Job", "one-take") in sim.objects)
+    job = sim.objects["Job", "one-take"]
     assert job["spec"]["podReplacementPolicy"] == "Failed"
     owner = {"kind": "Job", "uid": job["metadata"]["uid"]}
-    pod = land.put("Pod", "one-take-x", {"nodeName": "node-7"}, "v1", ownerReferences=[owner])
+    pod = sim.put("Pod", "one-take-x", {"nodeName": "node-7"}, "v1", ownerReferences=[owner])
     pod["status"] = {"phase": "Running"}
     pod["metadata"]["deletionTimestamp"] = "2026-01-01T00:00:00Z"
-    await land.passes().one_pass(woken=True)
-    said = land.condition("one")
+    await sim.passes().one_pass(woken=True)
+    said = sim.condition("one")
     assert said["reason"] == "PodWaiting"
     assert "kubectl delete node node-7." in said["message"]
 
 
 async def test_backup_does_not_block_the_deletion_of_its_namespace() -> None:
-    land = Land()
-    land.add_cluster()
-    land.put(names.BACKUP_KIND, "one", {**BACKUP, "deletionPolicy": "Delete"})
-    await live(land, 20)
-    land.terminating = True
-    land.remove((names.BACKUP_KIND, "one"))
-    await live(land, 5)
-    assert not land.of(names.BACKUP_KIND)
-    assert [files for files in land.stored.values() if files] == [{"data", "manifest"}]
+    sim = BackupSim()
+    sim.add_cluster()
+    sim.put(names.BACKUP_KIND, "one", {**BACKUP, "deletionPolicy": "Delete"})
+    await live(sim, 20)
+    sim.terminating = True
+    sim.remove((names.BACKUP_KIND, "one"))
+    await live(sim, 5)
+    assert not sim.of(names.BACKUP_KIND)
+    assert [files for files in sim.stored.values() if files] == [{"data", "manifest"}]
 
 
 async def test_failing_job_marks_the_backup_as_failed_and_stores_no_manifest() -> None:
-    land = Land(seed=1, trouble=1.0)
-    land.add_cluster()
-    land.put(names.BACKUP_KIND, "one", BACKUP)
-    await live(land, 200, until=lambda: land.condition("one").get("status") == "False")
-    assert land.condition("one")["status"] == "False"
-    assert not any("manifest" in files for files in land.stored.values())
+    sim = BackupSim(seed=1, trouble=1.0)
+    sim.add_cluster()
+    sim.put(names.BACKUP_KIND, "one", BACKUP)
+    await live(sim, 200, until=lambda: sim.condition("one").get("status") == "False")
+    assert sim.condition("one")["status"] == "False"
+    assert not any("manifest" in files for files in sim.stored.values())
 
 
 async def test_schedule_creates_no_backups_while_its_cluster_is_paused() -> None:
-    land = Land()
-    land.add_cluster()
-    land.put(names.SCHEDULE_KIND, "hourly", {**BACKUP, "schedule": "0 * * * *"})
-    land.objects[names.KIND, "demo"]["metadata"]["annotations"] = {names.PAUSED_ANNOTATION: "true"}
-    await live(land, 300, step=5)
-    said = land.objects[names.SCHEDULE_KIND, "hourly"]["status"]
-    assert not land.of(names.BACKUP_KIND)
+    sim = BackupSim()
+    sim.add_cluster()
+    sim.put(names.SCHEDULE_KIND, "hourly", {**BACKUP, "schedule": "0 * * * *"})
+    sim.objects[names.KIND, "demo"]["metadata"]["annotations"] = {names.PAUSED_ANNOTATION: "true"}
+    await live(sim, 300, step=5)
+    said = sim.objects[names.SCHEDULE_KIND, "hourly"]["status"]
+    assert not sim.of(names.BACKUP_KIND)
     assert "nextScheduleTime" not in said
     assert said["conditions"][0]["reason"] == "ClusterPaused"
     due = "oarlock_operator_backup_due_timestamp_seconds"
     labels = {"namespace": "default", "cluster": "demo", "schedule": "hourly"}
-    assert land.metrics.registry.get_sample_value(due, labels) is None
-    land.objects[names.KIND, "demo"]["metadata"]["annotations"] = {}
-    await live(land, 30)
-    assert len(land.begun) == 1, "of five that were missed the last is made up for"
-    assert land.metrics.registry.get_sample_value(due, labels) is not None
+    assert sim.metrics.registry.get_sample_value(due, labels) is None
+    sim.objects[names.KIND, "demo"]["metadata"]["annotations"] = {}
+    await live(sim, 30)
+    assert len(sim.begun) == 1, "of five that were missed the last is made up for"
+    assert sim.metrics.registry.get_sample_value(due, labels) is not None
 
 
 async def test_a_backup_is_overdue_from_its_time_until_one_succeeds() -> None:
     """What OarlockBackupTooOld counts from; the remedy is room where backups are stored."""
-    land = Land(seed=1, trouble=1.0)
-    land.add_cluster()
-    land.put(names.SCHEDULE_KIND, "hourly", {**BACKUP, "schedule": "0 * * * *"})
-    first = land.now + timedelta(hours=1)
+    sim = BackupSim(seed=1, trouble=1.0)
+    sim.add_cluster()
+    sim.put(names.SCHEDULE_KIND, "hourly", {**BACKUP, "schedule": "0 * * * *"})
+    first = sim.now + timedelta(hours=1)
     labels = {"namespace": "default", "cluster": "demo", "schedule": "hourly"}
 
     def due() -> float | None:
-        return land.metrics.registry.get_sample_value("oarlock_operator_backup_due_timestamp_seconds", labels)
+        return sim.metrics.registry.get_sample_value("oarlock_operator_backup_due_timestamp_seconds", labels)
 
-    await live(land, 200)
-    assert land.of(names.BACKUP_KIND), "none was tried"
+    await live(sim, 200)
+    assert sim.of(names.BACKUP_KIND), "none was tried"
     assert due() == first.timestamp(), "one that failed counts for none"
-    land.trouble = 0.0
-    await live(land, 90)
-    assert (due() or 0) > land.now.timestamp()
+    sim.trouble = 0.0
+    await live(sim, 90)
+    assert (due() or 0) > sim.now.timestamp()
 
 
 async def test_new_cluster_is_restored_from_a_backup_once_its_seed_is_chosen() -> None:
     """Once `found` has written down who begins; another backup that is named meanwhile takes the place of the first."""
-    land = Land()
-    land.add_cluster()
-    cluster = land.objects[names.KIND, "demo"]
+    sim = BackupSim()
+    sim.add_cluster()
+    cluster = sim.objects[names.KIND, "demo"]
     cluster["spec"]["bootstrap"] = {"restore": {**PLACE, "keyPrefix": "app/"}}
-    await live(land, 5)
-    assert not land.of("Job"), "nobody knows yet who begins"
+    await live(sim, 5)
+    assert not sim.of("Job"), "nobody knows yet who begins"
     latch = {"seed": "demo-0", "nodeID": "demo-0-a", "requestID": "r", "requestedClusterID": "c"}
     cluster["status"] = {"bootstrap": latch}
-    await land.passes().one_pass(woken=True)
-    (first,) = land.of("Job")
+    await sim.passes().one_pass(woken=True)
+    (first,) = sim.of("Job")
     cluster["spec"]["bootstrap"]["restore"]["keyPrefix"] = ""
-    await land.passes().one_pass(woken=True)
-    assert "deletionTimestamp" in land.of("Job")[0]["metadata"]
-    await live(land, 20, until=lambda: cluster["status"].get("restore", {}).get("reason") == "Restored")
-    assert land.began == ["r"]
-    assert first["metadata"]["uid"] not in {job["metadata"]["uid"] for job in land.of("Job")}
+    await sim.passes().one_pass(woken=True)
+    assert "deletionTimestamp" in sim.of("Job")[0]["metadata"]
+    await live(sim, 20, until=lambda: cluster["status"].get("restore", {}).get("reason") == "Restored")
+    assert sim.began == ["r"]
+    assert first["metadata"]["uid"] not in {job["metadata"]["uid"] for job in sim.of("Job")}
     assert (cluster["status"]["restore"]["keys"], cluster["status"]["bootstrap"]) == (3, latch)
     latch["clusterID"] = "c+1"
-    await live(land, 30)
-    assert land.began == ["r"]
+    await live(sim, 30)
+    assert sim.began == ["r"]
 
 
 @pytest.mark.parametrize(("lost", "told"), [(False, ("Restored", 3)), (True, ("ResultLost", 0))])
 async def test_restore_result_is_reported_if_the_cluster_starts_before_the_job_ends(
     lost: bool, told: tuple[str, int]
 ) -> None:
-    land = Land()
-    land.add_cluster()
-    cluster = land.objects[names.KIND, "demo"]
+    sim = BackupSim()
+    sim.add_cluster()
+    cluster = sim.objects[names.KIND, "demo"]
     cluster["spec"]["bootstrap"] = {"restore": PLACE}
     latch = {"seed": "demo-0", "nodeID": "demo-0-a", "requestID": "r", "requestedClusterID": "c"}
     cluster["status"] = {"bootstrap": latch}
-    await live(land, 20, until=lambda: cluster["status"].get("restore", {}).get("reason") == "Restoring")
-    while not land.began:
-        land.work()
+    await live(sim, 20, until=lambda: cluster["status"].get("restore", {}).get("reason") == "Restoring")
+    while not sim.began:
+        sim.work()
     latch["clusterID"] = "c+1"
     if lost:
-        land.remove(("Job", "demo-restore"))
-    await land.passes().one_pass(woken=True)
+        sim.remove(("Job", "demo-restore"))
+    await sim.passes().one_pass(woken=True)
     assert (cluster["status"]["restore"]["reason"], cluster["status"]["restore"]["keys"]) == told
 
 
 async def test_retention_keeps_a_backup_until_the_restore_from_it_has_finished() -> None:
-    land = Land()
-    land.add_cluster()
-    land.put(names.SCHEDULE_KIND, "often", {**BACKUP, "schedule": "*/10 * * * *", "retention": {"keepLast": 1}})
-    await live(land, 60, until=lambda: any("manifest" in files for files in land.stored.values()))
-    directory, files = next(iter(land.stored.items()))
+    sim = BackupSim()
+    sim.add_cluster()
+    sim.put(names.SCHEDULE_KIND, "often", {**BACKUP, "schedule": "*/10 * * * *", "retention": {"keepLast": 1}})
+    await live(sim, 60, until=lambda: any("manifest" in files for files in sim.stored.values()))
+    directory, files = next(iter(sim.stored.items()))
     where = {"persistentVolumeClaim": {"claimName": "backups", "path": f"{directory}/"}}
-    copy = land.put(names.KIND, "copy", {"replicas": 1, "bootstrap": {"restore": where}})
-    await live(land, 60)
-    assert len(land.stored) > 2
+    copy = sim.put(names.KIND, "copy", {"replicas": 1, "bootstrap": {"restore": where}})
+    await live(sim, 60)
+    assert len(sim.stored) > 2
     assert files == {"manifest", "data"}
     copy["status"] = {"bootstrap": {"seed": "copy-0", "nodeID": "copy-0-a", "clusterID": "c+1"}}
-    await live(land, 60)
+    await live(sim, 60)
     assert not files, "it has had its time"
 
 
 @pytest.mark.parametrize("seed", range(16))
 async def test_schedule_invariants_hold_under_random_faults(seed: int) -> None:
-    """Failing Jobs, lost answers, an operator that dies anywhere: `Land` objects to what may never be."""
-    rng, land = random.Random(seed), Land(seed, trouble=0.2)
-    land.add_cluster()
+    """Failing Jobs, lost answers, an operator that dies anywhere: `BackupSim` objects to what may never be."""
+    rng, sim = random.Random(seed), BackupSim(seed, trouble=0.2)
+    sim.add_cluster()
     spec = {
         **BACKUP,
         "schedule": rng.choice(["*/10 * * * *", "0 * * * *"]),
         "concurrencyPolicy": rng.choice(["Allow", "Forbid", "Replace"]),
         "retention": rng.choice([{"keepLast": 2}, {"maxAgeSeconds": 3600}, {}]),
     }
-    land.put(names.SCHEDULE_KIND, "often", spec)
+    sim.put(names.SCHEDULE_KIND, "often", spec)
     for _ in range(6):
         if rng.random() < 0.5:
-            land.crash_in = rng.randrange(1, 6)
+            sim.crash_in = rng.randrange(1, 6)
         if rng.random() < 0.2:
-            land.now += timedelta(minutes=rng.randrange(200))  # nobody was there
-        await live(land, rng.randrange(20, 90), step=rng.choice([2, 5]))
-    land.trouble, land.crash_in = 0.0, None
-    await live(land, 120, step=4)
+            sim.now += timedelta(minutes=rng.randrange(200))  # nobody was there
+        await live(sim, rng.randrange(20, 90), step=rng.choice([2, 5]))
+    sim.trouble, sim.crash_in = 0.0, None
+    await live(sim, 120, step=4)
     labels = {"namespace": "default", "cluster": "demo", "schedule": "often"}
-    last = land.metrics.registry.get_sample_value("oarlock_operator_backup_last_success_timestamp_seconds", labels)
+    last = sim.metrics.registry.get_sample_value("oarlock_operator_backup_last_success_timestamp_seconds", labels)
     assert last is not None
-    assert land.now.timestamp() - last < 2 * 3600, "it has come to rest without a backup"
-    whole = [files for files in land.stored.values() if "manifest" in files]
+    assert sim.now.timestamp() - last < 2 * 3600, "it has come to rest without a backup"
+    whole = [files for files in sim.stored.values() if "manifest" in files]
     assert all(files == {"manifest", "data"} for files in whole)
     if "keepLast" in spec["retention"]:
         assert (
             len(
-                [
-                    one
-                    for one in land.of(names.BACKUP_KIND)
-                    if land.condition(one["metadata"]["name"])["status"] == "True"
-                ]
+                [one for one in sim.of(names.BACKUP_KIND) if sim.condition(one["metadata"]["name"])["status"] == "True"]
             )
             <= 3
         )

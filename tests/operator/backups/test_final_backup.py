@@ -18,7 +18,7 @@ from tests.operator.backups.support import (
     settled,
     whole,
 )
-from tests.operator.fake.backups import Land
+from tests.operator.fake.backups import BackupSim
 from tests.operator.fake.cluster import NAME, NAMESPACE, FakeKube, Sim
 from tests.operator.planner.support import healthy, ids, told
 
@@ -31,117 +31,117 @@ from oarlock_operator.metrics import Metrics
 
 @pytest.mark.parametrize("policy", ["Retain", "Delete"])
 async def test_cluster_is_deleted_once_its_final_backup_exists(policy: str) -> None:
-    land = Land()
-    settled(land, when_deleted=policy)
-    await live(land, 3)
-    assert not last(land)
-    land.remove(CLUSTER)
-    await land.passes().one_pass(woken=True)
-    assert last(land)[0]["spec"]["serviceAccountName"] == "writer"
-    assert not land.objects[CLAIM]["metadata"].get("ownerReferences"), "it could go before its backup"
-    await live(land, 30)
-    assert CLUSTER not in land.objects
-    assert whole(land)
-    assert (CLAIM in land.objects) == (policy == "Retain")
-    assert land.condition(last(land)[0]["metadata"]["name"])["status"] == "True", "the record stays"
+    sim = BackupSim()
+    settled(sim, when_deleted=policy)
+    await live(sim, 3)
+    assert not last(sim)
+    sim.remove(CLUSTER)
+    await sim.passes().one_pass(woken=True)
+    assert last(sim)[0]["spec"]["serviceAccountName"] == "writer"
+    assert not sim.objects[CLAIM]["metadata"].get("ownerReferences"), "it could go before its backup"
+    await live(sim, 30)
+    assert CLUSTER not in sim.objects
+    assert whole(sim)
+    assert (CLAIM in sim.objects) == (policy == "Retain")
+    assert sim.condition(last(sim)[0]["metadata"]["name"])["status"] == "True", "the record stays"
 
 
 async def test_failing_final_backup_is_retried_until_it_is_turned_off() -> None:
-    land = Land(seed=1, trouble=1.0)
-    settled(land)
-    land.objects[CLUSTER]["metadata"]["finalizers"] = [names.FINAL_FINALIZER]
-    land.remove(CLUSTER)
-    await live(land, 3 * 1440, step=5)
-    assert CLUSTER in land.objects
-    assert 5 < len(last(land)) < 20, "they pile up"
-    land.trouble = 0.0
-    await live(land, 60, until=lambda: said(land)["reason"] == "Failed")
-    assert "set spec.finalBackup to None" in said(land)["message"]
-    land.objects[CLUSTER]["spec"]["finalBackup"] = "None"
-    await live(land, 20)
-    assert CLUSTER not in land.objects
-    assert CLAIM not in land.objects, "as whenDeleted says"
-    assert not any(land.condition(one["metadata"]["name"])["status"] == "Unknown" for one in last(land))
+    sim = BackupSim(seed=1, trouble=1.0)
+    settled(sim)
+    sim.objects[CLUSTER]["metadata"]["finalizers"] = [names.FINAL_FINALIZER]
+    sim.remove(CLUSTER)
+    await live(sim, 3 * 1440, step=5)
+    assert CLUSTER in sim.objects
+    assert 5 < len(last(sim)) < 20, "they pile up"
+    sim.trouble = 0.0
+    await live(sim, 60, until=lambda: said(sim)["reason"] == "Failed")
+    assert "set spec.finalBackup to None" in said(sim)["message"]
+    sim.objects[CLUSTER]["spec"]["finalBackup"] = "None"
+    await live(sim, 20)
+    assert CLUSTER not in sim.objects
+    assert CLAIM not in sim.objects, "as whenDeleted says"
+    assert not any(sim.condition(one["metadata"]["name"])["status"] == "Unknown" for one in last(sim))
 
 
 async def test_a_cluster_without_pods_keeps_its_claims() -> None:
     """`--cascade=foreground` took them. A backup that was begun does not wait for the next cluster of this name."""
-    land = Land()
-    settled(land)
-    await live(land, 3)
-    land.remove(CLUSTER)
-    await land.passes().one_pass(woken=True)
-    assert last(land)
+    sim = BackupSim()
+    settled(sim)
+    await live(sim, 3)
+    sim.remove(CLUSTER)
+    await sim.passes().one_pass(woken=True)
+    assert last(sim)
     for key in (("StatefulSet", "demo"), ("Pod", "demo-0")):
-        land.remove(key)
-    await live(land, 10)
-    assert CLUSTER not in land.objects
-    assert CLAIM in land.objects
-    assert [one["reason"] for one in land.of("Event")] == ["NoFinalBackup"]
-    assert not last(land)
+        sim.remove(key)
+    await live(sim, 10)
+    assert CLUSTER not in sim.objects
+    assert CLAIM in sim.objects
+    assert [one["reason"] for one in sim.of("Event")] == ["NoFinalBackup"]
+    assert not last(sim)
 
 
 async def test_hibernated_cluster_reports_that_its_final_backup_waits_for_a_resume() -> None:
-    land = Land()
-    settled(land, hibernated=True)
-    land.remove(("Pod", "demo-0"))
-    await live(land, 3)
-    land.remove(CLUSTER)
-    await live(land, 60)
-    assert "once spec.hibernated is false" in said(land)["message"]
-    land.objects[CLUSTER]["spec"]["hibernated"] = False
-    land.put("Pod", "demo-0", {}, "v1", labels={names.CLUSTER_LABEL: "demo"})["status"] = {"phase": "Running"}
-    await live(land, 30)
-    assert CLUSTER not in land.objects
-    assert whole(land)
+    sim = BackupSim()
+    settled(sim, hibernated=True)
+    sim.remove(("Pod", "demo-0"))
+    await live(sim, 3)
+    sim.remove(CLUSTER)
+    await live(sim, 60)
+    assert "once spec.hibernated is false" in said(sim)["message"]
+    sim.objects[CLUSTER]["spec"]["hibernated"] = False
+    sim.put("Pod", "demo-0", {}, "v1", labels={names.CLUSTER_LABEL: "demo"})["status"] = {"phase": "Running"}
+    await live(sim, 30)
+    assert CLUSTER not in sim.objects
+    assert whole(sim)
 
 
 @pytest.mark.parametrize("status", [{}, {"bootstrap": {"seed": "demo-0", "nodeID": "a"}}])
 async def test_cluster_that_never_held_data_is_deleted_without_a_final_backup(status: Any) -> None:
-    land = Land()
-    settled(land, status=status, bootstrap={"restore": PLACE})
-    land.objects[CLUSTER]["metadata"]["finalizers"] = [names.FINAL_FINALIZER]
-    land.remove(CLUSTER)
-    await live(land, 5)
-    assert CLUSTER not in land.objects
-    assert not last(land)
+    sim = BackupSim()
+    settled(sim, status=status, bootstrap={"restore": PLACE})
+    sim.objects[CLUSTER]["metadata"]["finalizers"] = [names.FINAL_FINALIZER]
+    sim.remove(CLUSTER)
+    await live(sim, 5)
+    assert CLUSTER not in sim.objects
+    assert not last(sim)
 
 
 @pytest.mark.parametrize("paused", [False, True])
 async def test_backup_does_not_block_the_deletion_of_its_namespace(paused: bool) -> None:
-    land = Land()
-    settled(land)
-    await live(land, 3)
-    land.objects[CLUSTER]["metadata"]["annotations"] = {names.PAUSED_ANNOTATION: str(paused).lower()}
-    land.terminating = True
-    land.remove(CLUSTER)
-    await live(land, 3)
-    assert CLUSTER not in land.objects
+    sim = BackupSim()
+    settled(sim)
+    await live(sim, 3)
+    sim.objects[CLUSTER]["metadata"]["annotations"] = {names.PAUSED_ANNOTATION: str(paused).lower()}
+    sim.terminating = True
+    sim.remove(CLUSTER)
+    await live(sim, 3)
+    assert CLUSTER not in sim.objects
 
 
 async def test_orphan_deletion_leaves_the_children_in_place() -> None:
     """`--cascade=orphan`: Kubernetes has taken their owners away."""
-    land = Land()
-    settled(land)
-    await live(land, 3)
-    for (kind, _), one in land.objects.items():
+    sim = BackupSim()
+    settled(sim)
+    await live(sim, 3)
+    for (kind, _), one in sim.objects.items():
         if kind in ("StatefulSet", "Pod"):
             one["metadata"]["ownerReferences"] = []
-    land.remove(CLUSTER)
-    await live(land, 5)
-    assert CLUSTER not in land.objects
-    assert {("StatefulSet", "demo"), ("Pod", "demo-0"), CLAIM} <= land.objects.keys()
-    assert not land.objects[CLAIM]["metadata"].get("ownerReferences")
+    sim.remove(CLUSTER)
+    await live(sim, 5)
+    assert CLUSTER not in sim.objects
+    assert {("StatefulSet", "demo"), ("Pod", "demo-0"), CLAIM} <= sim.objects.keys()
+    assert not sim.objects[CLAIM]["metadata"].get("ownerReferences")
 
 
 async def test_finalizer_is_present_only_while_a_final_backup_is_required() -> None:
-    land = Land()
-    settled(land)
-    await live(land, 3)
-    assert land.objects[CLUSTER]["metadata"]["finalizers"] == [names.FINAL_FINALIZER]
-    land.objects[CLUSTER]["spec"]["finalBackup"] = "None"
-    await live(land, 3)
-    assert not land.objects[CLUSTER]["metadata"]["finalizers"]
+    sim = BackupSim()
+    settled(sim)
+    await live(sim, 3)
+    assert sim.objects[CLUSTER]["metadata"]["finalizers"] == [names.FINAL_FINALIZER]
+    sim.objects[CLUSTER]["spec"]["finalBackup"] = "None"
+    await live(sim, 3)
+    assert not sim.objects[CLUSTER]["metadata"]["finalizers"]
 
 
 def test_cluster_with_a_final_backup_wakes_the_loop_once_per_relevant_change() -> None:
@@ -167,22 +167,22 @@ def test_cluster_with_a_final_backup_wakes_the_loop_once_per_relevant_change() -
 @pytest.mark.parametrize("seed", range(12))
 async def test_pvcs_are_never_deleted_before_the_final_backup_under_random_faults(seed: int) -> None:
     """Whatever fails meanwhile, and however often the operator dies: the claims go only after a backup is whole."""
-    rng, land = random.Random(seed), Land(seed, trouble=0.3)
-    settled(land)
-    await live(land, 10)
-    land.objects[CLUSTER]["metadata"]["finalizers"] = [names.FINAL_FINALIZER]
-    land.remove(CLUSTER)
+    rng, sim = random.Random(seed), BackupSim(seed, trouble=0.3)
+    settled(sim)
+    await live(sim, 10)
+    sim.objects[CLUSTER]["metadata"]["finalizers"] = [names.FINAL_FINALIZER]
+    sim.remove(CLUSTER)
     for _ in range(30):
-        land.crash_in = rng.randrange(1, 5) if rng.random() < 0.7 else None
-        if rng.random() < 0.03 and CLUSTER in land.objects:
+        sim.crash_in = rng.randrange(1, 5) if rng.random() < 0.7 else None
+        if rng.random() < 0.03 and CLUSTER in sim.objects:
             for key in (("StatefulSet", "demo"), ("Pod", "demo-0")):
-                land.objects.pop(key, None)
-        await live(land, 5)
-        assert whole(land) or CLAIM in land.objects, "the data is gone"
-    land.trouble, land.crash_in = 0.0, None
-    await live(land, 60)
-    assert CLUSTER not in land.objects
-    assert whole(land) or CLAIM in land.objects
+                sim.objects.pop(key, None)
+        await live(sim, 5)
+        assert whole(sim) or CLAIM in sim.objects, "the data is gone"
+    sim.trouble, sim.crash_in = 0.0, None
+    await live(sim, 60)
+    assert CLUSTER not in sim.objects
+    assert whole(sim) or CLAIM in sim.objects
 
 
 # ---- the loop of the cluster itself

@@ -28,7 +28,7 @@ from tests.operator.backups.support import (
     stored,
     with_backup,
 )
-from tests.operator.fake.backups import Land
+from tests.operator.fake.backups import BackupSim
 from tests.operator.fake.cluster import NAME, Sim
 from tests.operator.planner.support import told
 
@@ -50,113 +50,113 @@ QUOTA = "failed quota: small: must specify limits.cpu for: backup"
 LATCH = {"seed": "demo-0", "nodeID": "demo-0-a", "requestID": "r", "requestedClusterID": "c"}
 
 
-async def passes(land: Land, count: int = 3) -> None:
+async def passes(sim: BackupSim, count: int = 3) -> None:
     """Runs the operator while no Job makes progress."""
-    loop = land.passes()
+    loop = sim.passes()
     for _ in range(count):
-        land.now += timedelta(seconds=3)
+        sim.now += timedelta(seconds=3)
         await loop.one_pass(woken=True)
 
 
-def refuse(land: Land, job: str, pod: str = "x1") -> None:
+def refuse(sim: BackupSim, job: str, pod: str = "x1") -> None:
     """Posts the Event that the Job controller posts for a rejected pod."""
-    land.put("Event", f"{job}.{pod}", {}, "v1").update(
-        involvedObject={"uid": land.objects["Job", job]["metadata"]["uid"]},
+    sim.put("Event", f"{job}.{pod}", {}, "v1").update(
+        involvedObject={"uid": sim.objects["Job", job]["metadata"]["uid"]},
         reason="FailedCreate",
         message=f'Error creating: pods "{job}-{pod}" is forbidden: {QUOTA}',
-        lastTimestamp=f"{land.now:%Y-%m-%dT%H:%M:%SZ}",
+        lastTimestamp=f"{sim.now:%Y-%m-%dT%H:%M:%SZ}",
     )
 
 
-def pod_of(land: Land, job: str, status: Manifest, containers: int = 1) -> Manifest:
-    owner = {"kind": "Job", "uid": land.objects["Job", job]["metadata"]["uid"]}
-    pod = land.put("Pod", f"{job}-x", {"containers": [{}] * containers}, "v1", ownerReferences=[owner])
+def pod_of(sim: BackupSim, job: str, status: Manifest, containers: int = 1) -> Manifest:
+    owner = {"kind": "Job", "uid": sim.objects["Job", job]["metadata"]["uid"]}
+    pod = sim.put("Pod", f"{job}-x", {"containers": [{}] * containers}, "v1", ownerReferences=[owner])
     pod["status"] = status
     return pod
 
 
-def template(land: Land, job: str) -> Manifest:
-    return dict(land.objects["Job", job]["spec"]["template"]["spec"])
+def template(sim: BackupSim, job: str) -> Manifest:
+    return dict(sim.objects["Job", job]["spec"]["template"]["spec"])
 
 
-async def taking(land: Land) -> None:
-    land.put(names.BACKUP_KIND, "one", dict(BACKUP))
-    await live(land, 20, until=lambda: ("Job", "one-take") in land.objects)
+async def taking(sim: BackupSim) -> None:
+    sim.put(names.BACKUP_KIND, "one", dict(BACKUP))
+    await live(sim, 20, until=lambda: ("Job", "one-take") in sim.objects)
 
 
-async def restoring(**more: Any) -> tuple[Land, Manifest]:
-    land = kubernetes()
-    cluster = land.objects[CLUSTER]
+async def restoring(**more: Any) -> tuple[BackupSim, Manifest]:
+    sim = kubernetes()
+    cluster = sim.objects[CLUSTER]
     cluster |= {"spec": {"bootstrap": {"restore": {**PLACE, **more}}}, "status": {"bootstrap": dict(LATCH)}}
-    await passes(land)
-    return land, cluster
+    await passes(sim)
+    return sim, cluster
 
 
 async def test_rejected_pod_is_reported_and_new_settings_replace_its_job() -> None:
-    land = kubernetes()
-    await taking(land)
-    await passes(land)
-    assert land.condition("one")["reason"] == "Starting", "a Job without a pod is not running"
-    refuse(land, "one-take")
-    await passes(land)
-    stalled = land.condition("one", "Stalled")
-    assert (stalled["status"], stalled["reason"], land.condition("one")["reason"]) == (
+    sim = kubernetes()
+    await taking(sim)
+    await passes(sim)
+    assert sim.condition("one")["reason"] == "Starting", "a Job without a pod is not running"
+    refuse(sim, "one-take")
+    await passes(sim)
+    stalled = sim.condition("one", "Stalled")
+    assert (stalled["status"], stalled["reason"], sim.condition("one")["reason"]) == (
         "True",
         "PodRefused",
         "PodWaiting",
     )
     assert QUOTA in stalled["message"]
-    refuse(land, "one-take", "x2")
-    await passes(land)
-    assert land.condition("one", "Stalled") == stalled
+    refuse(sim, "one-take", "x2")
+    await passes(sim)
+    assert sim.condition("one", "Stalled") == stalled
     resources = {"limits": {"cpu": "1"}}
-    land.objects[names.BACKUP_KIND, "one"]["spec"]["job"] = {"resources": resources}
-    await passes(land)
-    await finish(land)
-    assert template(land, "one-take")["containers"][0]["resources"] == resources
-    assert (land.condition("one")["status"], land.condition("one", "Stalled")) == ("True", {})
+    sim.objects[names.BACKUP_KIND, "one"]["spec"]["job"] = {"resources": resources}
+    await passes(sim)
+    await finish(sim)
+    assert template(sim, "one-take")["containers"][0]["resources"] == resources
+    assert (sim.condition("one")["status"], sim.condition("one", "Stalled")) == ("True", {})
 
 
 async def test_a_pod_that_cannot_start_is_reported_with_its_cause() -> None:
-    land = kubernetes()
-    await taking(land)
+    sim = kubernetes()
+    await taking(sim)
     waiting = {"reason": "CreateContainerConfigError", "message": 'secret "s3" not found'}
     pod_of(
-        land, "one-take", {"phase": "Pending", "containerStatuses": [{"name": "backup", "state": {"waiting": waiting}}]}
+        sim, "one-take", {"phase": "Pending", "containerStatuses": [{"name": "backup", "state": {"waiting": waiting}}]}
     )
-    await passes(land)
-    assert 'secret "s3" not found' in land.condition("one")["message"]
-    assert land.condition("one", "Stalled") == {}
-    land.now += timedelta(minutes=1)
-    await passes(land)
-    assert land.condition("one", "Stalled")["reason"] == "PodWaiting"
+    await passes(sim)
+    assert 'secret "s3" not found' in sim.condition("one")["message"]
+    assert sim.condition("one", "Stalled") == {}
+    sim.now += timedelta(minutes=1)
+    await passes(sim)
+    assert sim.condition("one", "Stalled")["reason"] == "PodWaiting"
 
 
 async def test_rejected_final_backup_pod_is_reported_by_its_cluster() -> None:
-    land = Land()
-    settled(land)
-    await passes(land)
-    land.remove(CLUSTER)
-    await passes(land)
-    refuse(land, land.of("Job")[0]["metadata"]["name"])
-    await passes(land)
-    assert said(land)["reason"] == "JobStalled"
-    assert QUOTA in said(land)["message"]
-    land.objects[CLUSTER]["spec"]["finalBackupDestination"] = {**PLACE, "serviceAccountName": "corrected"}
-    await passes(land)
-    assert [one["spec"]["serviceAccountName"] for one in last(land)] == ["corrected"]
+    sim = BackupSim()
+    settled(sim)
+    await passes(sim)
+    sim.remove(CLUSTER)
+    await passes(sim)
+    refuse(sim, sim.of("Job")[0]["metadata"]["name"])
+    await passes(sim)
+    assert said(sim)["reason"] == "JobStalled"
+    assert QUOTA in said(sim)["message"]
+    sim.objects[CLUSTER]["spec"]["finalBackupDestination"] = {**PLACE, "serviceAccountName": "corrected"}
+    await passes(sim)
+    assert [one["spec"]["serviceAccountName"] for one in last(sim)] == ["corrected"]
 
 
 async def test_rejected_restore_pod_is_reported_until_it_runs() -> None:
-    land, cluster = await restoring()
-    refuse(land, "demo-restore")
-    await passes(land)
+    sim, cluster = await restoring()
+    refuse(sim, "demo-restore")
+    await passes(sim)
     assert cluster["status"]["restore"]["reason"] == "JobStalled"
     assert QUOTA in cluster["status"]["restore"]["message"]
     cluster["spec"]["job"] = {"resources": {}}
-    await passes(land)
-    await live(land, 10)
-    assert template(land, "demo-restore")["containers"][0]["resources"] == {}
+    await passes(sim)
+    await live(sim, 10)
+    assert template(sim, "demo-restore")["containers"][0]["resources"] == {}
     assert cluster["status"]["restore"]["reason"] == "Restored"
 
 
@@ -171,32 +171,32 @@ async def test_a_stalled_job_shows_in_the_conditions_of_the_cluster(field: str) 
 
 
 async def test_the_deletion_job_keeps_the_settings_of_a_cluster_that_is_gone() -> None:
-    land = await with_backup()
-    land.objects[CLUSTER]["spec"] |= {
+    sim = await with_backup()
+    sim.objects[CLUSTER]["spec"] |= {
         "pod": {"securityContext": {}, "nodeSelector": {"pool": "members"}, "tolerations": [{"key": "db"}]},
         "job": {"nodeSelector": {"pool": "jobs"}, "labels": {names.CLUSTER_LABEL: "demo", "team": "a"}},
     }
-    await passes(land)
-    land.remove(CLUSTER)
-    land.remove((names.BACKUP_KIND, "one"))
-    await live(land, 10, until=lambda: ("Job", "one-delete") in land.objects)
-    pod = template(land, "one-delete")
+    await passes(sim)
+    sim.remove(CLUSTER)
+    sim.remove((names.BACKUP_KIND, "one"))
+    await live(sim, 10, until=lambda: ("Job", "one-delete") in sim.objects)
+    pod = template(sim, "one-delete")
     assert (pod["securityContext"], pod["nodeSelector"], pod["tolerations"]) == ({}, {"pool": "jobs"}, [{"key": "db"}])
-    labels = land.objects["Job", "one-delete"]["spec"]["template"]["metadata"]["labels"]
+    labels = sim.objects["Job", "one-delete"]["spec"]["template"]["metadata"]["labels"]
     assert (labels["team"], labels.get(names.CLUSTER_LABEL)) == ("a", None)
 
 
 async def test_a_job_drops_its_user_id_where_that_is_rejected() -> None:
-    class OpenShift(Land):
+    class OpenShift(BackupSim):
         async def create(self, manifest: Manifest, *, dry_run: bool = False) -> Manifest:
             if dry_run and {"runAsUser", "fsGroup"} & manifest["spec"]["securityContext"].keys():
                 raise KubeError(403, "unable to validate against any security context constraint")
             return await super().create(manifest, dry_run=dry_run)
 
-    for land, user in ((Land(), 65532), (OpenShift(), None)):
-        land.put(names.BACKUP_KIND, "one", BACKUP)
-        await passes(land)
-        context = template(land, "one-find")["securityContext"]
+    for sim, user in ((BackupSim(), 65532), (OpenShift(), None)):
+        sim.put(names.BACKUP_KIND, "one", BACKUP)
+        await passes(sim)
+        context = template(sim, "one-find")["securityContext"]
         assert (context.get("runAsUser"), context["runAsNonRoot"]) == (user, True)
 
 
@@ -208,84 +208,84 @@ def beside_sidecar(outcome: JobOutcome) -> Manifest:
 
 async def test_a_sidecar_does_not_keep_a_backup_from_succeeding() -> None:
     (taken,) = (await with_backup()).manifests.values()
-    land = kubernetes()
-    await taking(land)
-    pod_of(land, "one-take", beside_sidecar(JobOutcome(location="here", taken=taken)), containers=2)
-    await passes(land)
-    assert land.condition("one")["reason"] == "Verified"
-    assert "deletionTimestamp" in land.objects["Job", "one-take"]["metadata"], "the sidecar runs on"
+    sim = kubernetes()
+    await taking(sim)
+    pod_of(sim, "one-take", beside_sidecar(JobOutcome(location="here", taken=taken)), containers=2)
+    await passes(sim)
+    assert sim.condition("one")["reason"] == "Verified"
+    assert "deletionTimestamp" in sim.objects["Job", "one-take"]["metadata"], "the sidecar runs on"
 
 
 @pytest.mark.parametrize(("failed_before", "result"), [(0, "Unknown"), (3, "False")])
 async def test_a_sidecar_does_not_keep_a_failed_attempt_from_ending(failed_before: int, result: str) -> None:
-    land = kubernetes()
-    await taking(land)
-    land.objects["Job", "one-take"]["status"] = {"failed": failed_before}
-    pod_of(land, "one-take", beside_sidecar(JobOutcome(reason="StorageFailed", message="full")), containers=2)
-    await passes(land)
-    assert land.condition("one")["status"] == result
-    assert (("Pod", "one-take-x") in land.objects) == (result == "False")
+    sim = kubernetes()
+    await taking(sim)
+    sim.objects["Job", "one-take"]["status"] = {"failed": failed_before}
+    pod_of(sim, "one-take", beside_sidecar(JobOutcome(reason="StorageFailed", message="full")), containers=2)
+    await passes(sim)
+    assert sim.condition("one")["status"] == result
+    assert (("Pod", "one-take-x") in sim.objects) == (result == "False")
 
 
 async def test_a_backup_waits_for_its_cluster_and_for_the_end_of_an_outage() -> None:
-    land = kubernetes()
-    land.unavailable = "AwaitingBootstrap"
-    land.put(names.BACKUP_KIND, "one", BACKUP)
-    await live(land, 8)
-    assert land.condition("one")["reason"] == "ClusterUnavailable"
-    assert ("Job", "one-take") not in land.objects
-    land.unavailable = ""
-    await passes(land)
-    assert ("Job", "one-take") in land.objects
-    land.unavailable = "Hibernated"
-    await live(land, 8)
-    assert land.condition("one")["status"] == "Unknown"
-    land.unavailable = ""
-    await finish(land)
-    assert land.condition("one")["status"] == "True"
+    sim = kubernetes()
+    sim.unavailable = "AwaitingBootstrap"
+    sim.put(names.BACKUP_KIND, "one", BACKUP)
+    await live(sim, 8)
+    assert sim.condition("one")["reason"] == "ClusterUnavailable"
+    assert ("Job", "one-take") not in sim.objects
+    sim.unavailable = ""
+    await passes(sim)
+    assert ("Job", "one-take") in sim.objects
+    sim.unavailable = "Hibernated"
+    await live(sim, 8)
+    assert sim.condition("one")["status"] == "Unknown"
+    sim.unavailable = ""
+    await finish(sim)
+    assert sim.condition("one")["status"] == "True"
 
 
 async def test_failing_backups_show_in_their_schedule_and_do_not_pile_up() -> None:
-    land = kubernetes()
-    schedule = land.put(names.SCHEDULE_KIND, "hourly", HOURLY)
-    land.storage_error = "InvalidAccessKeyId"
-    await hours(land, FAILED_KEPT + 2)
-    await live(land, 6)
+    sim = kubernetes()
+    schedule = sim.put(names.SCHEDULE_KIND, "hourly", HOURLY)
+    sim.storage_error = "InvalidAccessKeyId"
+    await hours(sim, FAILED_KEPT + 2)
+    await live(sim, 6)
     (ready,) = schedule["status"]["conditions"]
     assert (ready["status"], ready["reason"]) == ("False", "BackupFailed")
     assert "InvalidAccessKeyId" in ready["message"]
-    assert len(land.of(names.BACKUP_KIND)) == FAILED_KEPT
-    land.storage_error = ""
-    await hours(land, 1)
+    assert len(sim.of(names.BACKUP_KIND)) == FAILED_KEPT
+    sim.storage_error = ""
+    await hours(sim, 1)
     assert schedule["status"]["conditions"][0]["reason"] == "Scheduled"
 
 
 @pytest.mark.parametrize("cause", ["refused", "QuorumLost"])
 async def test_a_backup_that_cannot_start_shows_in_its_schedule(cause: str) -> None:
-    land = kubernetes()
-    schedule = land.put(names.SCHEDULE_KIND, "hourly", HOURLY)
-    land.unavailable = "" if cause == "refused" else cause
-    land.now += timedelta(hours=1)
-    await passes(land)
+    sim = kubernetes()
+    schedule = sim.put(names.SCHEDULE_KIND, "hourly", HOURLY)
+    sim.unavailable = "" if cause == "refused" else cause
+    sim.now += timedelta(hours=1)
+    await passes(sim)
     if cause == "refused":
-        refuse(land, land.of("Job")[0]["metadata"]["name"])
+        refuse(sim, sim.of("Job")[0]["metadata"]["name"])
     else:
-        land.now += timedelta(hours=1)
-    await passes(land)
+        sim.now += timedelta(hours=1)
+    await passes(sim)
     (ready,) = schedule["status"]["conditions"]
     assert (ready["status"], ready["reason"]) == ("False", "BackupStalled")
     assert cause.replace("refused", QUOTA) in ready["message"]
 
 
 async def test_a_verified_backup_stays_until_its_stored_backup_is_deleted() -> None:
-    land = await with_backup()
-    land.storage_error = "AccessDenied"
-    land.remove((names.BACKUP_KIND, "one"))
-    await live(land, 8)
-    assert land.condition("one", "Stalled")["reason"] == "DeletionFailed"
-    land.storage_error = ""
-    await delete(land)
-    assert not stored(land)
+    sim = await with_backup()
+    sim.storage_error = "AccessDenied"
+    sim.remove((names.BACKUP_KIND, "one"))
+    await live(sim, 8)
+    assert sim.condition("one", "Stalled")["reason"] == "DeletionFailed"
+    sim.storage_error = ""
+    await delete(sim)
+    assert not stored(sim)
 
 
 @pytest.mark.parametrize("fault", ["rejected", "ignored"])
@@ -293,7 +293,7 @@ async def test_a_verified_backup_stays_until_its_stored_backup_is_deleted() -> N
 async def test_no_write_repeats_without_backoff(write: str, fault: str) -> None:
     attempts = []
 
-    class Faulty(Land):
+    class Faulty(BackupSim):
         def fault(self, manifest: Manifest) -> Manifest:
             attempts.append(self.now)
             if fault == "rejected":
@@ -308,29 +308,29 @@ async def test_no_write_repeats_without_backoff(write: str, fault: str) -> None:
             faulty = write == (how.get("subresource") or "apply")
             return self.fault(manifest) if faulty else await super().apply(manifest, **how)
 
-    land = Faulty()
-    land.put(names.BACKUP_KIND, "one", DELETE)
-    loop, end, count = land.passes(), land.now + timedelta(minutes=10), 0
-    while land.now < end:
-        land.now += timedelta(seconds=await loop.one_pass(woken=True) or 0)
+    sim = Faulty()
+    sim.put(names.BACKUP_KIND, "one", DELETE)
+    loop, end, count = sim.passes(), sim.now + timedelta(minutes=10), 0
+    while sim.now < end:
+        sim.now += timedelta(seconds=await loop.one_pass(woken=True) or 0)
         count += 1
     assert 5 < len(attempts) < 15
     assert write == "status" or count < 100, "the loop polls as if a Job were running"
     if (write, fault) == ("create", "rejected"):
-        assert land.condition("one", "Stalled")["reason"] == "JobRefused"
-        assert "count/jobs.batch" in land.condition("one")["message"]
+        assert sim.condition("one", "Stalled")["reason"] == "JobRefused"
+        assert "count/jobs.batch" in sim.condition("one")["message"]
 
 
 @pytest.mark.parametrize("job_exists", [True, False])
 async def test_a_restore_whose_job_failed_after_the_cluster_started_is_finished(job_exists: bool) -> None:
-    land, cluster = await restoring()
-    land.objects["Job", "demo-restore"]["status"] = {"conditions": [{"type": "Failed", "status": "True"}]}
-    await passes(land)
+    sim, cluster = await restoring()
+    sim.objects["Job", "demo-restore"]["status"] = {"conditions": [{"type": "Failed", "status": "True"}]}
+    await passes(sim)
     assert cluster["status"]["restore"]["reason"] == "RestoreFailed"
     cluster["status"]["bootstrap"]["clusterID"] = "c+1"
     if not job_exists:
-        land.remove(("Job", "demo-restore"))
-    await passes(land)
+        sim.remove(("Job", "demo-restore"))
+    await passes(sim)
     assert cluster["status"]["restore"]["reason"] == "ResultLost"
 
 
@@ -349,71 +349,71 @@ async def test_an_unexpected_exception_shows_in_the_status_and_stops_no_other_ob
     def failing(function: Any) -> Any:
         return lambda view, one, *more, **named: 1 / 0 if one.name == "bad" else function(view, one, *more, **named)
 
-    land = kubernetes()
-    land.put(names.BACKUP_KIND, "bad", BACKUP)
-    land.put(names.BACKUP_KIND, "one", BACKUP)
-    schedule = land.put(names.SCHEDULE_KIND, "bad", HOURLY)
+    sim = kubernetes()
+    sim.put(names.BACKUP_KIND, "bad", BACKUP)
+    sim.put(names.BACKUP_KIND, "one", BACKUP)
+    schedule = sim.put(names.SCHEDULE_KIND, "bad", HOURLY)
     with monkeypatch.context() as patch:
         patch.setattr(plan, "plan_backup", failing(plan.plan_backup))
         patch.setattr(statuses, "schedule_status", failing(statuses.schedule_status))
-        await finish(land)
-    assert land.condition("one")["status"] == "True"
-    assert "ZeroDivisionError" in land.condition("bad", "Stalled")["message"]
+        await finish(sim)
+    assert sim.condition("one")["status"] == "True"
+    assert "ZeroDivisionError" in sim.condition("bad", "Stalled")["message"]
     assert schedule["status"]["conditions"][0]["reason"] == "ReconcileError"
-    await passes(land)
-    assert (land.condition("bad", "Stalled"), schedule["status"]["conditions"][0]["reason"]) == ({}, "Scheduled")
+    await passes(sim)
+    assert (sim.condition("bad", "Stalled"), schedule["status"]["conditions"][0]["reason"]) == ({}, "Scheduled")
 
 
 async def test_corrected_settings_of_a_schedule_reach_its_existing_backups() -> None:
-    land = kubernetes()
-    schedule = land.put(names.SCHEDULE_KIND, "hourly", {**HOURLY, "job": {"priorityClassName": "misspelt"}})
-    land.now += timedelta(hours=1)
-    await passes(land)
-    name = land.of("Job")[0]["metadata"]["name"]
-    refuse(land, name)
+    sim = kubernetes()
+    schedule = sim.put(names.SCHEDULE_KIND, "hourly", {**HOURLY, "job": {"priorityClassName": "misspelt"}})
+    sim.now += timedelta(hours=1)
+    await passes(sim)
+    name = sim.of("Job")[0]["metadata"]["name"]
+    refuse(sim, name)
     schedule["spec"]["job"] = {"nodeSelector": {"pool": "jobs"}}
-    await passes(land)
-    land.remove((names.SCHEDULE_KIND, "hourly"))
-    await finish(land, name.removesuffix("-take"))
-    assert (template(land, name).get("priorityClassName"), template(land, name)["nodeSelector"]) == (
+    await passes(sim)
+    sim.remove((names.SCHEDULE_KIND, "hourly"))
+    await finish(sim, name.removesuffix("-take"))
+    assert (template(sim, name).get("priorityClassName"), template(sim, name)["nodeSelector"]) == (
         None,
         {"pool": "jobs"},
     )
 
 
 async def test_a_restore_that_is_no_longer_wanted_is_cancelled() -> None:
-    land, cluster = await restoring()
+    sim, cluster = await restoring()
     del cluster["spec"]["bootstrap"]
-    await passes(land)
+    await passes(sim)
     assert cluster["status"]["restore"]["reason"] == "Cancelled"
-    assert "deletionTimestamp" in land.objects["Job", "demo-restore"]["metadata"]
+    assert "deletionTimestamp" in sim.objects["Job", "demo-restore"]["metadata"]
 
 
 async def test_the_restore_job_receives_the_file_name_and_keep_revision() -> None:
-    land, _ = await restoring(file="etcd.snapshot", keepRevision=True)
-    parameters = json.loads(template(land, "demo-restore")["containers"][0]["env"][0]["value"])["beginning"]
+    sim, _ = await restoring(file="etcd.snapshot", keepRevision=True)
+    parameters = json.loads(template(sim, "demo-restore")["containers"][0]["env"][0]["value"])["beginning"]
     assert (parameters["file"], parameters["keep_revision"]) == ("etcd.snapshot", True)
 
 
 async def test_the_restore_job_receives_the_revision_options_and_the_known_revision() -> None:
-    land, _ = await restoring(bumpRevision=5, minRevision=7)
+    sim, _ = await restoring(bumpRevision=5, minRevision=7)
     for name, revision in (("demo", 2 * 10**15), ("other", 3 * 10**15)):
-        land.put(names.BACKUP_KIND, name, {"cluster": {"name": name}, "destination": PLACE})
-        land.objects[names.BACKUP_KIND, name]["status"] = {"revision": revision}
-    land.remove(("Job", "demo-restore"))
-    await passes(land)
-    sent = json.loads(template(land, "demo-restore")["containers"][0]["env"][0]["value"])
+        sim.put(names.BACKUP_KIND, name, {"cluster": {"name": name}, "destination": PLACE})
+        sim.objects[names.BACKUP_KIND, name]["status"] = {"revision": revision}
+    sim.remove(("Job", "demo-restore"))
+    await passes(sim)
+    sent = json.loads(template(sim, "demo-restore")["containers"][0]["env"][0]["value"])
     assert (sent["beginning"]["bump_revision"], sent["beginning"]["min_revision"]) == (5, 7)
     assert sent["known_revision"] == 2 * 10**15
 
 
 @pytest.mark.parametrize("storage_class", [None, "fast"])
 async def test_scratch_space_is_a_limited_directory_or_a_volume(storage_class: str | None) -> None:
-    land, cluster = await restoring()
+    sim, cluster = await restoring()
     cluster["spec"]["job"] = {"scratch": {"size": "2Gi", "storageClassName": storage_class}}
-    land.remove(("Job", "demo-restore"))
-    await passes(land)
-    pod = template(land, "demo-restore")
+    sim.remove(("Job", "demo-restore"))
+    await passes(sim)
+    pod = template(sim, "demo-restore")
     assert {"name": "OARLOCK_SCRATCH_BYTES", "value": str(2 << 30)} in pod["containers"][0]["env"]
     if storage_class is None:
         assert pod["volumes"][0] == {"name": "tmp", "emptyDir": {"sizeLimit": "2Gi"}}
@@ -424,11 +424,11 @@ async def test_scratch_space_is_a_limited_directory_or_a_volume(storage_class: s
 
 async def test_a_key_prefix_is_not_expanded_by_the_kubelet() -> None:
     prefix = r"a$$b/\$(HOME)"
-    land, _ = await restoring(keyPrefix=prefix)
-    value = template(land, "demo-restore")["containers"][0]["env"][0]["value"]
+    sim, _ = await restoring(keyPrefix=prefix)
+    value = template(sim, "demo-restore")["containers"][0]["env"][0]["value"]
     assert "$" not in value
     assert json.loads(value)["beginning"]["key_prefix"] == prefix
-    assert "deletionTimestamp" not in land.objects["Job", "demo-restore"]["metadata"]
+    assert "deletionTimestamp" not in sim.objects["Job", "demo-restore"]["metadata"]
 
 
 def order(action: Any, namespace: str = "prod", **more: Any) -> JobOrder:
@@ -447,12 +447,12 @@ async def test_a_job_that_was_copied_to_another_namespace_does_nothing(action: s
 async def test_a_restored_job_does_not_back_up_a_new_cluster_and_a_copy_finds_the_backup(tmp_path: Path) -> None:
     members: Any = Members()
     place, endpoints = Destination.model_validate(PLACE), [Endpoint("a", "token")]
-    kept, land = store(place, "demo/20260101T000000Z-a", {}, str(tmp_path)), Land()
+    kept, sim = store(place, "demo/20260101T000000Z-a", {}, str(tmp_path)), BackupSim()
     with pytest.raises(AttemptFailed) as failed:
-        await take(order("take", cluster_id="lost"), endpoints, members, kept, lambda: land.now, lambda *_: None)
+        await take(order("take", cluster_id="lost"), endpoints, members, kept, lambda: sim.now, lambda *_: None)
     assert (failed.value.reason, await kept.names()) == ("ClusterChanged", [])
     wanted = order("take", cluster_id="c", kubernetes="k")
-    taken = await take(wanted, endpoints, members, kept, lambda: land.now, lambda *_: None)
+    taken = await take(wanted, endpoints, members, kept, lambda: sim.now, lambda *_: None)
     root = store(place, "", {}, str(tmp_path))
     assert (await find(order("find", "staging"), root)).not_found
     assert (await find(order("find", "staging", any_namespace=True), root)).taken == taken
@@ -462,14 +462,14 @@ async def test_a_restored_job_does_not_back_up_a_new_cluster_and_a_copy_finds_th
 async def test_an_unexpected_exception_shows_on_a_cluster_that_waits_for_its_last_backup(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    land = Land()
-    settled(land)
-    await live(land, 3)
-    land.remove(CLUSTER)
+    sim = BackupSim()
+    settled(sim)
+    await live(sim, 3)
+    sim.remove(CLUSTER)
     with monkeypatch.context() as patch:
         patch.setattr(final_backup, "step", lambda *_: 1 / 0)
-        await live(land, 3)
-    assert said(land)["reason"] == "JobStalled"
-    assert "ZeroDivisionError" in said(land)["message"]
-    await live(land, 30)
-    assert CLUSTER not in land.objects
+        await live(sim, 3)
+    assert said(sim)["reason"] == "JobStalled"
+    assert "ZeroDivisionError" in said(sim)["message"]
+    await live(sim, 30)
+    assert CLUSTER not in sim.objects

@@ -21,7 +21,7 @@ from tests.operator.backups.support import (
     stored,
     with_backup,
 )
-from tests.operator.fake.backups import Land, copied
+from tests.operator.fake.backups import BackupSim, copied
 
 from oarlock_operator import names
 from oarlock_operator.backups.plan import CONCURRENT_JOBS
@@ -30,29 +30,29 @@ from oarlock_operator.k8s.client import Manifest
 OURS = (names.RECORD_ANNOTATION, names.JOB_ANNOTATION, names.CREATED_FOR_ANNOTATION)
 
 
-def as_an_earlier_release(land: Land) -> None:
+def as_an_earlier_release(sim: BackupSim) -> None:
     """Removes what releases without records did not write."""
-    for one in land.of(names.BACKUP_KIND):
+    for one in sim.of(names.BACKUP_KIND):
         notes = one["metadata"].get("annotations", {})
         one["metadata"]["annotations"] = {key: value for key, value in notes.items() if key not in OURS}
-    for directory, taken in land.manifests.items():
-        land.manifests[directory] = taken.model_copy(update={"owner": None, "kubernetes": None})
+    for directory, taken in sim.manifests.items():
+        sim.manifests[directory] = taken.model_copy(update={"owner": None, "kubernetes": None})
 
 
-def restored(old: Land, *, namespace: str = "default", ca: str = "first", git: bool = False) -> Land:
+def restored(old: BackupSim, *, namespace: str = "default", ca: str = "first", git: bool = False) -> BackupSim:
     """Returns a namespace with an empty cluster, the same store, and the objects without uid and status."""
-    land = kubernetes(namespace, ca, "empty")
-    land.now, land.counter = old.now + timedelta(minutes=1), old.counter + 1000
-    land.objects[CLUSTER]["metadata"] |= {"uid": "new-uid", "creationTimestamp": f"{land.now:%Y-%m-%dT%H:%M:%SZ}"}
-    land.stored, land.manifests = old.stored, old.manifests
+    sim = kubernetes(namespace, ca, "empty")
+    sim.now, sim.counter = old.now + timedelta(minutes=1), old.counter + 1000
+    sim.objects[CLUSTER]["metadata"] |= {"uid": "new-uid", "creationTimestamp": f"{sim.now:%Y-%m-%dT%H:%M:%SZ}"}
+    sim.stored, sim.manifests = old.stored, old.manifests
     for one in copied([*old.of(names.BACKUP_KIND), *old.of(names.SCHEDULE_KIND)]):
         kept = {key: one["metadata"].get(key, {}) for key in (() if git else ("labels", "annotations"))}
-        land.put(one["kind"], one["metadata"]["name"], one["spec"], **kept)
-    return land
+        sim.put(one["kind"], one["metadata"]["name"], one["spec"], **kept)
+    return sim
 
 
-def status(land: Land, name: str = "one") -> Manifest:
-    return dict(land.objects[names.BACKUP_KIND, name]["status"])
+def status(sim: BackupSim, name: str = "one") -> Manifest:
+    return dict(sim.objects[names.BACKUP_KIND, name]["status"])
 
 
 @pytest.mark.parametrize("source", ["annotated", "earlier release", "git"])
@@ -61,91 +61,91 @@ async def test_a_recreated_backup_finds_its_stored_backup(source: str, cluster_e
     old = await with_backup()
     if source == "earlier release":
         as_an_earlier_release(old)
-    land, before = restored(old, git=source == "git"), status(old)
+    sim, before = restored(old, git=source == "git"), status(old)
     if not cluster_exists:
-        land.remove(CLUSTER)
-    await finish(land)
-    assert (land.condition("one")["status"], land.condition("one")["reason"]) == ("True", "Verified")
+        sim.remove(CLUSTER)
+    await finish(sim)
+    assert (sim.condition("one")["status"], sim.condition("one")["reason"]) == ("True", "Verified")
     for field in ("location", "sizeBytes", "sha256", "clusterID"):
-        assert status(land)[field] == before[field]
-    assert status(land)["startTime"] == land.manifests[before["location"]].taken_at
-    assert stored(land) == {before["location"]}
-    assert ("Job", "one-take") not in land.objects
+        assert status(sim)[field] == before[field]
+    assert status(sim)["startTime"] == sim.manifests[before["location"]].taken_at
+    assert stored(sim) == {before["location"]}
+    assert ("Job", "one-take") not in sim.objects
 
 
 async def test_a_recreated_backup_is_not_taken_again_if_its_stored_backup_is_gone() -> None:
-    land = restored(await with_backup())
-    land.stored.clear()
-    await finish(land)
-    await live(land, 12)
-    assert (land.condition("one")["status"], land.condition("one")["reason"]) == ("False", "NotFound")
-    assert not stored(land)
+    sim = restored(await with_backup())
+    sim.stored.clear()
+    await finish(sim)
+    await live(sim, 12)
+    assert (sim.condition("one")["status"], sim.condition("one")["reason"]) == ("False", "NotFound")
+    assert not stored(sim)
 
 
 @pytest.mark.parametrize(("with_data", "later", "count"), [(True, 0, 1), (False, 2, 1), (True, 2, 2)])
 async def test_a_name_can_be_reused_long_after_the_cluster_was_restored(
     with_data: bool, later: int, count: int
 ) -> None:
-    land = restored(await with_backup(), git=True)
-    land.objects[CLUSTER]["status"]["bootstrap"]["adopted"] = with_data
-    land.now += timedelta(hours=later)
-    land.put(names.BACKUP_KIND, "one", BACKUP)
-    await finish(land)
-    assert len(stored(land)) == count
+    sim = restored(await with_backup(), git=True)
+    sim.objects[CLUSTER]["status"]["bootstrap"]["adopted"] = with_data
+    sim.now += timedelta(hours=later)
+    sim.put(names.BACKUP_KIND, "one", BACKUP)
+    await finish(sim)
+    assert len(stored(sim)) == count
 
 
 async def test_a_lookup_is_retried_until_the_store_can_be_read() -> None:
-    land = restored(await with_backup())
-    land.storage_error = "AccessDenied"
-    await live(land, 6)
-    assert land.condition("one", "Stalled")["reason"] == "LookupFailed"
-    assert "AccessDenied" in land.condition("one")["message"]
-    land.storage_error = ""
-    await finish(land)
-    assert (land.condition("one")["status"], land.condition("one", "Stalled")) == ("True", {})
+    sim = restored(await with_backup())
+    sim.storage_error = "AccessDenied"
+    await live(sim, 6)
+    assert sim.condition("one", "Stalled")["reason"] == "LookupFailed"
+    assert "AccessDenied" in sim.condition("one")["message"]
+    sim.storage_error = ""
+    await finish(sim)
+    assert (sim.condition("one")["status"], sim.condition("one", "Stalled")) == ("True", {})
 
 
 async def test_a_copied_manifest_with_a_new_name_takes_a_new_backup() -> None:
-    land = await with_backup()
-    annotations = land.objects[names.BACKUP_KIND, "one"]["metadata"]["annotations"]
-    land.put(names.BACKUP_KIND, "two", DELETE, annotations=dict(annotations))
-    await finish(land, "two")
-    await delete(land, "two")
-    assert stored(land) == {status(land)["location"]}
+    sim = await with_backup()
+    annotations = sim.objects[names.BACKUP_KIND, "one"]["metadata"]["annotations"]
+    sim.put(names.BACKUP_KIND, "two", DELETE, annotations=dict(annotations))
+    await finish(sim, "two")
+    await delete(sim, "two")
+    assert stored(sim) == {status(sim)["location"]}
 
 
 @pytest.mark.parametrize("text", ["", "{", '{"name": "one", "namespace": "default", "directory": "../x"}'])
 async def test_invalid_annotations_do_not_stop_the_loop(text: str) -> None:
-    land = kubernetes()
-    land.put(names.BACKUP_KIND, "one", BACKUP, annotations=dict.fromkeys((*OURS, names.SCHEDULED_ANNOTATION), text))
-    await finish(land)
-    assert land.condition("one")["status"] == "True"
+    sim = kubernetes()
+    sim.put(names.BACKUP_KIND, "one", BACKUP, annotations=dict.fromkeys((*OURS, names.SCHEDULED_ANNOTATION), text))
+    await finish(sim)
+    assert sim.condition("one")["status"] == "True"
 
 
 async def test_an_upgrade_annotates_existing_backups_and_they_stay_deletable() -> None:
-    land = await with_backup()
-    as_an_earlier_release(land)
-    await land.passes().one_pass(woken=True)
-    again = restored(land)
+    sim = await with_backup()
+    as_an_earlier_release(sim)
+    await sim.passes().one_pass(woken=True)
+    again = restored(sim)
     await finish(again)
     assert again.condition("one", "Owned") == {}
     await delete(again)
-    assert not stored(land)
+    assert not stored(sim)
 
 
 async def test_the_original_deletes_a_backup_of_an_earlier_release() -> None:
-    land = await with_backup()
-    as_an_earlier_release(land)
-    await delete(land)
-    assert not stored(land)
+    sim = await with_backup()
+    as_an_earlier_release(sim)
+    await delete(sim)
+    assert not stored(sim)
 
 
 @pytest.mark.parametrize("git", [False, True])
 async def test_the_recreated_owner_deletes_its_stored_backup(git: bool) -> None:
-    land = restored(await with_backup(), git=git)
-    await finish(land)
-    await delete(land)
-    assert not stored(land)
+    sim = restored(await with_backup(), git=git)
+    await finish(sim)
+    await delete(sim)
+    assert not stored(sim)
 
 
 @pytest.mark.parametrize(
@@ -158,37 +158,37 @@ async def test_the_recreated_owner_deletes_its_stored_backup(git: bool) -> None:
 )
 @pytest.mark.parametrize("looked_up", [True, False])
 async def test_a_copy_never_deletes_the_stored_backup(where: dict[str, Any], reason: str, looked_up: bool) -> None:
-    land = restored(await with_backup(), **where)
-    land.objects[names.BACKUP_KIND, "one"]["metadata"]["finalizers"] = [names.STORED_FINALIZER]
+    sim = restored(await with_backup(), **where)
+    sim.objects[names.BACKUP_KIND, "one"]["metadata"]["finalizers"] = [names.STORED_FINALIZER]
     if looked_up:
-        await finish(land)
-        assert (land.condition("one")["status"], land.condition("one", "Owned")["reason"]) == ("True", reason)
-    await delete(land)
-    assert len(stored(land)) == 1
+        await finish(sim)
+        assert (sim.condition("one")["status"], sim.condition("one", "Owned")["reason"]) == ("True", reason)
+    await delete(sim)
+    assert len(stored(sim)) == 1
 
 
 @pytest.mark.parametrize(("namespace", "deleted"), [("default", True), ("staging", False)])
 async def test_a_user_can_take_a_backup_over_only_in_a_namespace_of_the_same_name(
     namespace: str, deleted: bool
 ) -> None:
-    land = restored(await with_backup(), namespace=namespace, ca="second")
-    await finish(land)
-    meta = land.objects[names.BACKUP_KIND, "one"]["metadata"]
+    sim = restored(await with_backup(), namespace=namespace, ca="second")
+    await finish(sim)
+    meta = sim.objects[names.BACKUP_KIND, "one"]["metadata"]
     meta["annotations"][names.TAKE_OVER_ANNOTATION] = "true"
-    await live(land, 2)
+    await live(sim, 2)
     assert names.TAKE_OVER_ANNOTATION not in meta["annotations"], "a later copy would inherit the confirmation"
-    await delete(land)
-    assert (not stored(land)) == deleted
+    await delete(sim)
+    assert (not stored(sim)) == deleted
 
 
 async def test_a_backup_that_was_restored_with_its_status_keeps_its_location() -> None:
     old = await with_backup()
     as_an_earlier_release(old)
-    land = restored(old, namespace="staging")
-    land.objects[names.BACKUP_KIND, "one"]["status"] = status(old)
-    await live(land, 3)
-    await delete(land)
-    assert stored(land) == {status(old)["location"]}
+    sim = restored(old, namespace="staging")
+    sim.objects[names.BACKUP_KIND, "one"]["status"] = status(old)
+    await live(sim, 3)
+    await delete(sim)
+    assert stored(sim) == {status(old)["location"]}
 
 
 @pytest.mark.parametrize("earlier_release", [False, True])
@@ -201,14 +201,14 @@ async def test_a_copied_schedule_expires_only_its_own_backups(where: dict[str, A
     assert len(originals) == 2
     if earlier_release:
         as_an_earlier_release(old)
-    land = restored(old, **where)
-    await live(land, 8)
-    assert {one["status"]["location"] for one in land.of(names.BACKUP_KIND)} == originals
-    assert "lastSuccessTime" not in land.objects[names.SCHEDULE_KIND, "hourly"]["status"]
-    assert "lastBackup" not in land.objects[CLUSTER]["status"]
-    await hours(land, 4)
-    assert originals < stored(land)
-    assert len(stored(land) - originals) == 2
+    sim = restored(old, **where)
+    await live(sim, 8)
+    assert {one["status"]["location"] for one in sim.of(names.BACKUP_KIND)} == originals
+    assert "lastSuccessTime" not in sim.objects[names.SCHEDULE_KIND, "hourly"]["status"]
+    assert "lastBackup" not in sim.objects[CLUSTER]["status"]
+    await hours(sim, 4)
+    assert originals < stored(sim)
+    assert len(stored(sim) - originals) == 2
 
 
 async def test_retention_orders_recreated_backups_by_their_time_and_keeps_the_last_real_one() -> None:
@@ -216,98 +216,98 @@ async def test_retention_orders_recreated_backups_by_their_time_and_keeps_the_la
     old.put(names.SCHEDULE_KIND, "hourly", {**HOURLY, "retention": {"keepLast": 3}})
     await hours(old, 3)
     real = sorted(stored(old))
-    land = restored(old)
-    for age, one in enumerate(land.of(names.BACKUP_KIND)):  # The oldest backup is restored last.
-        one["metadata"]["creationTimestamp"] = f"{land.now - timedelta(seconds=age):%Y-%m-%dT%H:%M:%SZ}"
-    await hours(land, 2)
-    await live(land, 10)
-    assert stored(land) & {*real} == {real[-1]}
-    await hours(land, 3)
-    assert stored(land) & {*real} == {real[-1]}
-    assert len(stored(land)) == 4
+    sim = restored(old)
+    for age, one in enumerate(sim.of(names.BACKUP_KIND)):  # The oldest backup is restored last.
+        one["metadata"]["creationTimestamp"] = f"{sim.now - timedelta(seconds=age):%Y-%m-%dT%H:%M:%SZ}"
+    await hours(sim, 2)
+    await live(sim, 10)
+    assert stored(sim) & {*real} == {real[-1]}
+    await hours(sim, 3)
+    assert stored(sim) & {*real} == {real[-1]}
+    assert len(stored(sim)) == 4
 
 
 async def test_few_lookups_run_at_a_time_and_they_do_not_delay_the_schedule() -> None:
-    land = kubernetes()
-    land.put(names.SCHEDULE_KIND, "hourly", {**HOURLY, "concurrencyPolicy": "Replace"})
+    sim = kubernetes()
+    sim.put(names.SCHEDULE_KIND, "hourly", {**HOURLY, "concurrencyPolicy": "Replace"})
     for day in range(10, 20):
         meta = {"annotations": {names.SCHEDULED_ANNOTATION: f"2026-03-{day}T00:00:00Z"}}
-        land.put(names.BACKUP_KIND, f"hourly-{day}", BACKUP, labels={names.SCHEDULE_LABEL: "hourly"}, **meta)
-    land.now += timedelta(hours=1)
-    await land.passes().one_pass(woken=True)
+        sim.put(names.BACKUP_KIND, f"hourly-{day}", BACKUP, labels={names.SCHEDULE_LABEL: "hourly"}, **meta)
+    sim.now += timedelta(hours=1)
+    await sim.passes().one_pass(woken=True)
     assert CONCURRENT_JOBS == 3
-    assert [one["metadata"]["name"] for one in land.of("Job")] == [f"hourly-{day}-find" for day in (17, 18, 19)]
-    assert len(land.of(names.BACKUP_KIND)) == 11
+    assert [one["metadata"]["name"] for one in sim.of("Job")] == [f"hourly-{day}-find" for day in (17, 18, 19)]
+    assert len(sim.of(names.BACKUP_KIND)) == 11
 
 
 @pytest.mark.parametrize("complete", [False, True])
 async def test_restored_jobs_are_replaced(complete: bool) -> None:
     old = await with_backup()
-    land = restored(old)
+    sim = restored(old)
     for job in copied(old.of("Job")):
-        made = land.put("Job", job["metadata"]["name"], job["spec"], "batch/v1", labels=job["metadata"]["labels"])
+        made = sim.put("Job", job["metadata"]["name"], job["spec"], "batch/v1", labels=job["metadata"]["labels"])
         made["status"] = job["status"] if complete else {}
-    land.put("Job", "migration", {}, "batch/v1")
-    await land.passes().one_pass(woken=True)
-    ending = {one["metadata"]["name"] for one in land.of("Job") if "deletionTimestamp" in one["metadata"]}
+    sim.put("Job", "migration", {}, "batch/v1")
+    await sim.passes().one_pass(woken=True)
+    ending = {one["metadata"]["name"] for one in sim.of("Job") if "deletionTimestamp" in one["metadata"]}
     assert ending == {"one-find", "one-take"}
-    land.remove(("Job", "migration"))
-    await finish(land)
-    assert status(land)["location"] == status(old)["location"]
+    sim.remove(("Job", "migration"))
+    await finish(sim)
+    assert status(sim)["location"] == status(old)["location"]
 
 
 async def test_a_recreated_final_backup_is_found_and_does_not_count_for_the_new_cluster() -> None:
-    old = Land()
+    old = BackupSim()
     settled(old)
     await live(old, 2)
     old.remove(CLUSTER)
     await live(old, 20, until=lambda: CLUSTER not in old.objects)
     as_an_earlier_release(old)
-    land, name = restored(old), last(old)[0]["metadata"]["name"]
-    settled(land)
-    await finish(land, name)
-    assert stored(land) == {status(land, name)["location"]}
-    land.remove(CLUSTER)
-    await live(land, 20, until=lambda: CLUSTER not in land.objects)
-    assert len(stored(land)) == 2
+    sim, name = restored(old), last(old)[0]["metadata"]["name"]
+    settled(sim)
+    await finish(sim, name)
+    assert stored(sim) == {status(sim, name)["location"]}
+    sim.remove(CLUSTER)
+    await live(sim, 20, until=lambda: CLUSTER not in sim.objects)
+    assert len(stored(sim)) == 2
 
 
 async def test_a_recreated_cluster_with_data_waits_for_its_final_backup() -> None:
     """Without a status it looks like a cluster that never started, but its volumes were those of members."""
-    land = Land()
-    settled(land, status={})
-    land.unavailable = "QuorumUncertain"
-    land.objects["PersistentVolumeClaim", "data-demo-0"]["metadata"]["annotations"] = {names.MEMBER_ANNOTATION: "a"}
-    land.objects[CLUSTER]["metadata"]["finalizers"] = [names.FINAL_FINALIZER]
-    land.remove(CLUSTER)
-    await live(land, 5)
-    assert "QuorumUncertain" in land.objects[CLUSTER]["status"]["finalBackup"]["message"]
-    land.unavailable = ""
-    await live(land, 20, until=lambda: CLUSTER not in land.objects)
-    assert len(stored(land)) == 1
+    sim = BackupSim()
+    settled(sim, status={})
+    sim.unavailable = "QuorumUncertain"
+    sim.objects["PersistentVolumeClaim", "data-demo-0"]["metadata"]["annotations"] = {names.MEMBER_ANNOTATION: "a"}
+    sim.objects[CLUSTER]["metadata"]["finalizers"] = [names.FINAL_FINALIZER]
+    sim.remove(CLUSTER)
+    await live(sim, 5)
+    assert "QuorumUncertain" in sim.objects[CLUSTER]["status"]["finalBackup"]["message"]
+    sim.unavailable = ""
+    await live(sim, 20, until=lambda: CLUSTER not in sim.objects)
+    assert len(stored(sim)) == 1
 
 
 @pytest.mark.parametrize("adopted", [True, False])
 async def test_a_recreated_cluster_restores_again_only_without_its_volumes(adopted: bool) -> None:
-    land = kubernetes()
+    sim = kubernetes()
     latch = {"seed": "demo-0", "nodeID": "a"} | ({"clusterID": "c", "adopted": True} if adopted else {})
-    land.objects[CLUSTER] |= {"spec": {"bootstrap": {"restore": BACKUP["destination"]}}, "status": {"bootstrap": latch}}
-    await live(land, 8)
-    assert len(land.began) == (not adopted)
+    sim.objects[CLUSTER] |= {"spec": {"bootstrap": {"restore": BACKUP["destination"]}}, "status": {"bootstrap": latch}}
+    await live(sim, 8)
+    assert len(sim.began) == (not adopted)
 
 
 async def test_the_cluster_names_its_last_backup() -> None:
-    land = await with_backup(BACKUP)
-    land.put(names.BACKUP_KIND, "two", DELETE)
-    await finish(land, "two")
-    said = land.objects[CLUSTER]["status"]["lastBackup"]
+    sim = await with_backup(BACKUP)
+    sim.put(names.BACKUP_KIND, "two", DELETE)
+    await finish(sim, "two")
+    said = sim.objects[CLUSTER]["status"]["lastBackup"]
     assert said == {
         "name": "two",
-        "time": status(land, "two")["startTime"],
-        "location": status(land, "two")["location"],
+        "time": status(sim, "two")["startTime"],
+        "location": status(sim, "two")["location"],
     }
-    await delete(land, "two")
-    assert land.objects[CLUSTER]["status"]["lastBackup"]["name"] == "one"
-    await delete(land, "one")
-    await live(land, 2)  # with a restarted operator
-    assert land.objects[CLUSTER]["status"]["lastBackup"]["name"] == "one", "its stored backup was retained"
+    await delete(sim, "two")
+    assert sim.objects[CLUSTER]["status"]["lastBackup"]["name"] == "one"
+    await delete(sim, "one")
+    await live(sim, 2)  # with a restarted operator
+    assert sim.objects[CLUSTER]["status"]["lastBackup"]["name"] == "one", "its stored backup was retained"

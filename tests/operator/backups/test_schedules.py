@@ -6,7 +6,7 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 from tests.operator.backups.support import BACKUP, schedule
-from tests.operator.fake.backups import Land
+from tests.operator.fake.backups import BackupSim
 
 from oarlock_operator import names
 from oarlock_operator.api.backup import BackupRetention
@@ -58,16 +58,16 @@ def test_the_largest_durations_do_not_overflow() -> None:
 
 @pytest.mark.parametrize(("existing", "day"), [(True, 11), (False, 5)])
 async def test_an_existing_schedule_keeps_its_days_until_it_is_edited(existing: bool, day: int) -> None:
-    land = Land()
-    land.now = datetime(2026, 5, 4, 12, tzinfo=UTC)
-    land.add_cluster()
-    made = land.put(names.SCHEDULE_KIND, "odd", {**BACKUP, "schedule": "0 3 */2 * 1"})
-    await land.passes().one_pass(woken=True)
+    sim = BackupSim()
+    sim.now = datetime(2026, 5, 4, 12, tzinfo=UTC)
+    sim.add_cluster()
+    made = sim.put(names.SCHEDULE_KIND, "odd", {**BACKUP, "schedule": "0 3 */2 * 1"})
+    await sim.passes().one_pass(woken=True)
     if existing:
         del made["status"]["effectiveSchedule"]
     for _ in range(2):
-        await land.passes().one_pass(woken=True)
+        await sim.passes().one_pass(woken=True)
         assert made["status"]["nextScheduleTime"] == f"2026-05-{day:02}T03:00:00Z"
     made["spec"]["schedule"] = "0 4 */2 * 1"
-    await land.passes().one_pass(woken=True)
+    await sim.passes().one_pass(woken=True)
     assert made["status"]["nextScheduleTime"] == "2026-05-05T04:00:00Z"

@@ -6,7 +6,7 @@ from datetime import UTC, datetime, timedelta
 from itertools import product
 
 from tests.operator.backups.support import CLAIM, CLUSTER, PLACE, last, live, settled, whole
-from tests.operator.fake.backups import Land
+from tests.operator.fake.backups import BackupSim
 
 from oarlock_operator import names
 from oarlock_operator.api.backup import BackupRetention
@@ -28,24 +28,24 @@ def test_unchecked_backups_never_change_which_verified_backups_expire() -> None:
 
 
 async def test_schedule_keeps_its_verified_backup_while_new_backups_are_unchecked() -> None:
-    land = Land()
-    land.add_cluster()
+    sim = BackupSim()
+    sim.add_cluster()
     spec = {"cluster": {"name": "demo"}, "destination": PLACE, "schedule": "@hourly", "retention": {"keepLast": 1}}
-    land.put(names.SCHEDULE_KIND, "hourly", spec)
-    await live(land, 90)
-    land.unchecked = "there is no space"
-    await live(land, 180)
-    reasons = [land.condition(one["metadata"]["name"])["reason"] for one in land.of(names.BACKUP_KIND)]
+    sim.put(names.SCHEDULE_KIND, "hourly", spec)
+    await live(sim, 90)
+    sim.unchecked = "there is no space"
+    await live(sim, 180)
+    reasons = [sim.condition(one["metadata"]["name"])["reason"] for one in sim.of(names.BACKUP_KIND)]
     assert reasons == ["Verified", "Unchecked"]
-    (ready,) = land.objects[names.SCHEDULE_KIND, "hourly"]["status"]["conditions"]
-    assert (ready["reason"], land.unchecked in ready["message"]) == ("BackupUnchecked", True)
+    (ready,) = sim.objects[names.SCHEDULE_KIND, "hourly"]["status"]["conditions"]
+    assert (ready["reason"], sim.unchecked in ready["message"]) == ("BackupUnchecked", True)
 
 
 async def test_volumes_outlive_an_unchecked_final_backup() -> None:
-    land = Land()
-    land.unchecked = "there is no space"
-    settled(land, when_deleted="Delete")
-    await live(land, 3)
-    land.remove(CLUSTER)
-    await live(land, 30)
-    assert (CLUSTER in land.objects, CLAIM in land.objects, whole(land), len(last(land))) == (False, True, True, 1)
+    sim = BackupSim()
+    sim.unchecked = "there is no space"
+    settled(sim, when_deleted="Delete")
+    await live(sim, 3)
+    sim.remove(CLUSTER)
+    await live(sim, 30)
+    assert (CLUSTER in sim.objects, CLAIM in sim.objects, whole(sim), len(last(sim))) == (False, True, True, 1)

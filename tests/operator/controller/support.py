@@ -75,7 +75,7 @@ async def running(size: int, image: str = "a:1") -> tuple[Sim, Reconciler]:
 ADMIN = ("Secret", names.client_admin(NAME))
 
 
-class Land(Sim):
+class AuthSim(Sim):
     """A cluster with access rights, and namespaces around it. `refuses`: (verb, kind, name) and the status for it."""
 
     def __init__(self, replicas: int = 3, **auth: Any):

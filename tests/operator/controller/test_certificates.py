@@ -1,6 +1,6 @@
 """`spec.tls`: a cluster goes over to TLS and back, and its certificates are replaced, while members reach each other.
 
-What the stories never may do is judged in `oracles` after every effect: N23 that a member does not reach another.
+What the scenarios never may do is judged in `oracles` after every effect: N23 that a member does not reach another.
 """
 
 from __future__ import annotations

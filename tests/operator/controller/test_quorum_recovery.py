@@ -182,10 +182,10 @@ REMOVED_THEN_LOST = [("corrupt", 1), ("corrupt", 0), ("passes", 8), ("ask", None
 @given(replicas=st.sampled_from([3, 5]), deeds=st.lists(DEED, min_size=4, max_size=14), seed=st.integers(0, 2**16))
 @example(replicas=3, deeds=REMOVED_THEN_LOST, seed=24)
 def test_no_order_of_events_makes_two_clusters(replicas: int, deeds: list[Any], seed: int) -> None:
-    asyncio.run(tell(replicas, deeds, seed))
+    asyncio.run(run_scenario(replicas, deeds, seed))
 
 
-async def tell(replicas: int, deeds: list[Any], seed: int) -> None:
+async def run_scenario(replicas: int, deeds: list[Any], seed: int) -> None:
     sim = Sim(replicas, seed=seed)
     operator, hired = await sim.run(15), 1
 

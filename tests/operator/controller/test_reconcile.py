@@ -377,7 +377,7 @@ async def test_foreign_object_with_the_name_of_a_child_is_left_unchanged() -> No
     assert condition(sim, "Available") == ("False", "NameTaken")
 
 
-async def story(sim: Sim) -> None:
+async def scenario(sim: Sim) -> None:
     """Founded, grown, a disk lost, shrunk to one: the acts that leave something half done when they are cut off."""
     await sim.run(25)
     sim.scale(5)
@@ -392,14 +392,14 @@ async def story(sim: Sim) -> None:
 async def test_a_crash_after_any_side_effect_ends_in_the_same_state() -> None:
     """Invariant 11: the operator dies right after each single write or call, once each, and another one goes on."""
     whole = Sim(3)
-    await story(whole)
+    await scenario(whole)
     effects = len(whole.writes) + len(whole.calls)
     assert effects > 30
     for cut in range(1, effects + 1):
         sim = Sim(3)
         sim.fail_after = cut
         try:
-            await story(sim)
+            await scenario(sim)
         except Crash:
             sim.now += 60  # the Lease of the dead one runs out
             survivor = sim.reconciler("operator-2")
@@ -437,7 +437,7 @@ async def test_oracles_detect_injected_violations() -> None:
     reconciler = await sim.run()
     kube, members = reconciler._kube, reconciler._members
     assert isinstance(kube, FakeKube)
-    kube.eyes.cluster["status"]["operation"] = {"type": "ScaleIn"}  # else that is what is noticed first
+    kube.operator_view.cluster["status"]["operation"] = {"type": "ScaleIn"}  # else that is what is noticed first
     sts = await kube.get("apps/v1", "StatefulSet", "default", NAME)
     assert sts is not None
     sts["spec"]["replicas"] = 1

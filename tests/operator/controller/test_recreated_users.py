@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 from structlog.testing import capture_logs
-from tests.operator.controller.support import ADMIN, Land
+from tests.operator.controller.support import ADMIN, AuthSim
 from tests.operator.fake.cluster import NAME, NAMESPACE, FakeKube
 
 from oarlock_operator import names
@@ -22,15 +22,15 @@ from oarlock_operator.status import user_status
 USER, SECRET = (names.USER_KIND, "web"), ("Secret", "web")
 
 
-async def with_user() -> tuple[Land, Reconciler]:
-    sim = Land(1)
+async def with_user() -> tuple[AuthSim, Reconciler]:
+    sim = AuthSim(1)
     sim.add_user("web", read=["a/"])
     operator = await sim.run(14)
     assert sim.ready("web")[0] == "True"
     return sim, operator
 
 
-async def waiting_pass(sim: Land, namespace: str = "") -> None:
+async def waiting_pass(sim: AuthSim, namespace: str = "") -> None:
     """One pass of a newly started operator."""
     await UnservedUsersReconciler(FakeKube(sim), namespace, sim.wall, 0.0).one_pass(woken=True)
 
@@ -69,7 +69,7 @@ async def test_a_user_is_not_ready_if_its_cluster_was_replaced_while_no_operator
 
 
 async def test_user_without_a_usable_cluster_reports_the_reason() -> None:
-    sim = Land(1)
+    sim = AuthSim(1)
     sim.edit(auth=None)
     sim.add_user("misspelt", cluster="dmeo")
     sim.add_user("early")
@@ -93,7 +93,7 @@ async def test_restored_users_keep_their_tokens_if_their_secrets_were_restored(
     tokens = {name: old.secret(name)["token"] for name in ("web", ADMIN[1])}
     saved = [exported(old.objects.pop(key)) for key in (USER, SECRET, ADMIN)]
     old.delete_cluster()
-    sim = old if with_data else Land(1)
+    sim = old if with_data else AuthSim(1)
     if with_data:
         sim.make_cluster(1, {"auth": {}})
     for one in saved if with_secrets else saved[:1]:
@@ -120,7 +120,7 @@ async def test_a_secret_that_is_restored_before_its_user_keeps_its_token() -> No
 
 async def test_secrets_from_another_namespace_get_new_tokens() -> None:
     old, _ = await with_user()
-    sim = Land(1)
+    sim = AuthSim(1)
     sim.add_user("web", read=["a/"])
     tokens = {"web": f"{names.user_token('prod', 'web')}.{'x' * 43}", ADMIN[1]: old.secret(ADMIN[1])["token"]}
     for name, token in tokens.items():

@@ -1,4 +1,4 @@
-"""`spec.auth` and RaftUsers, as stories: a Secret first, then its token; whatever happens in between, and to both."""
+"""`spec.auth` and RaftUsers, as scenarios: a Secret first, then its token; whatever happens in between, and to both."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import base64
 import pytest
 import structlog
 from structlog.testing import capture_logs
-from tests.operator.controller.support import ADMIN, Land
+from tests.operator.controller.support import ADMIN, AuthSim
 from tests.operator.fake.cluster import NAME, Crash, Sim
 
 from oarlock_operator import names
@@ -19,7 +19,7 @@ from oarlock_operator.manager.user_watch import UserEvents
 
 
 async def test_admin_secret_is_created_before_authentication_is_enabled() -> None:
-    sim = Land()
+    sim = AuthSim()
     reconciler = await sim.run()
     assert [one for one in sim.writes + sim.calls if "client-admin" in one or "switch" in one] == [
         "create Secret/demo-client-admin",
@@ -40,7 +40,7 @@ async def test_admin_secret_is_created_before_authentication_is_enabled() -> Non
 @pytest.mark.parametrize("after", range(1, 7))
 async def test_token_issuance_completes_after_an_operator_crash(after: int) -> None:
     """After each of the steps that make an administrator's token, and a user's."""
-    sim = Land(1)
+    sim = AuthSim(1)
     sim.objects[(names.KIND, NAME)]["spec"].pop("auth")
     await sim.run()
     sim.edit(auth={})
@@ -58,7 +58,7 @@ async def test_token_issuance_completes_after_an_operator_crash(after: int) -> N
 
 
 async def test_deleted_secret_is_recreated_with_a_new_token() -> None:
-    sim = Land()
+    sim = AuthSim()
     sim.add_user("web", read=["a/"])
     reconciler = await sim.run()
     before = {name: sim.secret(name)["token"] for name in (ADMIN[1], "web")}
@@ -72,7 +72,7 @@ async def test_deleted_secret_is_recreated_with_a_new_token() -> None:
 
 
 async def test_overwritten_secret_is_repaired() -> None:
-    sim = Land()
+    sim = AuthSim()
     sim.add_user("web", read=["a/"])
     reconciler = await sim.run()
     token = sim.secret("web")["token"]
@@ -88,7 +88,7 @@ async def test_overwritten_secret_is_repaired() -> None:
 
 
 async def test_editing_permissions_keeps_the_secret_and_its_token() -> None:
-    sim = Land(userNamespaces=["team"])
+    sim = AuthSim(userNamespaces=["team"])
     sim.add_user("web", "team", read=["a/"], lock=["l/"])
     reconciler = await sim.run()
     secret, said = sim.objects[("Secret", "web")], sim.ready("web")
@@ -106,7 +106,7 @@ async def test_editing_permissions_keeps_the_secret_and_its_token() -> None:
 
 
 async def test_token_is_revoked_when_its_user_is_deleted_or_no_longer_accepted() -> None:
-    sim = Land(userNamespaces=["team"])
+    sim = AuthSim(userNamespaces=["team"])
     sim.add_user("web", "team", read=["a/"])
     sim.add_user("jobs", lock=["a/"])
     reconciler = await sim.run()
@@ -128,7 +128,7 @@ async def test_token_is_revoked_when_its_user_is_deleted_or_no_longer_accepted()
 
 
 async def test_users_of_other_namespaces_and_clusters_get_no_token() -> None:
-    sim = Land()
+    sim = AuthSim()
     sim.add_user("stranger", "team", write=[""])
     sim.add_user("neighbour", cluster="another", write=[""])
     await sim.run()
@@ -139,7 +139,7 @@ async def test_users_of_other_namespaces_and_clusters_get_no_token() -> None:
 
 
 async def test_token_is_revoked_when_its_user_moves_to_another_cluster() -> None:
-    sim = Land()
+    sim = AuthSim()
     sim.add_user("web", read=["a/"])
     reconciler = await sim.run()
     sim.edit_user("web", cluster={"name": "another"})
@@ -150,7 +150,7 @@ async def test_token_is_revoked_when_its_user_moves_to_another_cluster() -> None
 @pytest.mark.parametrize(("status", "why"), [(404, "are not served"), (403, "cannot be listed")])
 async def test_users_that_cannot_be_listed_keep_their_tokens(status: int, why: str) -> None:
     """As after an upgrade of the image alone, before that of the CustomResourceDefinitions or of the rights."""
-    sim = Land()
+    sim = AuthSim()
     sim.add_user("web", read=["a/"])
     reconciler = await sim.run()
     sim.refuses[("list", names.USER_KIND, "")] = status
@@ -166,7 +166,7 @@ async def test_users_that_cannot_be_listed_keep_their_tokens(status: int, why: s
 @pytest.mark.parametrize("call", [("list", names.USER_KIND, ""), ("get", *ADMIN)])
 async def test_cluster_is_still_reconciled_while_its_users_cannot_be_read(call: tuple[str, str, str]) -> None:
     """As an API server answers for a moment after its start: 429, storage is (re)initializing."""
-    sim = Land()
+    sim = AuthSim()
     sim.add_user("web", read=["a/"])
     reconciler = await sim.run()
     sim.refuses[call] = 429
@@ -176,7 +176,7 @@ async def test_cluster_is_still_reconciled_while_its_users_cannot_be_read(call: 
 
 @pytest.mark.parametrize("name", ["web", ADMIN[1]])
 async def test_foreign_secret_is_never_modified(name: str) -> None:
-    sim = Land()
+    sim = AuthSim()
     sim.add_user("web", read=["a/"])
     theirs: Manifest = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name}, "data": {"token": "eA=="}}
     sim.put(theirs)
@@ -197,7 +197,7 @@ async def test_foreign_secret_is_never_modified(name: str) -> None:
 
 async def test_user_whose_secret_cannot_be_created_does_not_block_other_users() -> None:
     """A quota, or a namespace that is ending."""
-    sim = Land()
+    sim = AuthSim()
     for name in ("a", "b"):
         sim.add_user(name, read=["a/"])
     sim.refuses[("create", "Secret", "a")] = 403
@@ -214,7 +214,7 @@ async def test_user_whose_secret_cannot_be_created_does_not_block_other_users() 
 
 
 async def test_tokens_can_be_issued_before_authentication_is_enabled() -> None:
-    sim = Land(enabled=False)
+    sim = AuthSim(enabled=False)
     sim.add_user("web", read=["a/"])
     reconciler = await sim.run()
     assert not sim.book.on
@@ -234,7 +234,7 @@ async def test_tokens_can_be_issued_before_authentication_is_enabled() -> None:
 
 
 async def test_authentication_waits_for_older_members_and_reports_them() -> None:
-    sim = Land()
+    sim = AuthSim()
     sim.cluster_version = 1
     sim.add_user("web", read=["a/"])
     reconciler = await sim.run()
@@ -250,7 +250,7 @@ async def test_authentication_waits_for_older_members_and_reports_them() -> None
 
 async def test_cluster_without_spec_auth_causes_no_token_or_user_requests() -> None:
     """As every cluster was before there was one."""
-    sim = Land()
+    sim = AuthSim()
     sim.edit(auth=None)
     sim.add_user("web", read=["a/"])
     await sim.run()
@@ -259,7 +259,7 @@ async def test_cluster_without_spec_auth_causes_no_token_or_user_requests() -> N
 
 
 async def test_users_of_an_idle_cluster_are_listed_only_when_the_cluster_is_reread() -> None:
-    sim = Land()
+    sim = AuthSim()
     reconciler = await sim.run()
     sim.asked.clear()
     for _ in range(12):
@@ -269,7 +269,7 @@ async def test_users_of_an_idle_cluster_are_listed_only_when_the_cluster_is_rere
 
 
 async def test_a_revocation_does_not_wait_for_a_pod_that_cannot_start() -> None:
-    sim = Land()
+    sim = AuthSim()
     sim.add_user("web", read=["a/"])
     reconciler = await sim.run()
     for node in sim.node_names()[1:]:
@@ -284,7 +284,7 @@ async def test_a_revocation_does_not_wait_for_a_pod_that_cannot_start() -> None:
 
 
 async def test_tokens_of_a_paused_cluster_are_neither_issued_nor_revoked() -> None:
-    sim = Land()
+    sim = AuthSim()
     sim.add_user("web", read=["a/"])
     reconciler = await sim.run()
     sim.annotate(names.PAUSED_ANNOTATION, "true")
@@ -297,13 +297,13 @@ async def test_tokens_of_a_paused_cluster_are_neither_issued_nor_revoked() -> No
 
 async def test_two_operators_agree_on_one_token() -> None:
     """One has not noticed yet that its Lease is gone."""
-    sim = Land(1)
+    sim = AuthSim(1)
     await sim.run(20)
     sim.now += 60
     both = [sim.reconciler("one"), sim.reconciler("two")]
     for one in both:
         one._lease = Alone()  # type: ignore[assignment]  # it has the same calls
-        one._kube.eyes.identity = ""  # type: ignore[attr-defined]  # it is a FakeKube
+        one._kube.operator_view.identity = ""  # type: ignore[attr-defined]  # it is a FakeKube
     for name in ("web", "jobs"):
         sim.add_user(name, read=["a/"])
     for _ in range(15):
@@ -332,7 +332,7 @@ class Alone:
 
 
 async def test_token_issuance_is_retried_after_a_lost_response() -> None:
-    sim = Land(1)
+    sim = AuthSim(1)
     reconciler = await sim.run()
     sim.add_user("web", read=["a/"])
     sim.watch.append(lambda what: setattr(sim, "lose_answer", what == "create Secret/web"))
@@ -344,7 +344,7 @@ async def test_token_issuance_is_retried_after_a_lost_response() -> None:
 
 
 async def test_many_users_are_checked_in_limited_batches() -> None:
-    sim = Land(1)
+    sim = AuthSim(1)
     reconciler = await sim.run()
     users = [f"u{number:03}" for number in range(3 * LOOKS)]
     for name in users:

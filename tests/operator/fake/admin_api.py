@@ -29,29 +29,29 @@ STORAGE = admin_models.StorageModel(healthy=True, free_bytes=1, wal_bytes=1, cut
 
 
 class FakeMembers(AccessCalls):
-    """Calls to members. `eyes` is what this operator was told, for the oracles."""
+    """Calls to members. `operator_view` is what this operator was told, for the oracles."""
 
-    def __init__(self, sim: Sim, eyes: oracles.Eyes | None = None):
+    def __init__(self, sim: Sim, operator_view: oracles.OperatorView | None = None):
         self.sim = sim
-        self.eyes = eyes or oracles.Eyes()
+        self.operator_view = operator_view or oracles.OperatorView()
 
     async def status(self, endpoint: Endpoint) -> admin_models.StatusResponse:
-        self.eyes.told.pop(endpoint.ip, None)
-        self.eyes.barrier = None
-        self.eyes.looks(self.sim)
+        self.operator_view.told.pop(endpoint.ip, None)
+        self.operator_view.barrier = None
+        self.operator_view.looks(self.sim)
         await self.sim.before("status", "Member", endpoint.ip)
         pod, disk = self._at(endpoint)
         answer = self.sim.answer(pod, status(self.sim, pod, disk))
-        self.eyes.told[endpoint.ip] = answer
+        self.operator_view.told[endpoint.ip] = answer
         if answer.drain in (Drain.ANNOUNCED, Drain.DRAINING):
-            self.eyes.waits_for_drain(self.sim)
+            self.operator_view.waits_for_drain(self.sim)
         return answer
 
     async def barrier(self, endpoint: Endpoint) -> admin_models.BarrierResponse:
-        self.eyes.barrier = None
+        self.operator_view.barrier = None
         await self.sim.before("barrier", "Member", endpoint.ip)
         group, disk = self._leader(endpoint)
-        self.eyes.barrier = (disk.node_id, group.term)
+        self.operator_view.barrier = (disk.node_id, group.term)
         return admin_models.BarrierResponse(index=group.index, term=group.term)
 
     async def bootstrap(
@@ -63,7 +63,7 @@ class FakeMembers(AccessCalls):
             if disk.cluster_id.startswith(f"{request.cluster_id}+"):
                 return admin_models.BootstrapResponse(cluster_id=disk.cluster_id, node_id=disk.node_id)
             raise MemberError("is not Idle", "not_idle", 409)
-        oracles.bootstraps(self.sim, self.eyes, disk, request)
+        oracles.bootstraps(self.sim, self.operator_view, disk, request)
         disk.cluster_id = f"{request.cluster_id}+{self.sim.rng.getrandbits(64):016x}"
         disk.log = 1
         name = pod["metadata"]["name"]
@@ -85,11 +85,11 @@ class FakeMembers(AccessCalls):
         self, endpoint: Endpoint, request: admin_models.ConfigurationRequest
     ) -> admin_models.ConfigurationResponse:
         await self.sim.before("configure", "Member", endpoint.ip)
-        oracles.asks(self.sim, self.eyes, request)
+        oracles.asks(self.sim, self.operator_view, request)
         group, leader = self._leader(endpoint)
         if not group.committed or group.outgoing or request.if_config != group.model().id:
             raise MemberError("another configuration", "precondition_failed", 412)
-        oracles.configures(self.sim, self.eyes, group, request)
+        oracles.configures(self.sim, self.operator_view, group, request)
         up = self.sim.up(group)
         voters, learners = request.voters, request.learners
         if any(m.id in group.tombstones for m in (*voters, *learners)):
@@ -119,8 +119,8 @@ class FakeMembers(AccessCalls):
     ) -> admin_models.TransferResponse:
         await self.sim.before("transfer", "Member", endpoint.ip)
         group, disk = self._leader(endpoint)
-        self.eyes.transfers.add(disk.node_id)
-        oracles.transfers(self.sim, self.eyes, group, request.target)
+        self.operator_view.transfers.add(disk.node_id)
+        oracles.transfers(self.sim, self.operator_view, group, request.target)
         if request.target not in self.sim.up(group) or request.target not in {m.id for m in group.voters}:
             raise MemberError("cannot lead", "bad_target", 409)
         self.sim.lead(group, request.target)
@@ -130,7 +130,7 @@ class FakeMembers(AccessCalls):
         return admin_models.TransferResponse(leader=group.leader, term=group.term)
 
     async def drain(self, endpoint: Endpoint, request: admin_models.DrainRequest) -> admin_models.DrainResponse:
-        oracles.drains(self.sim, self.eyes, request)
+        oracles.drains(self.sim, self.operator_view, request)
         await self.sim.before("drain", "Member", endpoint.ip)
         pod, disk = self._at(endpoint)
         if not self.sim.knows_drains:
@@ -151,7 +151,7 @@ class FakeMembers(AccessCalls):
         group = self.sim.groups.get(disk.cluster_id)
         if group is None or self.sim.snapshots_fail:
             raise MemberError("cannot take a snapshot", "snapshot_failed", 507)
-        oracles.snapshots(self.sim, self.eyes, pod)
+        oracles.snapshots(self.sim, self.operator_view, pod)
         disk.snapshot = admin_models.SnapshotModel(index=disk.log, term=group.term, size_bytes=1, digest="d")
         self._done(f"snapshot {pod['metadata']['name']}")
         return admin_models.SnapshotResponse(index=disk.log, term=group.term, size_bytes=1, digest="d")
@@ -161,7 +161,7 @@ class FakeMembers(AccessCalls):
         pod, disk = self._at(endpoint)
         if disk.node_id != request.node_id:
             raise MemberError("another identity", "wrong_node", 409)
-        oracles.resets(self.sim, self.eyes, disk)
+        oracles.resets(self.sim, self.operator_view, disk)
         group = self.sim.groups.get(disk.cluster_id)
         if group is not None and disk.node_id in group.ids() and not disk.corrupt:
             raise MemberError("is a member still", "still_a_member", 409)
@@ -181,7 +181,7 @@ class FakeMembers(AccessCalls):
                 return await self.barrier(endpoint)
         await self.sim.before(call.path, "Member", endpoint.ip)
         pod, disk = self._at(endpoint)
-        oracles.steps(self.eyes)
+        oracles.steps(self.operator_view)
         answer: BaseModel | None = None
         match call.body:
             case admin_models.FreezeRequest():
@@ -198,7 +198,7 @@ class FakeMembers(AccessCalls):
     async def notes(self, endpoint: Endpoint, request: admin_models.NotesRequest) -> None:
         await self.sim.before("notes", "Member", endpoint.ip)
         pod, disk = self._at(endpoint)
-        oracles.notes(self.sim, self.eyes, disk, request)
+        oracles.notes(self.sim, self.operator_view, disk, request)
         disk.volume_uid = request.volume_uid
         self._done(f"note {pod['metadata']['name']}")
 

@@ -55,18 +55,18 @@ def within(namespace: str, manifest: Manifest) -> bool:
 
 
 class FakeKube:
-    """The port to Kubernetes. `eyes` is what this operator was shown, for the oracles."""
+    """The port to Kubernetes. `operator_view` is what this operator was shown, for the oracles."""
 
-    def __init__(self, sim: Sim, eyes: oracles.Eyes | None = None):
+    def __init__(self, sim: Sim, operator_view: oracles.OperatorView | None = None):
         self.sim = sim
-        self.eyes = eyes or oracles.Eyes()
+        self.operator_view = operator_view or oracles.OperatorView()
 
     async def get(self, api: str, kind: str, namespace: str, name: str) -> Manifest | None:
-        self.eyes.looks(self.sim)
+        self.operator_view.looks(self.sim)
         await self.sim.before("get", kind, name)
         found = copied(self.sim.seen((kind, name)))
         found = found if found is not None and within(namespace, found) else None
-        self.eyes.saw((kind, name), found)
+        self.operator_view.saw((kind, name), found)
         return found
 
     async def list(self, api: str, kind: str, namespace: str, selector: str = "", fields: str = "") -> list[Manifest]:
@@ -78,7 +78,7 @@ class FakeKube:
         for part in filter(None, fields.split(",")):
             path, _, value = part.partition("=")
             found = [item for item in found if field(item, path) == value]
-        self.eyes.saw_all(kind, found)
+        self.operator_view.saw_all(kind, found)
         return found
 
     async def apply(
@@ -102,7 +102,7 @@ class FakeKube:
             raise KubeError(409, "conflict with another manager")
         if dry_run:
             return copied(manifest)
-        oracles.applies(sim, self.eyes, manifest, live, subresource)
+        oracles.applies(sim, self.operator_view, manifest, live, subresource)
         before = sim.managed.get((*key, manager), {})
         wanted = {k: v for k, v in manifest.items() if k not in (("metadata", "spec") if subresource else ("status",))}
         merged = merge(copied(live) or {}, wanted)
@@ -136,7 +136,7 @@ class FakeKube:
             return copied(manifest)
         if key in self.sim.objects:
             raise KubeError(409, "exists")
-        oracles.creates(self.sim, self.eyes, manifest)
+        oracles.creates(self.sim, self.operator_view, manifest)
         made = copied(manifest)
         made["metadata"].setdefault("generation", 1)
         self.sim.put(made)
@@ -155,7 +155,7 @@ class FakeKube:
         if live is not None:  # a Lease that is gone is made anew
             wanted["metadata"]["uid"] = live["metadata"]["uid"]
         if key[0] != "Lease":
-            oracles.creates(self.sim, self.eyes, wanted)
+            oracles.creates(self.sim, self.operator_view, wanted)
         made = self.sim.put(wanted)
         if key[0] != "Lease":
             self.sim.effect(f"replace {'/'.join(key)}", write=True)
@@ -172,7 +172,7 @@ class FakeKube:
         same = live["metadata"]["uid"] == meta["uid"]
         if not same or (unchanged and live["metadata"]["resourceVersion"] != meta["resourceVersion"]):
             raise KubeError(409, "precondition")
-        oracles.deletes(self.sim, self.eyes, live, orphan=orphan)
+        oracles.deletes(self.sim, self.operator_view, live, orphan=orphan)
         self.sim.delete(key, orphan=orphan)
         self.sim.effect(f"delete {'/'.join(key)}", write=True)
         self.sim.maybe_crash()
@@ -188,7 +188,7 @@ class FakeKube:
             return
         if live["metadata"]["uid"] != meta["uid"]:
             raise KubeError(409, "precondition: uid differs")
-        oracles.evicts(self.sim, self.eyes, live)
+        oracles.evicts(self.sim, self.operator_view, live)
         self.sim.evict(meta["name"])
         self.sim.effect(f"evict {'/'.join(key)}", write=True)
         self.sim.maybe_crash()

@@ -61,7 +61,7 @@ class AccessCalls:
     async def _begin(self: FakeMembers, call: str, endpoint: Endpoint) -> None:
         await self.sim.before(call, "Member", endpoint.ip)
         group, _ = self._leader(endpoint)
-        oracles.keeps_rights(self.eyes)
+        oracles.keeps_rights(self.operator_view)
         if self.sim.cluster_version < 2 or group.min_voters:
             raise MemberError("every member must run version 0.2 first", "version_not_in_force", 503)
 

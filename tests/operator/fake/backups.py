@@ -40,7 +40,7 @@ class Crash(BaseException):
     """The operator dies here."""
 
 
-class Land:
+class BackupSim:
     """The port to Kubernetes, and everybody else. `rng` decides what happens to Jobs and requests."""
 
     def __init__(self, seed: int = 0, *, trouble: float = 0.0, namespace: str = NAMESPACE):

@@ -455,8 +455,8 @@ class Sim:
         turns: RolloutLimiter | None = None,
         members: MemberClient | None = None,
     ) -> Reconciler:
-        eyes = oracles.Eyes(identity=identity)
-        kube = FakeKube(self, eyes)
+        operator_view = oracles.OperatorView(identity=identity)
+        kube = FakeKube(self, operator_view)
         uid = self.objects[(names.KIND, NAME)]["metadata"]["uid"]
         lease = ClusterLease(kube, NAMESPACE, NAME, uid, identity, lambda: self.now)
         return Reconciler(
@@ -464,7 +464,7 @@ class Sim:
             NAME,
             uid,
             kube=kube,
-            members=members or FakeMembers(self, eyes),  # type: ignore[arg-type]  # it has the same calls
+            members=members or FakeMembers(self, operator_view),  # type: ignore[arg-type]  # it has the same calls
             lease=lease,
             metrics=Metrics(),
             default_image=image,

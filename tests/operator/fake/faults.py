@@ -32,7 +32,7 @@ KEPT = 5  # older versions of each object
 
 
 @dataclass(frozen=True)
-class Weather:
+class FaultRates:
     """How often what goes wrong, each as a probability; `none` is a calm day."""
 
     stale: float = 0.0
@@ -44,7 +44,7 @@ class Weather:
     turns: float = 0.0  # another operator goes on before a call
 
 
-CALM = Weather()
+CALM = FaultRates()
 
 
 class _Objects(dict[Key, Manifest]):
@@ -65,11 +65,11 @@ class _Objects(dict[Key, Manifest]):
 
 
 class Chaos(Sim):
-    """A `Sim` under a `Weather`. `dice` decides everything that happens by chance."""
+    """A `Sim` under a `FaultRates`. `dice` decides everything that happens by chance."""
 
     def __init__(self, replicas: int = 3, *, seed: int = 0, spec: Manifest | None = None, nodes: int = 3):
         self.dice = random.Random(f"chaos {seed}")
-        self.weather = CALM
+        self.fault_rates = CALM
         self.counts: Counter[str] = Counter()
         self._past: dict[Key, deque[bytes | None]] = defaultdict(lambda: deque(maxlen=KEPT))
         self._answers: dict[str, deque[admin_models.StatusResponse]] = defaultdict(lambda: deque(maxlen=KEPT))
@@ -90,13 +90,13 @@ class Chaos(Sim):
     # ---- what is seen
 
     def seen(self, key: Key) -> Manifest | None:
-        if self._chance(self.weather.stale) and self._past.get(key):
+        if self._chance(self.fault_rates.stale) and self._past.get(key):
             self._deceive("stale reads")
             return self._older(key)
         return self.objects.get(key)
 
     def seen_all(self, kind: str) -> list[Manifest]:
-        if not self._chance(2 * self.weather.stale):
+        if not self._chance(2 * self.fault_rates.stale):
             return [item for (of, _), item in sorted(self.objects.items()) if of == kind]
         self._deceive("stale reads")
         keys = sorted(key for key in self._past if key[0] == kind)
@@ -114,7 +114,7 @@ class Chaos(Sim):
     def answer(self, pod: Manifest, now: admin_models.StatusResponse) -> admin_models.StatusResponse:
         before = self._answers[now.name]
         before.append(now)
-        if self._chance(self.weather.stale):
+        if self._chance(self.fault_rates.stale):
             self._deceive("stale answers")
             return self.dice.choice(before)
         return now
@@ -125,23 +125,23 @@ class Chaos(Sim):
         if self._quiet:
             return
         self.counts["calls"] += 1
-        if self._chance(self.weather.turns):
+        if self._chance(self.fault_rates.turns):
             await asyncio.sleep(0)
-        while self._chance(self.weather.moves):
+        while self._chance(self.fault_rates.moves):
             self.move()
         member = kind == "Member"
         if verb in READS:
-            if self._chance(self.weather.deaf):
+            if self._chance(self.fault_rates.deaf):
                 self.counts["missing answers"] += 1
                 raise MemberError("timed out") if member else KubeError(0, "timed out")
             return
         if kind == "Lease":
             return
-        if self._chance(self.weather.refused):
+        if self._chance(self.fault_rates.refused):
             self.counts["refused calls"] += 1
             status = self.dice.choice((409, 429, 500, 503))
             raise MemberError("not now", "busy", 503) if member else KubeError(status, "refused")
-        if self._chance(self.weather.lost):
+        if self._chance(self.fault_rates.lost):
             self.counts["lost answers"] += 1
             self.lose_answer, self.lose_kube_answer = member, not member
         else:
@@ -150,7 +150,7 @@ class Chaos(Sim):
     def maybe_crash(self) -> None:
         if self.fail_after is not None:
             super().maybe_crash()
-        elif self._chance(self.weather.crash):
+        elif self._chance(self.fault_rates.crash):
             raise Crash
 
     # ---- how the world moves

@@ -1,4 +1,4 @@
-"""What members do for the recovery of a lost quorum (rule 37), over a `Sim`. The real ones are told other stories in
+"""What members do for the recovery of a lost quorum (rule 37), over a `Sim`. The real ones are told other scenarios in
 tests/simulation/scenarios/recoveries.py."""
 
 from __future__ import annotations

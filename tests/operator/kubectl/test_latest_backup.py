@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 from tests.operator.backups.store_support import PLACE, PROD, Members, order
 from tests.operator.backups.support import BACKUP, live
-from tests.operator.fake.backups import Land
+from tests.operator.fake.backups import BackupSim
 from tests.operator.kubectl.support import SPEC, entry, put
 
 from oarlock.cli.output import CommandError
@@ -81,12 +81,12 @@ async def test_backup_job_records_the_spec_and_the_listing_returns_it(
 
 
 async def test_the_operator_gives_the_job_the_spec_to_record() -> None:
-    land = Land()
-    land.add_cluster()
-    land.objects[names.KIND, "demo"]["spec"] |= {"image": "example/counter:1"}
-    land.put(names.BACKUP_KIND, "one", BACKUP)
-    await live(land, 20, until=lambda: ("Job", "one-take") in land.objects)
-    (container,) = land.objects["Job", "one-take"]["spec"]["template"]["spec"]["containers"]
+    sim = BackupSim()
+    sim.add_cluster()
+    sim.objects[names.KIND, "demo"]["spec"] |= {"image": "example/counter:1"}
+    sim.put(names.BACKUP_KIND, "one", BACKUP)
+    await live(sim, 20, until=lambda: ("Job", "one-take") in sim.objects)
+    (container,) = sim.objects["Job", "one-take"]["spec"]["template"]["spec"]["containers"]
     told = next(one["value"] for one in container["env"] if one["name"] == ORDER_VARIABLE)
     assert json.loads(told)["spec"]["image"] == "example/counter:1"
 

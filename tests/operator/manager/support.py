@@ -50,7 +50,7 @@ class Still(random.Random):
         return 0.0
 
 
-class House:
+class LoopHarness:
     def __init__(self, *outcomes: Any):
         self.now = 0.0
         self.made: list[Passes] = []

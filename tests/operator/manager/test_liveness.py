@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 
 import pytest
-from tests.operator.manager.support import House
+from tests.operator.manager.support import LoopHarness
 
 from oarlock_operator.manager.liveness import REJECTED_SECONDS, SILENT_SECONDS, WatchHealth, supervise
 from oarlock_operator.settings import MustRestart
@@ -59,10 +59,10 @@ async def test_a_background_task_that_ends_restarts_the_operator(how: str) -> No
 
 
 async def test_a_loop_whose_task_was_cancelled_is_stale_immediately() -> None:
-    house = House(60.0)
-    house.loops.cluster_seen("ns", "a", "uid-1", 1)
-    await house.made[0].passed(1)
+    harness = LoopHarness(60.0)
+    harness.loops.cluster_seen("ns", "a", "uid-1", 1)
+    await harness.made[0].passed(1)
     (task,) = [one for one in asyncio.all_tasks() if one.get_name() == "cluster ns/a"]
     task.cancel()
     await asyncio.wait([task])
-    assert house.loops.stale() == ["ns/a"]
+    assert harness.loops.stale() == ["ns/a"]

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 from tests.operator.fake.cluster import NAME, NAMESPACE, FakeKube, Sim
-from tests.operator.manager.support import House
+from tests.operator.manager.support import LoopHarness
 
 from oarlock_operator.k8s.client import KubeError
 from oarlock_operator.k8s.cluster_lease import DURATION_SECONDS, RENEW_SECONDS, ClusterLease
@@ -23,106 +23,106 @@ class Slow(random.Random):
 
 
 async def test_a_cluster_gets_one_loop_however_often_it_is_seen() -> None:
-    house = House(60.0)
+    harness = LoopHarness(60.0)
     for _ in range(3):
-        house.loops.cluster_seen("ns", "a", "uid-1", (1, {}, None))
-    await house.made[0].passed(1)
-    assert len(house.made) == 1
-    assert house.counts == [1]
-    await house.loops.stop()
+        harness.loops.cluster_seen("ns", "a", "uid-1", (1, {}, None))
+    await harness.made[0].passed(1)
+    assert len(harness.made) == 1
+    assert harness.counts == [1]
+    await harness.loops.stop()
 
 
 async def test_only_relevant_changes_wake_a_loop() -> None:
     """Generation, annotations and deletion do; our own status writes, which change none of them, do not."""
-    house = House(60.0)
+    harness = LoopHarness(60.0)
     mark = (1, {}, None)
-    house.loops.cluster_seen("ns", "a", "uid-1", mark)
-    passes = house.made[0]
+    harness.loops.cluster_seen("ns", "a", "uid-1", mark)
+    passes = harness.made[0]
     await passes.passed(1)
-    house.loops.cluster_seen("ns", "a", "uid-1", mark)
+    harness.loops.cluster_seen("ns", "a", "uid-1", mark)
     for _ in range(5):
         await asyncio.sleep(0)
     assert len(passes.woken) == 1
-    house.loops.cluster_seen("ns", "a", "uid-1", (2, {}, None))
+    harness.loops.cluster_seen("ns", "a", "uid-1", (2, {}, None))
     await passes.passed(2)
-    house.loops.child_seen("ns", "a", pod=True)
+    harness.loops.child_seen("ns", "a", pod=True)
     await passes.passed(3)
-    house.loops.child_seen("ns", "another", pod=True)
-    house.loops.child_seen("ns", "a", pod=False)  # perhaps what we wrote ourselves: it waits for the next pass
+    harness.loops.child_seen("ns", "another", pod=True)
+    harness.loops.child_seen("ns", "a", pod=False)  # perhaps what we wrote ourselves: it waits for the next pass
     for _ in range(5):
         await asyncio.sleep(0)
     assert passes.woken == [True, True, True]
-    await house.loops.stop()
+    await harness.loops.stop()
 
 
 async def test_loop_survives_errors_and_rereads_its_objects() -> None:
-    house = House(KubeError(500, "no"), RuntimeError("a bug"), TimeoutError(), 60.0)
-    house.loops.cluster_seen("ns", "a", "uid-1", 1)
-    await house.made[0].passed(4)
-    assert house.made[0].woken == [True, True, True, True]
-    await house.loops.stop()
+    harness = LoopHarness(KubeError(500, "no"), RuntimeError("a bug"), TimeoutError(), 60.0)
+    harness.loops.cluster_seen("ns", "a", "uid-1", 1)
+    await harness.made[0].passed(4)
+    assert harness.made[0].woken == [True, True, True, True]
+    await harness.loops.stop()
 
 
 async def test_a_changed_spec_ends_the_wait_after_an_error() -> None:
     """Whoever corrects what Kubernetes refuses must not wait for the next try."""
-    house = House(KubeError(422, "no"), 60.0)
-    house.loops._rng = Slow()
-    house.loops.cluster_seen("ns", "a", "uid-1", 1)
-    await house.made[0].passed(1)
+    harness = LoopHarness(KubeError(422, "no"), 60.0)
+    harness.loops._rng = Slow()
+    harness.loops.cluster_seen("ns", "a", "uid-1", 1)
+    await harness.made[0].passed(1)
     await asyncio.sleep(0)
-    house.loops.cluster_seen("ns", "a", "uid-1", 2)
-    await house.made[0].passed(2)
-    await house.loops.stop()
+    harness.loops.cluster_seen("ns", "a", "uid-1", 2)
+    await harness.made[0].passed(2)
+    await harness.loops.stop()
 
 
 async def test_loop_stops_when_its_cluster_is_deleted() -> None:
-    house = House(60.0)
-    house.loops.cluster_seen("ns", "a", "uid-1", 1)
-    await house.made[0].passed(1)
-    house.loops.cluster_gone("ns", "a", "uid-of-an-earlier-one")
-    assert house.counts == [1]
-    house.loops.cluster_gone("ns", "a", "uid-1")
+    harness = LoopHarness(60.0)
+    harness.loops.cluster_seen("ns", "a", "uid-1", 1)
+    await harness.made[0].passed(1)
+    harness.loops.cluster_gone("ns", "a", "uid-of-an-earlier-one")
+    assert harness.counts == [1]
+    harness.loops.cluster_gone("ns", "a", "uid-1")
     for _ in range(5):
         await asyncio.sleep(0)
-    assert house.counts == [1, 0]
-    assert house.made[0].closed
-    assert house.gone == ["a"]
+    assert harness.counts == [1, 0]
+    assert harness.made[0].closed
+    assert harness.gone == ["a"]
 
 
 async def test_a_new_object_of_the_same_name_gets_a_new_loop() -> None:
-    house = House(60.0)
-    house.loops.cluster_seen("ns", "a", "uid-1", 1)
-    await house.made[0].passed(1)
-    house.loops.cluster_seen("ns", "a", "uid-2", 1)
-    await house.made[1].passed(1)
-    assert house.made[0].closed
-    assert not house.made[1].closed
-    assert house.gone == [], "its metrics are the new one's by now"
-    await house.loops.stop()
-    assert house.made[1].closed
+    harness = LoopHarness(60.0)
+    harness.loops.cluster_seen("ns", "a", "uid-1", 1)
+    await harness.made[0].passed(1)
+    harness.loops.cluster_seen("ns", "a", "uid-2", 1)
+    await harness.made[1].passed(1)
+    assert harness.made[0].closed
+    assert not harness.made[1].closed
+    assert harness.gone == [], "its metrics are the new one's by now"
+    await harness.loops.stop()
+    assert harness.made[1].closed
 
 
 async def test_a_loop_that_finds_its_object_gone_is_forgotten_and_not_stale() -> None:
-    house = House(None)
-    house.loops.cluster_seen("ns", "a", "uid-1", 1)
-    await house.made[0].passed(1)
+    harness = LoopHarness(None)
+    harness.loops.cluster_seen("ns", "a", "uid-1", 1)
+    await harness.made[0].passed(1)
     for _ in range(5):
         await asyncio.sleep(0)
-    house.now = 10 * STALE_SECONDS
-    assert house.counts[-1] == 0
-    assert house.loops.stale() == []
+    harness.now = 10 * STALE_SECONDS
+    assert harness.counts[-1] == 0
+    assert harness.loops.stale() == []
 
 
 async def test_a_loop_that_does_not_finish_is_stale() -> None:
     """The operator's liveness fails by this."""
-    house = House(60.0)
-    house.loops.cluster_seen("ns", "a", "uid-1", 1)
-    await house.made[0].passed(1)
-    house.now = STALE_SECONDS - 1
-    assert house.loops.stale() == []
-    house.now = STALE_SECONDS + 1
-    assert house.loops.stale() == ["ns/a"]
-    await house.loops.stop()
+    harness = LoopHarness(60.0)
+    harness.loops.cluster_seen("ns", "a", "uid-1", 1)
+    await harness.made[0].passed(1)
+    harness.now = STALE_SECONDS - 1
+    assert harness.loops.stale() == []
+    harness.now = STALE_SECONDS + 1
+    assert harness.loops.stale() == ["ns/a"]
+    await harness.loops.stop()
 
 
 # ---- the Lease

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
-from tests.simulation.scripted import Call, Cluster, running_cluster
+from tests.simulation.scripted import Call, ScriptedCluster, running_cluster
 
 from oarlock.api.admin.tokens import TokenAdmin
 from oarlock.api.http.limits import Limits
@@ -25,7 +25,7 @@ MARGIN = 0.05  # seconds around the expiry in which a request may go either way
 
 
 @pytest.fixture(params=range(2), ids="seed{}".format)
-def cluster(request: pytest.FixtureRequest) -> Iterator[Cluster]:
+def cluster(request: pytest.FixtureRequest) -> Iterator[ScriptedCluster]:
     with running_cluster(request.param) as running:
         running.call(running.leader, "PUT", "/v1/kv/key", b"old")
         running.on(running.leader, lambda node: TokenAdmin(node, Limits()).switch(AuthRequest(enabled=True)))
@@ -33,7 +33,7 @@ def cluster(request: pytest.FixtureRequest) -> Iterator[Cluster]:
         yield running
 
 
-def issue(cluster: Cluster, name: str, **fields: Any) -> str:
+def issue(cluster: ScriptedCluster, name: str, **fields: Any) -> str:
     """Returns the Authorization header of a new token, once every member has applied it."""
     request = TokenRequest(name=name, **(ALL | fields))
     made = cluster.on(cluster.leader, lambda node: TokenAdmin(node, Limits()).issue(request, CLUSTER))
@@ -41,7 +41,7 @@ def issue(cluster: Cluster, name: str, **fields: Any) -> str:
     return f"Bearer {made.token}"
 
 
-def test_every_request_succeeds_until_the_expiry_and_none_after_it(cluster: Cluster) -> None:
+def test_every_request_succeeds_until_the_expiry_and_none_after_it(cluster: ScriptedCluster) -> None:
     """The requests follow each other closely enough to keep the token in every member's cache."""
     other = issue(cluster, "other")
     held = cluster.call(cluster.leader, "POST", "/v1/locks/job", {"ttl_seconds": 60}, authorization=other).json
@@ -74,7 +74,7 @@ def test_every_request_succeeds_until_the_expiry_and_none_after_it(cluster: Clus
     assert cluster.call(cluster.leader, "GET", "/v1/kv/key", authorization=other).status == 200
 
 
-def test_a_request_that_waits_past_the_expiry_returns_no_data(cluster: Cluster) -> None:
+def test_a_request_that_waits_past_the_expiry_returns_no_data(cluster: ScriptedCluster) -> None:
     writer, token = issue(cluster, "writer"), issue(cluster, "short", ttl_seconds=2)
     revision = cluster.call(cluster.leader, "PUT", "/v1/kv/key", b"old", authorization=writer).json["revision"]
     targets = (
@@ -88,7 +88,7 @@ def test_a_request_that_waits_past_the_expiry_returns_no_data(cluster: Cluster) 
     assert [cluster.finish(call).status for call in calls] == [401] * len(calls)
 
 
-def test_a_waiter_does_not_acquire_a_lock_after_the_expiry(cluster: Cluster) -> None:
+def test_a_waiter_does_not_acquire_a_lock_after_the_expiry(cluster: ScriptedCluster) -> None:
     holder, token = issue(cluster, "holder"), issue(cluster, "short", ttl_seconds=2)
     held = cluster.call(cluster.leader, "POST", "/v1/locks/job", {"ttl_seconds": 60}, authorization=holder).json
     body = {"ttl_seconds": 60, "wait_seconds": 30}
@@ -99,7 +99,7 @@ def test_a_waiter_does_not_acquire_a_lock_after_the_expiry(cluster: Cluster) -> 
     assert cluster.call(cluster.leader, "GET", "/v1/locks/job", authorization=holder).json["holder"] is None
 
 
-def test_idle_streams_end_after_the_expiry(cluster: Cluster) -> None:
+def test_idle_streams_end_after_the_expiry(cluster: ScriptedCluster) -> None:
     lasting, token = issue(cluster, "lasting"), issue(cluster, "short", ttl_seconds=2)
     streams = {
         one: [
@@ -117,7 +117,7 @@ def test_idle_streams_end_after_the_expiry(cluster: Cluster) -> None:
 
 
 def test_more_tokens_than_the_cache_holds_keep_their_own_permissions(
-    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+    cluster: ScriptedCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(auth, "MAX_CACHED", 3)
     tokens = [issue(cluster, f"user{number}", write=[f"{number}/"]) for number in range(7)]
@@ -127,7 +127,7 @@ def test_more_tokens_than_the_cache_holds_keep_their_own_permissions(
         assert call.status == (204 if user == owner else 403)
 
 
-def test_each_replacement_of_a_cached_token_takes_effect(cluster: Cluster) -> None:
+def test_each_replacement_of_a_cached_token_takes_effect(cluster: ScriptedCluster) -> None:
     """The secret stays the same, and the token is replaced more often than it remembers its former numbers."""
     secret = "web." + "s" * 43
     digest, token = access.digest_of(secret.encode()).hex(), f"Bearer {secret}"
@@ -142,7 +142,9 @@ def test_each_replacement_of_a_cached_token_takes_effect(cluster: Cluster) -> No
     assert cluster.call(cluster.leader, "PUT", f"/v1/kv/{turn}/x", b"", authorization=token).status == 401
 
 
-def test_the_leader_decides_the_expiry_for_writes_through_a_follower_with_a_late_clock(cluster: Cluster) -> None:
+def test_the_leader_decides_the_expiry_for_writes_through_a_follower_with_a_late_clock(
+    cluster: ScriptedCluster,
+) -> None:
     follower, token = cluster.followers[0], issue(cluster, "short", ttl_seconds=2)
     follower.wall_offset_ms = -60_000
     held = cluster.call(follower, "POST", "/v1/locks/job", {"ttl_seconds": 60}, authorization=token).json
@@ -151,7 +153,7 @@ def test_the_leader_decides_the_expiry_for_writes_through_a_follower_with_a_late
         assert cluster.call(follower, *request, authorization=token).status == 401
 
 
-def test_continuous_use_does_not_keep_a_token_cached_on_an_isolated_member(cluster: Cluster) -> None:
+def test_continuous_use_does_not_keep_a_token_cached_on_an_isolated_member(cluster: ScriptedCluster) -> None:
     """Such a member cannot learn of a revocation, so it must stop serving stale reads."""
     follower, token = cluster.followers[0], issue(cluster, "lasting")
     cluster.isolate(follower)

@@ -6,13 +6,13 @@ from functools import partial
 from types import SimpleNamespace
 
 import pytest
-from tests.simulation.scripted import Cluster, running_cluster
+from tests.simulation.scripted import ScriptedCluster, running_cluster
 
 TTL = 3
 HEAVY = {"if": [{"prefix": f"{number}/", "exists": False} for number in range(128)], "then": [{"delete": "x"}]}
 
 
-def pause_between_slices(cluster: Cluster, seconds: float) -> None:
+def pause_between_slices(cluster: ScriptedCluster, seconds: float) -> None:
     """Computing takes no virtual time, so this makes applying slow. HEAVY takes about ten slices on the leader."""
     for member in cluster.members:
         assert member.node is not None

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 from tests.simulation.infrastructure.process import Process
-from tests.simulation.scripted import Call, Cluster, running_cluster
+from tests.simulation.scripted import Call, ScriptedCluster, running_cluster
 
 from oarlock.kv import lessor
 from oarlock.runtime import leader_state_requests
@@ -16,7 +16,7 @@ LATE = 0.75  # seconds by which a lease may outlive its TTL on an undisturbed le
 
 
 @pytest.fixture(params=range(2), ids="seed{}".format)
-def cluster(request: pytest.FixtureRequest) -> Iterator[Cluster]:
+def cluster(request: pytest.FixtureRequest) -> Iterator[ScriptedCluster]:
     with running_cluster(request.param) as running:
         yield running
 
@@ -28,19 +28,19 @@ def short_minute(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(lessor, "CHECKPOINT_SECONDS", 2.0)
 
 
-def keepalive(cluster: Cluster, member: Process, lease: str) -> Call:
+def keepalive(cluster: ScriptedCluster, member: Process, lease: str) -> Call:
     return cluster.send(member, "POST", f"/v1/leases/{lease}/keepalive")
 
 
-def acquire(cluster: Cluster, member: Process, **body: object) -> Call:
+def acquire(cluster: ScriptedCluster, member: Process, **body: object) -> Call:
     return cluster.send(member, "POST", "/v1/locks/job", body)
 
 
-def release(cluster: Cluster, holder: Call) -> None:
+def release(cluster: ScriptedCluster, holder: Call) -> None:
     assert cluster.call(cluster.leader, "DELETE", "/v1/locks/job", if_match=f'"{holder.json["token"]}"').status == 204
 
 
-def check_expiry(cluster: Cluster, key: str, earliest: float, latest: float) -> None:
+def check_expiry(cluster: ScriptedCluster, key: str, earliest: float, latest: float) -> None:
     cluster.sleep(earliest - cluster.now)
     assert cluster.has_key(key), "the lease expired early"
     cluster.sleep(latest - cluster.now)
@@ -69,7 +69,7 @@ def test_pause_of_the_only_member_does_not_count_against_a_lease(pause: float) -
 
 
 @pytest.mark.parametrize("how", ["transfer", "pause", "kill"])
-def test_a_leader_that_is_elected_again_does_not_use_its_old_deadlines(cluster: Cluster, how: str) -> None:
+def test_a_leader_that_is_elected_again_does_not_use_its_old_deadlines(cluster: ScriptedCluster, how: str) -> None:
     first, lease = cluster.leader, cluster.lease_key("key", 6)
     cluster.sleep(cluster.rng.uniform(1, 4))
     if how == "transfer":
@@ -89,7 +89,7 @@ def test_a_leader_that_is_elected_again_does_not_use_its_old_deadlines(cluster: 
 
 
 @pytest.mark.usefixtures("short_minute")
-def test_leader_changes_do_not_extend_a_checkpointed_lease(cluster: Cluster) -> None:
+def test_leader_changes_do_not_extend_a_checkpointed_lease(cluster: ScriptedCluster) -> None:
     start = cluster.now
     cluster.lease_key("key", 12)
     for _ in range(3):
@@ -100,7 +100,7 @@ def test_leader_changes_do_not_extend_a_checkpointed_lease(cluster: Cluster) -> 
 
 @pytest.mark.usefixtures("short_minute")
 @pytest.mark.parametrize("via", ["leader", "follower"])
-def test_a_keepalive_of_a_checkpointed_lease_survives_an_immediate_failover(cluster: Cluster, via: str) -> None:
+def test_a_keepalive_of_a_checkpointed_lease_survives_an_immediate_failover(cluster: ScriptedCluster, via: str) -> None:
     lease = cluster.lease_key("key", 8)
     cluster.sleep(6.5)
     renewed = cluster.finish(keepalive(cluster, cluster.leader if via == "leader" else cluster.followers[0], lease))
@@ -114,7 +114,7 @@ def test_a_keepalive_of_a_checkpointed_lease_survives_an_immediate_failover(clus
 
 
 @pytest.mark.usefixtures("short_minute")
-def test_keepalives_that_are_forwarded_together_get_their_own_responses(cluster: Cluster) -> None:
+def test_keepalives_that_are_forwarded_together_get_their_own_responses(cluster: ScriptedCluster) -> None:
     """The keepalives of checkpointed leases wait for a log entry, and the others do not."""
     ttls = {cluster.lease_key(f"long{ttl}", ttl): ttl for ttl in (30, 31, 32)}
     for _ in range(2):
@@ -128,7 +128,7 @@ def test_keepalives_that_are_forwarded_together_get_their_own_responses(cluster:
 
 
 @pytest.mark.parametrize("lag", [0.0, 1.2])
-def test_a_lagging_follower_renews_a_lease_that_it_has_not_applied(cluster: Cluster, lag: float) -> None:
+def test_a_lagging_follower_renews_a_lease_that_it_has_not_applied(cluster: ScriptedCluster, lag: float) -> None:
     """Even without an injected lag, a follower applies an entry later than the leader does."""
     follower = cluster.followers[0]
     cluster.lagging = {follower} if lag else set()
@@ -144,7 +144,7 @@ def test_a_lagging_follower_renews_a_lease_that_it_has_not_applied(cluster: Clus
 
 
 @pytest.mark.parametrize("lag", [0.0, 1.2])
-def test_a_lagging_follower_does_not_renew_a_revoked_lease(cluster: Cluster, lag: float) -> None:
+def test_a_lagging_follower_does_not_renew_a_revoked_lease(cluster: ScriptedCluster, lag: float) -> None:
     follower, lease = cluster.followers[0], cluster.lease_key("key", 30)
     assert cluster.finish(keepalive(cluster, follower, lease)).status == 200
     cluster.sleep(0.3)
@@ -165,7 +165,7 @@ def leader_version(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPat
 
 @pytest.mark.usefixtures("leader_version")
 @pytest.mark.parametrize("lag", [0.0, 1.2])
-def test_a_lagging_follower_renews_a_lock_only_for_its_current_holder(cluster: Cluster, lag: float) -> None:
+def test_a_lagging_follower_renews_a_lock_only_for_its_current_holder(cluster: ScriptedCluster, lag: float) -> None:
     """The previous holder's lease still exists, so only the lock's queue shows that it has lost the lock."""
     leader, follower = cluster.leader, cluster.followers[0]
     old = cluster.finish(acquire(cluster, leader, lease=cluster.lease_key("session", 30)))
@@ -184,14 +184,14 @@ def test_a_lagging_follower_renews_a_lock_only_for_its_current_holder(cluster: C
     check_expiry(cluster, f"job/{new.json['lease']}", calls[1].sent_at + 3, cluster.now + 3 + LATE)
 
 
-def test_a_follower_without_a_leader_acknowledges_no_keepalive(cluster: Cluster) -> None:
+def test_a_follower_without_a_leader_acknowledges_no_keepalive(cluster: ScriptedCluster) -> None:
     follower, lease = cluster.followers[0], cluster.lease_key("key", 2)
     assert cluster.finish(keepalive(cluster, follower, lease)).status == 200
     cluster.isolate(follower)
     assert cluster.finish(keepalive(cluster, follower, lease)).status in (503, 504)
 
 
-def test_a_lagging_follower_does_not_grant_a_lock_that_another_client_holds(cluster: Cluster) -> None:
+def test_a_lagging_follower_does_not_grant_a_lock_that_another_client_holds(cluster: ScriptedCluster) -> None:
     follower = cluster.followers[0]
     cluster.lagging = {follower}
     holder = cluster.finish(acquire(cluster, cluster.leader, ttl_seconds=30, owner="first"))
@@ -208,7 +208,9 @@ def test_a_lagging_follower_does_not_grant_a_lock_that_another_client_holds(clus
 
 
 @pytest.mark.parametrize("entries", [1, 4, 9])
-def test_a_lagging_leader_sees_a_revocation_behind_many_unapplied_entries(cluster: Cluster, entries: int) -> None:
+def test_a_lagging_leader_sees_a_revocation_behind_many_unapplied_entries(
+    cluster: ScriptedCluster, entries: int
+) -> None:
     """The leader reads its unapplied entries in parts. The keepalive of an unrelated lease does not wait for them."""
     leader, revoked, kept = cluster.leader, cluster.lease_key("revoked", 30), cluster.lease_key("kept", 30)
     cluster.lagging = {leader}
@@ -228,7 +230,9 @@ def test_a_lagging_leader_sees_a_revocation_behind_many_unapplied_entries(cluste
 
 
 @pytest.mark.parametrize(("ttl", "wait"), [(2, 1), (2, locks.ENTRY_TTL_SECONDS + 3), (locks.ENTRY_TTL_SECONDS + 2, 2)])
-def test_the_ttl_of_a_lock_starts_when_the_waiter_acquires_it(cluster: Cluster, ttl: float, wait: float) -> None:
+def test_the_ttl_of_a_lock_starts_when_the_waiter_acquires_it(
+    cluster: ScriptedCluster, ttl: float, wait: float
+) -> None:
     holder = cluster.finish(acquire(cluster, cluster.leader, ttl_seconds=60))
     waiter = acquire(cluster, cluster.rng.choice(cluster.members), ttl_seconds=ttl, wait_seconds=60)
     cluster.sleep(wait)
@@ -239,7 +243,7 @@ def test_the_ttl_of_a_lock_starts_when_the_waiter_acquires_it(cluster: Cluster, 
     check_expiry(cluster, f"job/{waiter.json['lease']}", released_at + ttl, cluster.now + ttl + LATE)
 
 
-def test_a_retried_acquire_restarts_the_ttl(cluster: Cluster) -> None:
+def test_a_retried_acquire_restarts_the_ttl(cluster: ScriptedCluster) -> None:
     """A client that did not receive the first response counts the TTL from its second request."""
     first = cluster.call(cluster.leader, "POST", "/v1/locks/job", {"ttl_seconds": 3}, idempotency_key="once")
     cluster.sleep(2)
@@ -248,7 +252,7 @@ def test_a_retried_acquire_restarts_the_ttl(cluster: Cluster) -> None:
     check_expiry(cluster, f"job/{first.json['lease']}", second.sent_at + 3, cluster.now + 3 + LATE)
 
 
-def test_waiting_does_not_renew_a_lease_of_the_client(cluster: Cluster) -> None:
+def test_waiting_does_not_renew_a_lease_of_the_client(cluster: ScriptedCluster) -> None:
     cluster.finish(acquire(cluster, cluster.leader, ttl_seconds=60))
     start, ttl = cluster.now, locks.RENEW_SECONDS + 2
     waiter = acquire(cluster, cluster.followers[0], lease=cluster.lease_key("session", ttl), wait_seconds=60)
@@ -257,7 +261,7 @@ def test_waiting_does_not_renew_a_lease_of_the_client(cluster: Cluster) -> None:
 
 
 @pytest.mark.parametrize("delay", [0.0, 0.7])
-def test_wait_seconds_count_from_the_request(cluster: Cluster, delay: float) -> None:
+def test_wait_seconds_count_from_the_request(cluster: ScriptedCluster, delay: float) -> None:
     cluster.finish(acquire(cluster, cluster.leader, ttl_seconds=60))
     cluster.isolate(cluster.followers[0])
     waiter = acquire(cluster, cluster.followers[0], ttl_seconds=5, wait_seconds=4)
@@ -268,7 +272,9 @@ def test_wait_seconds_count_from_the_request(cluster: Cluster, delay: float) -> 
 
 
 @pytest.mark.parametrize("phase", [0.2, 2.8, 3.5])
-def test_isolated_member_fails_a_waiting_request_before_its_queue_entry_expires(cluster: Cluster, phase: float) -> None:
+def test_isolated_member_fails_a_waiting_request_before_its_queue_entry_expires(
+    cluster: ScriptedCluster, phase: float
+) -> None:
     """The waiter can then retry on another member with the same Idempotency-Key and keep its position."""
     cluster.finish(acquire(cluster, cluster.leader, ttl_seconds=60))
     body = {"ttl_seconds": 5, "wait_seconds": 60}

@@ -10,37 +10,37 @@ from collections.abc import Iterator
 
 import pytest
 from tests.simulation.infrastructure.process import Process
-from tests.simulation.scripted import Call, Cluster, running_cluster
+from tests.simulation.scripted import Call, ScriptedCluster, running_cluster
 
 LOCK = "/v1/locks/job"
 
 
 @pytest.fixture
-def cluster() -> Iterator[Cluster]:
+def cluster() -> Iterator[ScriptedCluster]:
     with running_cluster(0) as running:
         yield running
 
 
-def grant(cluster: Cluster) -> str:
+def grant(cluster: ScriptedCluster) -> str:
     return cluster.call(cluster.leader, "POST", "/v1/leases", {"ttl_seconds": 3600}).json["lease"]
 
 
-def request(cluster: Cluster, member: Process, lease: str, path: str = LOCK) -> Call:
+def request(cluster: ScriptedCluster, member: Process, lease: str, path: str = LOCK) -> Call:
     return cluster.send(member, "POST", path, {"lease": lease, "wait_seconds": 600})
 
 
-def queue(cluster: Cluster) -> list[int]:
+def queue(cluster: ScriptedCluster) -> list[int]:
     """Returns the fencing tokens of the holder and the waiters."""
     shown = cluster.call(cluster.leader, "GET", LOCK).json
     return [entry["token"] for entry in (shown["holder"], *shown["queue"]) if entry]
 
 
-def release(cluster: Cluster, token: int) -> None:
+def release(cluster: ScriptedCluster, token: int) -> None:
     assert cluster.call(cluster.leader, "DELETE", LOCK, if_match=f'"{token}"').status == 204
 
 
 @pytest.mark.parametrize("path", [LOCK, "/v1/elections/job"])
-def test_a_canceled_attempt_that_commits_after_its_retry_keeps_the_lock(cluster: Cluster, path: str) -> None:
+def test_a_canceled_attempt_that_commits_after_its_retry_keeps_the_lock(cluster: ScriptedCluster, path: str) -> None:
     lease, slow = grant(cluster), cluster.followers[0]
     slow.loop.pause()
     request(cluster, slow, lease, path).disconnect()
@@ -51,7 +51,7 @@ def test_a_canceled_attempt_that_commits_after_its_retry_keeps_the_lock(cluster:
     assert queue(cluster) == [retry.json["token"]]
 
 
-def test_a_canceled_attempt_that_commits_before_its_retry_keeps_the_lock(cluster: Cluster) -> None:
+def test_a_canceled_attempt_that_commits_before_its_retry_keeps_the_lock(cluster: ScriptedCluster) -> None:
     holder = cluster.finish(request(cluster, cluster.leader, grant(cluster)))
     lease, slow = grant(cluster), cluster.followers[0]
     attempt = request(cluster, slow, lease)
@@ -65,14 +65,14 @@ def test_a_canceled_attempt_that_commits_before_its_retry_keeps_the_lock(cluster
     assert queue(cluster) == [retry.json["token"]]
 
 
-def test_a_canceled_request_releases_a_lock_that_no_other_request_shares(cluster: Cluster) -> None:
+def test_a_canceled_request_releases_a_lock_that_no_other_request_shares(cluster: ScriptedCluster) -> None:
     lease, before = grant(cluster), cluster.leader.node.revision
     request(cluster, cluster.leader, lease).disconnect()
     cluster.sleep(1)
     assert (queue(cluster), cluster.leader.node.revision) == ([], before + 2)
 
 
-def test_a_waiter_leaves_the_queue_when_its_latest_request_is_canceled(cluster: Cluster) -> None:
+def test_a_waiter_leaves_the_queue_when_its_latest_request_is_canceled(cluster: ScriptedCluster) -> None:
     cluster.finish(request(cluster, cluster.leader, grant(cluster)))
     lease, calls = grant(cluster), []
     for member in cluster.followers:

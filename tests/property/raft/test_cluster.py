@@ -14,7 +14,7 @@ from collections.abc import Callable, Sequence
 from itertools import combinations
 
 import pytest
-from tests.support.raft.cluster import Cluster, Node, member, node_id, short
+from tests.support.raft.cluster import CoreCluster, Node, member, node_id, short
 from tests.support.raft.reference_quorum import has_majorities
 
 from oarlock.raft.configurations import placed_of
@@ -65,7 +65,7 @@ class Chaos:
 
     def __init__(self, seed: int) -> None:
         self.rng = random.Random(seed)
-        self.cluster = Cluster("abc", seed=seed, options=OPTIONS, eager=False)
+        self.cluster = CoreCluster("abc", seed=seed, options=OPTIONS, eager=False)
         self.spare = list("defghijk")
         self.context = 0
         self.acknowledged: list[tuple[int, int]] = []
@@ -300,7 +300,7 @@ class Chaos:
                 self.refused(error)
 
 
-def end_faults(cluster: Cluster) -> None:
+def end_faults(cluster: CoreCluster) -> None:
     cluster.cut.clear()
     cluster.eager = True
     for node in list(cluster.nodes.values()):
@@ -309,7 +309,7 @@ def end_faults(cluster: Cluster) -> None:
         cluster.work(node)
 
 
-def comes_true(cluster: Cluster, nodes: Sequence[Node], wanted: Callable[[], bool]) -> bool:
+def comes_true(cluster: CoreCluster, nodes: Sequence[Node], wanted: Callable[[], bool]) -> bool:
     """Within a bounded time, in which these reach one another."""
     for node in nodes:
         for other in nodes:
@@ -344,7 +344,7 @@ def converge(chaos: Chaos) -> None:
         assert cluster.witness.committed[index] == term, f"acknowledged {term}.{index} is lost"
 
 
-def is_whole(cluster: Cluster) -> bool:
+def is_whole(cluster: CoreCluster) -> bool:
     leader = cluster.leader()
     if leader is None or not leader.noop_committed or leader.transferring:
         return False
@@ -368,7 +368,7 @@ def state_of(node: Node) -> str:
     )
 
 
-def note_membership(cluster: Cluster, counts: Counter[str]) -> None:
+def note_membership(cluster: CoreCluster, counts: Counter[str]) -> None:
     """What the committed entries tell of the changes that were made."""
     last = None
     for (index, term), (entry, _) in sorted(cluster.witness.entries.items()):
@@ -408,7 +408,7 @@ def test_random_clusters_keep_every_invariant_and_converge() -> None:
     assert counts["acknowledged"] > 10 * SEEDS, counts
 
 
-def smallest_majorities(cluster: Cluster) -> list[tuple[NodeId, ...]]:
+def smallest_majorities(cluster: CoreCluster) -> list[tuple[NodeId, ...]]:
     """As few members as decide in every configuration that anybody holds."""
     held = [node.core.placed.configuration for node in cluster.nodes.values() if node.core.placed.configuration.voters]
     voters = sorted({one.id for of in held for one in (*of.voters, *of.outgoing)})
@@ -419,7 +419,7 @@ def smallest_majorities(cluster: Cluster) -> list[tuple[NodeId, ...]]:
     return []
 
 
-def elects_alone(cluster: Cluster, ids: Sequence[NodeId]) -> bool:
+def elects_alone(cluster: CoreCluster, ids: Sequence[NodeId]) -> bool:
     """Everybody else goes, with what is on its way."""
     nodes = [cluster.nodes[id] for id in ids]
     for node in cluster.nodes.values():
@@ -434,7 +434,7 @@ def elects_alone(cluster: Cluster, ids: Sequence[NodeId]) -> bool:
     return comes_true(cluster, nodes, led)
 
 
-def copied(cluster: Cluster) -> Cluster:
+def copied(cluster: CoreCluster) -> CoreCluster:
     """A deep copy. Pickle runs in C, and `copy.deepcopy` in Python."""
     return pickle.loads(pickle.dumps(cluster))  # noqa: S301
 

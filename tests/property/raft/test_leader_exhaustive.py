@@ -9,7 +9,7 @@ from __future__ import annotations
 from itertools import product
 
 import pytest
-from tests.support.raft.cluster import Cluster, members, node_id
+from tests.support.raft.cluster import CoreCluster, members, node_id
 from tests.support.raft.single_node import Solo, command, only
 
 from oarlock.raft.errors import Busy, ConfigurationRefused
@@ -93,7 +93,7 @@ def test_leader_without_a_quorum_steps_down_within_two_election_timeouts() -> No
 def test_returning_member_never_deposes_the_leader() -> None:
     """Thesis 9.6: whoever was away, for however long, deaf, dumb or both."""
     for who, seconds, deaf, dumb in product("bc", (0.5, 1.2, 2.5, 6.0), (False, True), (False, True)):
-        cluster = Cluster("abc")
+        cluster = CoreCluster("abc")
         leader = cluster.elect("a")
         others = [node_id(name) for name in "abc" if name != who]
         cluster.cut += [(other, node_id(who)) for other in others if deaf]

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 from tests.simulation.checks import coverage
 from tests.simulation.checks.ledger import Ledger
 from tests.simulation.infrastructure.scheduler import Violated, World
-from tests.support.raft.invariants import Glimpse, Witness, check_basic, check_delta, glimpse, kept
+from tests.support.raft.invariants import CoreSummary, Witness, check_basic, check_delta, kept, summarize_core
 from tests.support.raft.reference_quorum import has_majorities
 
 from oarlock.machine import idempotency
@@ -50,7 +50,7 @@ class Oracles:
         self.settled = PlacedConfiguration(0, 0, Configuration())  # the latest that is committed
         self.appended: dict[tuple[int, int], float] = {}  # (index, term) -> `most_ms` as its leader appended it
         self._ahead_ms = float("inf")  # the least that cluster time ever was ahead of `most_ms`
-        self._seen: dict[str, tuple[Core, Glimpse, int]] = {}
+        self._seen: dict[str, tuple[Core, CoreSummary, int]] = {}
         self._alone: dict[str, tuple[float, int]] = {}  # leaders that reach no majority: since when, in which term
         self._on_disk: dict[NodeId, list[Entry]] = {}  # of which `durable` was made
         self._quick: dict[str, tuple[object, ...]] = {}
@@ -92,7 +92,7 @@ class Oracles:
         placed = self._placed.get(name)
         coverage.see_configuration(self.world, name, core, placed[1] if placed and placed[0] is core else None)
         self._placed[name] = (core, core.placed)
-        seen = glimpse(core)
+        seen = summarize_core(core)
         if self._remember_disk(core):
             self._kept()
         if elected:
@@ -279,7 +279,7 @@ class Oracles:
             if known[0] != state_hash:
                 raise violated("state hash", f"{name} and {known[1]} differ at index {index}")
 
-    def _trace(self, name: str, core: Core, before: Glimpse | None) -> None:
+    def _trace(self, name: str, core: Core, before: CoreSummary | None) -> None:
         world = self.world
         if before is None:
             world.note(name, f"is {core.node_id}, term {core.term}, log {core.first_index}..{core.last_index}")

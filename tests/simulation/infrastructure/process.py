@@ -52,7 +52,7 @@ class NoRoom(lmdb.Error):
 
 
 class ForgetfulKv(KvMachine):
-    """The store we ship, whose history is compacted after seconds, or no story would see it happen; it cannot apply
+    """The store we ship, whose history is compacted after seconds, or no scenario would see it happen; it cannot apply
     while the disk is full."""
 
     def __init__(self, is_full: Callable[[], bool]) -> None:
@@ -100,7 +100,7 @@ class NewerSession(ForgetfulSession):
 
 
 def store(process: Process) -> StateMachine:
-    """What a process runs, unless its story says otherwise."""
+    """What a process runs, unless its scenario says otherwise."""
     return (NewerKv if process.newer else ForgetfulKv)(process.no_room_to_apply)
 
 
@@ -148,7 +148,7 @@ class Process:
     def api(self) -> RawApp | None:
         """Of its client port, which opens once there is a node: the routes of keys, or of commands.
 
-        (FastAPI, which serves the others, keeps each application for ever, and the whole story with it.)
+        (FastAPI, which serves the others, keeps each application for ever, and the whole scenario with it.)
         """
         if self._api is None and self.node is not None:
             if isinstance(machine := self.node.machine, TypedMachine):

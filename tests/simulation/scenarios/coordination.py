@@ -1,4 +1,4 @@
-"""Stories of clusters whose clients coordinate: they move amounts between keys, keep leases alive or let them go, hold
+"""Runs of clusters whose clients coordinate: they move amounts between keys, keep leases alive or let them go, hold
 locks, and watch it all.
 
 Four oracles, each with the ledger on its side: [sum] no list shows half of a transfer; [lease] no lease ends before its
@@ -20,7 +20,7 @@ from tests.simulation.checks.oracles import ROUNDED_MS, Oracles, violated
 from tests.simulation.infrastructure.http_exchange import Answer, Exchange, Request
 from tests.simulation.infrastructure.process import Process
 from tests.simulation.infrastructure.scheduler import Loop
-from tests.simulation.scenario import Story
+from tests.simulation.scenario import Scenario
 
 from oarlock.kv.commands import RevokeLease, decode_operation
 from oarlock.machine import Status
@@ -299,9 +299,9 @@ class _End:
 
 
 class Coordinators:
-    def __init__(self, story: Story, count: int) -> None:
-        self.world, self.processes = story.world, story.processes
-        self.ledger: Leases = story.oracles.ledger  # type: ignore[assignment]
+    def __init__(self, scenario: Scenario, count: int) -> None:
+        self.world, self.processes = scenario.world, scenario.processes
+        self.ledger: Leases = scenario.oracles.ledger  # type: ignore[assignment]
         self.loop = Loop(self.world, "cli")
         self.open: set[int] = set()
         self.acknowledged = 0
@@ -334,14 +334,14 @@ class Coordinators:
         else:
             self.open.discard(-1)
 
-    def ask(self, request: Request, tell: Callable[[Answer | None], None], home: Process | None) -> None:
+    def ask(self, request: Request, run_scenario: Callable[[Answer | None], None], home: Process | None) -> None:
         process = home or self.world.rng.choice(self.processes)
         over = [False]
 
         def told(answer: Answer | None) -> None:
             if not over[0]:
                 over[0] = True
-                tell(answer)
+                run_scenario(answer)
 
         if not process.up or process.api is None:
             self.loop.after(0.01, told, None)
@@ -389,7 +389,7 @@ class Coordinators:
                 raise violated("sum", f"revision {revision} has half of a transfer: {changes}")
 
 
-class CoordinationStory(Story):
+class CoordinationScenario(Scenario):
     clients: Coordinators  # type: ignore[assignment]
 
     def _oracles(self) -> Oracles:

@@ -15,7 +15,7 @@ from tests.simulation.checks.oracles import violated
 from tests.simulation.infrastructure.disk import Disk
 from tests.simulation.infrastructure.process import Process
 from tests.simulation.infrastructure.scheduler import Loop
-from tests.simulation.scenario import Story
+from tests.simulation.scenario import Scenario
 
 from oarlock.storage.filesystem import replace_file
 from oarlock.storage.identity import Identity, decode_identity, encode_identity
@@ -51,7 +51,7 @@ def amend_identity(disk: Disk, **changes: object) -> None:
     replace_file(disk, disk.root / "identity", encode_identity(replace(identity, **changes)))
 
 
-class Copies(Story):
+class Copies(Scenario):
     def __init__(self, seed: int, root: Path, without: Collection[str] = ()) -> None:
         super().__init__(seed, root, without)
         self.copies: list[Process] = []

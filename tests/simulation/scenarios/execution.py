@@ -17,7 +17,7 @@ from tests.simulation.infrastructure.command_thread import draw_delay
 from tests.simulation.infrastructure.http_exchange import Answer, Exchange, Request
 from tests.simulation.infrastructure.process import Process
 from tests.simulation.infrastructure.scheduler import Loop, World
-from tests.simulation.scenario import HEALING_EVENTS, Story
+from tests.simulation.scenario import HEALING_EVENTS, Scenario
 from tests.simulation.scenarios.chain import SMALL_ENTRY_BYTES, SMALL_PART_BYTES, chain_classes, rows_of
 
 from oarlock.machine import decode_batch, execution, idempotency
@@ -95,9 +95,9 @@ def rows_in(environment: Environment) -> Rows:
 class ChainClients:
     """Clients with one operation at a time. They use the HTTP API, and record every attempt."""
 
-    def __init__(self, story: ChainStory, count: int) -> None:
-        self.world, self.rng, self.history = story.world, story.world.rng, story.history
-        self.processes, self.admin = story.processes, story.admin
+    def __init__(self, scenario: ChainScenario, count: int) -> None:
+        self.world, self.rng, self.history = scenario.world, scenario.world.rng, scenario.history
+        self.processes, self.admin = scenario.processes, scenario.admin
         self.loop = Loop(self.world, "cli")
         self.operations: list[Operation] = []
         self.open: set[int] = set()
@@ -236,7 +236,7 @@ def request_of(operation: Operation, wait_seconds: float, token: str) -> Request
     return Request("POST", target, tuple(headers), (msgspec.json.encode(operation.arguments),))
 
 
-class ChainStory(Story):
+class ChainScenario(Scenario):
     clients: ChainClients  # type: ignore[assignment]
 
     def __init__(self, seed: int, root: Path, without: Collection[str] = ()) -> None:

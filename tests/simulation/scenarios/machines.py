@@ -1,4 +1,4 @@
-"""Stories of clusters that run a user's machine: clients move money between accounts, while the class is upgraded.
+"""Scenarios of clusters that run a user's machine: clients move money between accounts, while the class is upgraded.
 
 Each move says its own mark, takes the money first, and then may fail: so a command that was half applied, applied twice
 or lost is seen in the sum, in the log's own account of it, or in what its client was told.
@@ -21,7 +21,7 @@ from tests.simulation.checks.oracles import Oracles, participants, violated
 from tests.simulation.infrastructure.command_thread import draw_delay
 from tests.simulation.infrastructure.process import Process
 from tests.simulation.infrastructure.scheduler import Loop
-from tests.simulation.scenario import Story
+from tests.simulation.scenario import Scenario
 
 from oarlock import Machine as UserMachine
 from oarlock import Rejected, Table, Value, command
@@ -144,8 +144,8 @@ class Account:
 class Movers:
     """Clients with one move at a time."""
 
-    def __init__(self, story: SavingsStory, count: int) -> None:
-        self.world, self.ledger, self.processes = story.world, story.oracles.ledger, story.processes
+    def __init__(self, scenario: SavingsScenario, count: int) -> None:
+        self.world, self.ledger, self.processes = scenario.world, scenario.oracles.ledger, scenario.processes
         self.loop = Loop(self.world, "cli")
         self.open: set[int] = set()
         self.stopped = False
@@ -213,7 +213,7 @@ def _said(result: Result) -> int:
     return MOVE.signature.decode_result(result.body) if result.status == Status.OK else -1
 
 
-class SavingsStory(Story):
+class SavingsScenario(Scenario):
     clients: Movers  # type: ignore[assignment]
 
     def __init__(self, seed: int, root: Path, without: Collection[str] = ()) -> None:
@@ -292,7 +292,7 @@ class UnlikeStates(ExecutionOracles):
         pass
 
 
-class DriftingStory(SavingsStory):
+class DriftingScenario(SavingsScenario):
     """Every member's state is another one until the corrected class is in force: then all take their leader's."""
 
     def _oracles(self) -> Oracles:

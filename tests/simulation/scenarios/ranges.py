@@ -18,7 +18,7 @@ from typing import Any
 from tests.simulation.checks.ledger import Ledger
 from tests.simulation.checks.oracles import violated
 from tests.simulation.infrastructure.process import ForgetfulKv, ForgetfulSession, Process
-from tests.simulation.scenarios.coordination import PATIENCE_SECONDS, CoordinationStory, Coordinators
+from tests.simulation.scenarios.coordination import PATIENCE_SECONDS, CoordinationScenario, Coordinators
 from tests.support.models.kv_model import in_range
 from tests.support.models.range_commands import RangeCommands
 
@@ -70,8 +70,8 @@ def check_read(ledger: Ledger, bounds: tuple[bytes, bytes], revision: int, chang
 class RangeClients(Coordinators):
     """With `waits_for_begin`, nothing is written before Begin, as in a new cluster that has only etcd's clients."""
 
-    def __init__(self, story: RangeStory, count: int) -> None:
-        super().__init__(story, count)
+    def __init__(self, scenario: RangeScenario, count: int) -> None:
+        super().__init__(scenario, count)
         self.waits_for_begin = self.world.seed % 3 == 0
         self.draw = RangeCommands(self.world.rng, KEYS, BOUNDS, LEASES)
         for _ in range(PROPOSERS):
@@ -81,11 +81,11 @@ class RangeClients(Coordinators):
     def _is_waiting(self) -> bool:
         return self.waits_for_begin and not self.ledger.revision
 
-    def ask(self, request: Any, tell: Any, home: Process | None) -> None:
+    def ask(self, request: Any, run_scenario: Any, home: Process | None) -> None:
         if self._is_waiting:
-            self.loop.after(0.5, tell, None)
+            self.loop.after(0.5, run_scenario, None)
         else:
-            super().ask(request, tell, home)
+            super().ask(request, run_scenario, home)
 
     def _propose(self) -> None:
         if self.stopped:
@@ -161,7 +161,7 @@ class RangeClients(Coordinators):
             self.world.reach("ranges: read a compacted revision")
 
 
-class RangeStory(CoordinationStory):
+class RangeScenario(CoordinationScenario):
     clients: RangeClients
 
     def __init__(self, seed: int, root: Path, without: Collection[str] = ()) -> None:

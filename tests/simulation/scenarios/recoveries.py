@@ -51,7 +51,7 @@ def violated(oracle: str, why: str) -> Violated:
 
 
 class Acknowledged:
-    """Who has accepted writes: the oracle of these stories."""
+    """Who has accepted writes: the oracle of these scenarios."""
 
     def __init__(self) -> None:
         self.keys: dict[bytes, str] = {}  # acknowledged, by which cluster
@@ -82,7 +82,7 @@ class Owner(Admin):
 
 
 class Recoveries:
-    """A kind of story."""
+    """A kind of scenario."""
 
     def __init__(self, seed: int, root: Path, without: Collection[str] = ()) -> None:
         self.world = world = World(seed)

@@ -38,7 +38,7 @@ from tests.support.load.history_checker import (
     judge,
     longest_gap,
 )
-from tests.support.load.http_client import Answer, Lean, Lost, NotSent, Trust
+from tests.support.load.http_client import Answer, LoadClient, Lost, NotSent, Trust
 
 STEADY_RATE = 100.0  # acknowledgements a second before a disturbance, or its pause could not be measured
 STEADY_WINDOW_SECONDS = 3.0
@@ -155,7 +155,7 @@ class Load:
         """Every key, linearizably, through every member; call it after `running` has ended."""
         final: dict[str, dict[str, Seen]] = {}
         deadline = time.monotonic() + timeout_seconds
-        async with Lean(self._timeout, self._trust) as http:
+        async with LoadClient(self._timeout, self._trust) as http:
             for member in list(self.members):
                 final[member] = {}
                 for key in self._names:
@@ -182,7 +182,7 @@ class Load:
     async def _write_on(self, writer: _Writer, stop: asyncio.Event) -> None:
         turn = itertools.count(writer.client)
         due = time.monotonic() + self._interval * random.Random(self._seed + writer.client).random()
-        async with Lean(self._timeout, self._trust) as http:
+        async with LoadClient(self._timeout, self._trust) as http:
             endpoint = self.endpoints[next(turn) % len(self.endpoints)]
             for key in itertools.cycle(writer.keys):
                 await asyncio.sleep(max(0.0, due - time.monotonic()))
@@ -197,14 +197,14 @@ class Load:
                     endpoint = self.endpoints[next(turn) % len(self.endpoints)]
                     due = max(due, time.monotonic() + 0.05)  # a refusal costs nothing: do not spin on it
 
-    async def _resolve(self, http: Lean, endpoint: str, writer: _Writer, key: str) -> bool:
+    async def _resolve(self, http: LoadClient, endpoint: str, writer: _Writer, key: str) -> bool:
         """Read what became of a write; False: nobody could say."""
         if (seen := await self._read(http, endpoint, endpoint, key, own=True)) is None:
             return False
         writer.known[key] = seen
         return True
 
-    async def _write(self, http: Lean, endpoint: str, writer: _Writer, key: str) -> Outcome:
+    async def _write(self, http: LoadClient, endpoint: str, writer: _Writer, key: str) -> Outcome:
         writer.numbers[key] += 1
         number, base = writer.numbers[key], writer.known.get(key, ABSENT)
         value = f"{number} {key} ".encode().ljust(self._value_bytes, b".")
@@ -244,12 +244,12 @@ class Load:
 
     async def _read_on(self, member: str, stop: asyncio.Event) -> None:
         choice = random.Random(f"{self._seed} {member}")
-        async with Lean(self._timeout, self._trust) as http:
+        async with LoadClient(self._timeout, self._trust) as http:
             while not stop.is_set() and member in self.members:
                 await self._read(http, member, self.members[member], choice.choice(self._names))
                 await asyncio.sleep(self._read_interval)
 
-    async def _read(self, http: Lean, member: str, url: str, key: str, own: bool = False) -> Seen | None:
+    async def _read(self, http: LoadClient, member: str, url: str, key: str, own: bool = False) -> Seen | None:
         begin = time.monotonic()
         try:
             answer = await http.request("GET", f"{url}/v1/kv/{key}")

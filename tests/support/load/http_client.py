@@ -88,7 +88,7 @@ class _Connection(asyncio.Protocol):
             waiting.set_result(said)
 
 
-class Lean:
+class LoadClient:
     """`async with Lean(seconds) as http: await http.request("GET", url)`."""
 
     def __init__(self, seconds: float, trust: Trust | None = None) -> None:

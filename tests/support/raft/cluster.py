@@ -13,7 +13,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 
 import msgspec
-from tests.support.raft.invariants import Witness, check_basic, check_delta, glimpse
+from tests.support.raft.invariants import Witness, check_basic, check_delta, summarize_core
 from tests.support.raft.reference_quorum import has_majorities
 
 from oarlock.raft.configurations import NOTHING_PLACED, encode, placed_of
@@ -131,7 +131,7 @@ class Node:
         self.disk_stalls = False
 
 
-class Cluster:
+class CoreCluster:
     """`eager`: frames are persisted and entries applied as soon as they appear; else when the test says so."""
 
     def __init__(
@@ -210,7 +210,7 @@ class Cluster:
 
     def input(self, node: Node, act) -> None:
         """Give one input to a core, check everything, and take what is ready."""
-        before = glimpse(node.core)
+        before = summarize_core(node.core)
         rolled_back = node.core.placed
         try:
             act(node.core)

@@ -35,7 +35,7 @@ def kept(before: list[Entry], entries: list[Entry]) -> int:
     return len(before) if entries[: len(before)] == before else 0
 
 
-def check_basic(core: Core, checked: Glimpse | None = None) -> None:
+def check_basic(core: Core, checked: CoreSummary | None = None) -> None:
     """`checked`: has passed this check, so the order among its entries is known."""
     state: RaftState = core._state
     log = state.log
@@ -102,7 +102,7 @@ def _check_role(core: Core, state: RaftState) -> None:
     _require(not state.asked or core.leader not in (NOBODY, core.node_id), "only a follower asks its leader", core)
 
 
-class Glimpse(Struct, frozen=True):
+class CoreSummary(Struct, frozen=True):
     """What `check_delta` remembers of a core."""
 
     term: int
@@ -113,12 +113,12 @@ class Glimpse(Struct, frozen=True):
     entries: list[Entry]
 
 
-def glimpse(core: Core) -> Glimpse:
+def summarize_core(core: Core) -> CoreSummary:
     held = core.entries(core.first_index, core.last_index)
-    return Glimpse(core.term, core.vote, core.role, core.commit_index, core.applied_index, held)
+    return CoreSummary(core.term, core.vote, core.role, core.commit_index, core.applied_index, held)
 
 
-def check_delta(before: Glimpse, core: Core) -> None:
+def check_delta(before: CoreSummary, core: Core) -> None:
     _require(core.term >= before.term, "the term never goes back", core)
     if core.term == before.term:
         _require(before.vote in (NOBODY, core.vote), "one vote a term", core)
@@ -146,11 +146,11 @@ class Witness:
         self.entries: dict[tuple[int, int], tuple[Entry, int]] = {}
         self.committed: dict[int, int] = {}  # index -> its entry's term
         self._committed_in: dict[int, int] = {}  # index -> the term in which that was first seen
-        self._seen: dict[NodeId, Glimpse] = {}
+        self._seen: dict[NodeId, CoreSummary] = {}
 
     def observe(self, core: Core) -> None:
         """To be called after each input of each core. Raises InvariantViolated."""
-        seen = glimpse(core)
+        seen = summarize_core(core)
         before = self._seen.get(core.node_id)
         if before is not None and before == seen:
             return

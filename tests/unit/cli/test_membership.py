@@ -132,7 +132,7 @@ def test_failure_after_a_change_reports_the_change_and_an_unknown_outcome() -> N
     assert exit_code(error.value) == UNKNOWN
 
 
-class Cluster:
+class MockLeader:
     """One leader behind a mock transport, whose answers to a change are given in turn."""
 
     def __init__(self, *answers: tuple[int, dict[str, Any]]) -> None:
@@ -164,20 +164,20 @@ def no_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_change_is_conditional_on_the_configuration_it_was_based_on() -> None:
     """Rule 12, from outside."""
-    cluster = Cluster((200, {"id": "2.8"}))
+    cluster = MockLeader((200, {"id": "2.8"}))
     assert cluster.admin.change(adding([FOUR]))
     assert cluster.requests[0]["if_config"] == "2.7"
     assert [m["id"] for m in cluster.requests[0]["learners"]] == [FOUR.id]
 
 
 def test_change_is_retried_after_a_failed_precondition_or_leader_change() -> None:
-    cluster = Cluster((412, refusal("precondition_failed")), (421, refusal("not_leader")), (200, {"id": "2.9"}))
+    cluster = MockLeader((412, refusal("precondition_failed")), (421, refusal("not_leader")), (200, {"id": "2.9"}))
     assert cluster.admin.change(adding([FOUR]))
     assert len(cluster.requests) == 3
 
 
 def test_other_rejections_are_not_retried() -> None:
-    cluster = Cluster((409, refusal("would_lose_quorum")))
+    cluster = MockLeader((409, refusal("would_lose_quorum")))
     with pytest.raises(CallError, match="would_lose_quorum"):
         cluster.admin.change(adding([FOUR]))
     assert len(cluster.requests) == 1
@@ -185,15 +185,15 @@ def test_other_rejections_are_not_retried() -> None:
 
 def test_not_caught_up_is_retried_only_if_requested() -> None:
     answers = [(425, refusal("not_caught_up")), (200, {"id": "2.9"})]
-    assert Cluster(*answers).admin.change(adding([FOUR]), wait_on=("not_caught_up",))
+    assert MockLeader(*answers).admin.change(adding([FOUR]), wait_on=("not_caught_up",))
     with pytest.raises(CallError, match="not_caught_up"):
-        Cluster(*answers).admin.change(adding([FOUR]))
+        MockLeader(*answers).admin.change(adding([FOUR]))
 
 
 def test_change_with_an_unknown_outcome_is_never_retried() -> None:
     """Rule 8."""
     for answer in ((504, refusal("timeout", "unknown")), (0, {})):
-        cluster = Cluster(answer)
+        cluster = MockLeader(answer)
         with pytest.raises(CallError) as error:
             cluster.admin.change(adding([FOUR]))
         assert exit_code(error.value) == UNKNOWN

@@ -7,7 +7,7 @@ import random
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from tests.support.raft.cluster import Cluster, configuration, first_entry, node_id
+from tests.support.raft.cluster import CoreCluster, configuration, first_entry, node_id
 from tests.support.raft.single_node import Solo, change_entry, command, only, snapshot_meta
 
 from oarlock.raft import quorum
@@ -397,7 +397,7 @@ def test_cluster_time_continues_from_the_last_log_entry() -> None:
 
 def test_cluster_time_never_goes_back() -> None:
     """Rule 28, across leaders whose clocks have nothing to do with each other, and across a snapshot."""
-    cluster = Cluster("abc")
+    cluster = CoreCluster("abc")
     for name in "abcab":
         for node in cluster.nodes.values():
             node.core._state.leader_contact_at = None

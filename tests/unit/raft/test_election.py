@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from tests.support.raft.cluster import Cluster, configuration, node_id
+from tests.support.raft.cluster import CoreCluster, configuration, node_id
 from tests.support.raft.single_node import Solo, change_entry, only, snapshot_meta
 
 from oarlock.raft.messages import (
@@ -22,7 +22,7 @@ from oarlock.raft.options import Options
 from oarlock.raft.state import Role
 
 
-def cut_off(cluster: Cluster, *links: str) -> None:
+def cut_off(cluster: CoreCluster, *links: str) -> None:
     """`ab`: nothing passes between a and b, either way."""
     for one, other in links:
         cluster.cut += [(node_id(one), node_id(other)), (node_id(other), node_id(one))]
@@ -203,7 +203,7 @@ def test_vote_ignored_while_leader_lease_valid() -> None:
 
 def test_partial_partition_has_stable_leader() -> None:
     """E13: d and e reach only c; the rest reach each other. One leader, and it stays."""
-    cluster = Cluster("abcde")
+    cluster = CoreCluster("abcde")
     cluster.elect("d")
     cut_off(cluster, "ad", "ae", "bd", "be", "de")
     cluster.run(8)
@@ -220,7 +220,7 @@ def test_partial_partition_has_stable_leader() -> None:
 
 def test_rejoining_node_does_not_bump_term() -> None:
     """E14."""
-    cluster = Cluster("abc")
+    cluster = CoreCluster("abc")
     leader = cluster.elect("a")
     cut_off(cluster, "ac", "bc")
     cluster.run(10)
@@ -314,7 +314,7 @@ def test_old_term_message_never_dispatched() -> None:
 
 def test_check_quorum_with_subsecond_timeout() -> None:
     """E19: with 0.2 s it neither flaps nor stays without a quorum."""
-    cluster = Cluster("abc", options=Options(election_timeout_seconds=0.2, heartbeat_seconds=0.02))
+    cluster = CoreCluster("abc", options=Options(election_timeout_seconds=0.2, heartbeat_seconds=0.02))
     leader = cluster.elect("a")
     cluster.run(3)
     assert (leader.role, leader.term) == (Role.LEADER, 2)
@@ -365,7 +365,7 @@ def test_member_does_not_campaign_as_a_non_voter_or_during_a_snapshot_install() 
 
 def test_split_vote_is_resolved_by_new_timeouts() -> None:
     """Paper 5.2: two candidates of one term, two of four votes each."""
-    cluster = Cluster("abcd", eager=True)
+    cluster = CoreCluster("abcd", eager=True)
     cluster.now = 5.0
     for name in "ab":
         node = cluster.nodes[node_id(name)]

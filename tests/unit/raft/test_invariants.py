@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import pytest
-from tests.support.raft.cluster import Cluster, configuration, node_id
-from tests.support.raft.invariants import Witness, check_basic, check_delta, glimpse
+from tests.support.raft.cluster import CoreCluster, configuration, node_id
+from tests.support.raft.invariants import Witness, check_basic, check_delta, summarize_core
 from tests.support.raft.single_node import Solo, command, snapshot_meta
 
 from oarlock.raft.errors import InvariantViolated
@@ -68,7 +68,7 @@ def test_invalid_entry_is_detected_in_a_log_that_was_checked_before(index: int) 
     solo = leading()
     for _ in range(4):
         solo.core.propose(b"x", solo.now)
-    checked = glimpse(solo.core)
+    checked = summarize_core(solo.core)
     for _ in range(2):
         solo.core.propose(b"x", solo.now)
     check_basic(solo.core, checked)
@@ -96,7 +96,7 @@ def test_configuration_that_disagrees_with_the_log_is_detected() -> None:
 )
 def test_regression_of_term_vote_commit_or_applied_is_detected(field: str, value: object, what: str) -> None:
     solo = leading()
-    before = glimpse(solo.core)
+    before = summarize_core(solo.core)
     setattr(solo.core._state, field, value)
     with pytest.raises(InvariantViolated, match=what):
         check_delta(before, solo.core)
@@ -106,7 +106,7 @@ def test_commit_of_an_older_term_by_counting_is_detected() -> None:
     """Figure 8, as a check of each step."""
     solo = Solo(terms=[1, 1])
     solo.win("b")
-    before = glimpse(solo.core)
+    before = summarize_core(solo.core)
     solo.core._state.commit = 3
     with pytest.raises(InvariantViolated, match="only the own term"):
         check_delta(before, solo.core)
@@ -147,7 +147,7 @@ def test_witness_finds_a_leader_that_lacks_a_committed_entry() -> None:
 
 
 def test_cluster_detects_a_non_durable_commit_and_diverged_state_machines() -> None:
-    cluster = Cluster("abc")
+    cluster = CoreCluster("abc")
     cluster.elect("a")
     cluster.run(0.2)
     for node in cluster.nodes.values():
@@ -160,7 +160,7 @@ def test_cluster_detects_a_non_durable_commit_and_diverged_state_machines() -> N
 
 
 def test_cluster_finds_a_stale_read() -> None:
-    cluster = Cluster("abc")
+    cluster = CoreCluster("abc")
     cluster.elect("a")
     id = node_id("a")
     cluster.asked[id, 1] = 2

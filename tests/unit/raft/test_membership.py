@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 from msgspec.structs import replace
-from tests.support.raft.cluster import Cluster, configuration, member, members, node_id, say_configuration
+from tests.support.raft.cluster import CoreCluster, configuration, member, members, node_id, say_configuration
 from tests.support.raft.single_node import Solo, change_entry, command, only, snapshot_meta
 
 from oarlock.raft import membership
@@ -383,7 +383,7 @@ def test_check_quorum_needs_both_halves() -> None:
 
 def test_concurrent_changes_end_in_the_same_configuration_on_all_members() -> None:
     """M8: a joint configuration always leads to its own final one, whatever else was asked for meanwhile."""
-    cluster = Cluster("abc", "")
+    cluster = CoreCluster("abc", "")
     leader = cluster.elect("a")
     cluster.add("d")
     cluster.change("a", "abc", "d")
@@ -440,7 +440,7 @@ def test_removed_leader_steps_down_after_commit() -> None:
 
 def test_removed_leader_transfers_leadership_immediately() -> None:
     """M10 in a cluster: writes go on within a fraction of an election timeout."""
-    cluster = Cluster("abc")
+    cluster = CoreCluster("abc")
     cluster.elect("a")
     cluster.run(0.3)
     cluster.change("a", "bc")
@@ -454,7 +454,7 @@ def test_removed_leader_transfers_leadership_immediately() -> None:
 
 def test_removed_node_learns_removal() -> None:
     """M11: a dropped member is told that the configuration without it is committed, and then left alone."""
-    cluster = Cluster("abc")
+    cluster = CoreCluster("abc")
     leader = cluster.elect("a")
     cluster.run(0.3)
     cluster.change("a", "ab")
@@ -491,7 +491,7 @@ def test_new_leader_notifies_members_that_the_old_leader_removed() -> None:
 
 def test_removed_node_cannot_disrupt() -> None:
     """M12: one that missed its removal asks for votes for ever, and no one's term moves."""
-    cluster = Cluster("abc")
+    cluster = CoreCluster("abc")
     leader = cluster.elect("a")
     cluster.run(0.3)
     for one, other in (("a", "c"), ("c", "a")):
@@ -523,7 +523,7 @@ def test_removed_only_by_a_committed_tombstone() -> None:
 
 def test_member_outside_an_uncommitted_configuration_may_campaign() -> None:
     """Thesis 4.2.2: it may be the only one that can win; once the configuration is committed, it may not."""
-    cluster = Cluster("ab")
+    cluster = CoreCluster("ab")
     cluster.elect("a")
     cluster.run(0.3)
     cluster.change("a", "b")
@@ -563,7 +563,7 @@ def test_learners_are_promoted_together() -> None:
 
 def test_promotion_survives_a_change_of_leader() -> None:
     """Rule 13: the intent is in the log, whichever leader sees it acts on it; plain learners stay."""
-    cluster = Cluster("abc")
+    cluster = CoreCluster("abc")
     cluster.elect("a")
     for name in "def":
         cluster.add(name)
@@ -585,7 +585,7 @@ def test_promotion_survives_a_change_of_leader() -> None:
 
 
 def test_cluster_goes_from_three_to_five_to_one_to_three() -> None:
-    cluster = Cluster("abc")
+    cluster = CoreCluster("abc")
     cluster.elect("a")
     cluster.add("d")
     cluster.add("e")

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from tests.support.raft.cluster import Cluster, configuration, node_id
+from tests.support.raft.cluster import CoreCluster, configuration, node_id
 from tests.support.raft.single_node import Solo, only
 
 from oarlock.raft.errors import Busy, NotLeader
@@ -142,7 +142,7 @@ def test_pending_reads_failed_on_stepdown() -> None:
 
 def test_follower_reads_through_its_leader() -> None:
     """Thesis 6.4: the follower's question joins a round of the leader's."""
-    cluster = Cluster("abc")
+    cluster = CoreCluster("abc")
     cluster.elect("a")
     index, _ = cluster.propose("a")
     cluster.settle()
@@ -211,7 +211,7 @@ def test_waiting_reads_are_bounded() -> None:
 
 def test_deposed_leader_never_confirms_a_read() -> None:
     """The stale read of a leader that does not know yet: its heartbeats are not echoed in its term any more."""
-    cluster = Cluster("abc")
+    cluster = CoreCluster("abc")
     cluster.elect("a")
     for other in "bc":
         cluster.cut += [(node_id("a"), node_id(other)), (node_id(other), node_id("a"))]

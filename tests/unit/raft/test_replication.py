@@ -5,8 +5,8 @@ from __future__ import annotations
 import random
 
 import pytest
-from tests.support.raft.cluster import Cluster, configuration, first_entry, node_id
-from tests.support.raft.invariants import check_basic, check_delta, glimpse
+from tests.support.raft.cluster import CoreCluster, configuration, first_entry, node_id
+from tests.support.raft.invariants import check_basic, check_delta, summarize_core
 from tests.support.raft.single_node import Solo, change_entry, command, only, snapshot_meta
 
 from oarlock.raft.errors import Busy, InvariantViolated, LocalError
@@ -306,7 +306,7 @@ def test_invariant_check_detects_a_leader_that_truncates_its_log() -> None:
     """L12 (inv_leader_append_only): the check that every simulated step runs does fire."""
     solo = Solo()
     solo.lead("b")
-    before = glimpse(solo.core)
+    before = summarize_core(solo.core)
     solo.core._state.log.truncate(2)
     with pytest.raises(InvariantViolated, match="must stay"):
         check_delta(before, solo.core)
@@ -479,7 +479,7 @@ def test_random_peer_messages_do_not_crash_or_corrupt_the_core(seed: int) -> Non
         term = rng.choice((number(), solo.core.term, solo.core.term + 1))
         if term > 10**6:
             term = solo.core.term  # a huge term is a lie that no one can see through; it is not what is tested here
-        before = glimpse(solo.core)
+        before = summarize_core(solo.core)
         try:
             solo.give(kind, rng.choice("abcz"), term, *fields())
         except InvariantViolated:
@@ -492,7 +492,7 @@ def test_random_peer_messages_do_not_crash_or_corrupt_the_core(seed: int) -> Non
 
 def test_cluster_heals_after_loss() -> None:
     """Half of all messages are lost for a while; then everyone has everything."""
-    cluster = Cluster("abc", seed=3)
+    cluster = CoreCluster("abc", seed=3)
     cluster.elect("a")
     rng = random.Random(3)
     for _ in range(400):

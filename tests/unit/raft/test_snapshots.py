@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import msgspec
 import pytest
-from tests.support.raft.cluster import Cluster, configuration, node_id, say_configuration
+from tests.support.raft.cluster import CoreCluster, configuration, node_id, say_configuration
 from tests.support.raft.single_node import Solo, change_entry, command, only, snapshot_meta
 
 from oarlock.raft.errors import LocalError
@@ -175,7 +175,7 @@ def test_failed_fetch_is_reported_and_retried_on_the_next_offer() -> None:
 
 def test_no_election_during_install() -> None:
     """S8: heartbeats keep a follower quiet however long its fetch takes, and no one campaigns half installed."""
-    cluster = Cluster("abc")
+    cluster = CoreCluster("abc")
     cluster.elect("a")
     cluster.crash(node_id("c"))
     for _ in range(5):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from tests.support.raft.cluster import Cluster, configuration, node_id
+from tests.support.raft.cluster import CoreCluster, configuration, node_id
 from tests.support.raft.single_node import Solo, only
 
 from oarlock.raft.errors import Busy, NotLeader, TransferRefused
@@ -60,7 +60,7 @@ def test_transfer_skips_prevote_and_lease() -> None:
     assert only(out, PreVote) == []
     assert [(vote.term, vote.transfer) for vote in only(out, Vote)] == [(2, True), (2, True)]
 
-    cluster = Cluster("abc")
+    cluster = CoreCluster("abc")
     cluster.elect("a")
     cluster.run(0.2)
     node = cluster.nodes[node_id("a")]

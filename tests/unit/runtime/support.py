@@ -6,7 +6,7 @@ from pathlib import Path
 
 import msgspec
 from tests.support.counter_machine import CounterMachine
-from tests.support.replica_cluster import Cluster
+from tests.support.replica_cluster import ReplicaCluster
 
 from oarlock import Machine, Value, command
 from oarlock.machine.command import Batch, Command, encode_batch
@@ -36,8 +36,8 @@ def apply(path: Path, upto: tuple[Entry, ...]) -> None:
     environment.close()
 
 
-def at_rest() -> tuple[Cluster, str, list[str]]:
-    cluster = Cluster("abc")
+def at_rest() -> tuple[ReplicaCluster, str, list[str]]:
+    cluster = ReplicaCluster("abc")
     for name in "abc":
         cluster[name].reports.states.note(0, "empty")
     leader = cluster.elect()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 from tests.support.raft.cluster import node_id
-from tests.support.replica_cluster import Cluster
+from tests.support.replica_cluster import ReplicaCluster
 from tests.unit.runtime.support import at_rest
 
 from oarlock.peers.messages import Compared, Diverged, Report
@@ -188,7 +188,7 @@ def test_outlier_is_named_only_if_the_agreeing_members_are_a_live_quorum() -> No
 # -- the member ----------------------------------------------------------------------------------------------------
 
 
-def note(cluster: Cluster, name: str, state_hash: str) -> None:
+def note(cluster: ReplicaCluster, name: str, state_hash: str) -> None:
     """What the driver does after each job."""
     cluster[name].reports.states.note(cluster[name].applied_index, state_hash)
 

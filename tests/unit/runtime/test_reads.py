@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 from tests.support.raft.cluster import node_id
-from tests.support.replica_cluster import Cluster
+from tests.support.replica_cluster import ReplicaCluster
 
 from oarlock.api.http.errors import to_problem
 from oarlock.raft.messages import ReadIndex, ReadIndexReply
@@ -13,13 +13,13 @@ from oarlock.runtime.errors import RequestError
 from oarlock.runtime.replica.types import ReplicaLimits
 
 
-def others(cluster: Cluster, name: str) -> str:
+def others(cluster: ReplicaCluster, name: str) -> str:
     return "".join(id[0] for id in cluster.sites if id[0] != name)
 
 
 def test_read_waits_for_apply() -> None:
     """R4: the index is confirmed at once; the answer waits until the machine of this member has reached it."""
-    cluster = Cluster("abc")
+    cluster = ReplicaCluster("abc")
     leader = cluster.elect()
     name = cluster.follower(leader)
     cluster.site(name).apply_waits = True
@@ -36,7 +36,7 @@ def test_read_waits_for_apply() -> None:
 
 def test_reads_in_one_loop_iteration_share_one_read_index_request() -> None:
     """Rule 9: however many clients ask, the leader is asked once."""
-    cluster = Cluster("abc")
+    cluster = ReplicaCluster("abc")
     name = cluster.follower(cluster.elect())
     for number in range(100):
         cluster[name].read(b"%d" % number, cluster.now)
@@ -48,7 +48,7 @@ def test_reads_in_one_loop_iteration_share_one_read_index_request() -> None:
 
 def test_read_retry_uses_new_context() -> None:
     """R2: a question whose answer was lost is asked again, under another number; the late answer is nobody's."""
-    cluster = Cluster("abc")
+    cluster = ReplicaCluster("abc")
     leader = cluster.elect()
     name = cluster.follower(leader)
     late: list[ReadIndexReply] = []
@@ -77,7 +77,7 @@ def test_read_retry_uses_new_context() -> None:
 def test_read_index_reply_from_before_a_restart_is_ignored() -> None:
     """Rule 9: a member asks, crashes, comes back and asks again. The old answer has an older index: with the same
     number it would be taken for the new question's, and the read would miss what was written between."""
-    cluster = Cluster("abc")
+    cluster = ReplicaCluster("abc")
     leader = cluster.elect()
     name = cluster.follower(leader)
     cluster.eat = lambda m: isinstance(m, ReadIndexReply)
@@ -100,7 +100,7 @@ def test_read_index_reply_from_before_a_restart_is_ignored() -> None:
 
 def test_pending_reads_failed_on_stepdown() -> None:
     """R5: a leader that lost its quorum answers nothing; whoever leads next is asked, and a read is safe to repeat."""
-    cluster = Cluster("abc")
+    cluster = ReplicaCluster("abc")
     old = cluster.elect()
     cluster.split(old, others(cluster, old))
     cluster.read(old, b"read")
@@ -119,7 +119,7 @@ def test_pending_reads_failed_on_stepdown() -> None:
 
 
 def test_read_without_a_leader_times_out_with_no_leader() -> None:
-    cluster = Cluster("abc")
+    cluster = ReplicaCluster("abc")
     leader = cluster.elect()
     cluster.split(*"abc")
     cluster.until(lambda: cluster[leader].core.leader == "")
@@ -133,7 +133,7 @@ def test_read_without_a_leader_times_out_with_no_leader() -> None:
 
 def test_read_times_out_if_the_leader_never_responds() -> None:
     """F4, rule 33: heartbeats come in, nothing goes out. Such reads must not pile up until the bound refuses all."""
-    cluster = Cluster("abc", limits=ReplicaLimits(undecided_seconds=5.0))
+    cluster = ReplicaCluster("abc", limits=ReplicaLimits(undecided_seconds=5.0))
     name = cluster.follower(cluster.elect())
     cluster.eat = lambda m: isinstance(m, ReadIndex)
     cluster.read(name, b"read")
@@ -146,7 +146,7 @@ def test_read_times_out_if_the_leader_never_responds() -> None:
 
 def test_read_rejected_by_the_leader_is_not_retried_in_a_busy_loop() -> None:
     """A former leader that has heard of no other says no at once. Asking it again at once would spin both."""
-    cluster = Cluster("abc")
+    cluster = ReplicaCluster("abc")
     leader = cluster.elect()
     name = cluster.follower(leader)
 
@@ -168,7 +168,7 @@ def test_read_rejected_by_the_leader_is_not_retried_in_a_busy_loop() -> None:
 
 def test_full_read_queue_in_the_core_causes_no_busy_loop() -> None:
     """Rule 33: the core bounds the contexts that wait; `has_work` must not promise a turn that could do nothing."""
-    cluster = Cluster("abc")
+    cluster = ReplicaCluster("abc")
     name = cluster.follower(cluster.elect())
     cluster.eat = lambda m: isinstance(m, ReadIndex)
     member = cluster[name]
@@ -183,7 +183,7 @@ def test_full_read_queue_in_the_core_causes_no_busy_loop() -> None:
 
 def test_waiting_reads_are_bounded() -> None:
     """Rule 33."""
-    cluster = Cluster("abc", limits=ReplicaLimits(waiting_reads=10))
+    cluster = ReplicaCluster("abc", limits=ReplicaLimits(waiting_reads=10))
     leader = cluster.elect()
     cluster.split(*"abc")
     for number in range(10):
@@ -200,7 +200,7 @@ def test_waiting_reads_are_bounded() -> None:
 
 
 def test_reads_continue_during_a_leadership_transfer() -> None:
-    cluster = Cluster("abc")
+    cluster = ReplicaCluster("abc")
     leader = cluster.elect()
     name = cluster.follower(leader)
     cluster[leader].core.transfer(node_id(name), cluster.now)
@@ -211,7 +211,7 @@ def test_reads_continue_during_a_leadership_transfer() -> None:
 
 def test_read_index_waits_for_term_commit() -> None:
     """R1: with one voter too, nothing is answered before the leader's own no-op is committed."""
-    cluster = Cluster("a")
+    cluster = ReplicaCluster("a")
     cluster.until(lambda: cluster["a"].core.role is Role.CANDIDATE)
     cluster.until(lambda: cluster.leads("a"))
     cluster.site("a").disk_hangs = True

@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgspec
 import pytest
 from tests.support.raft.cluster import node_id
-from tests.support.replica_cluster import Cluster
+from tests.support.replica_cluster import ReplicaCluster
 
 from oarlock.api.http.errors import to_problem
 from oarlock.machine.command import Command, Result, decode_batch
@@ -22,12 +22,12 @@ from oarlock.runtime.replica.types import ReplicaLimits
 UNDECIDED = ReplicaLimits().undecided_seconds
 
 
-def refused(cluster: Cluster, payload: bytes) -> tuple[str, str, int]:
+def refused(cluster: ReplicaCluster, payload: bytes) -> tuple[str, str, int]:
     rejection = cluster.rejections[payload]
     return rejection.code, rejection.outcome, to_problem(rejection).status
 
 
-def lone_leader(cluster: Cluster) -> tuple[str, str]:
+def lone_leader(cluster: ReplicaCluster) -> tuple[str, str]:
     """A leader cut off with two entries that nobody else has, b"lost-1" and b"lost-2"; and the rest of the names."""
     old = cluster.elect()
     rest = "".join(id[0] for id in cluster.sites if id[0] != old)
@@ -44,7 +44,7 @@ def lone_leader(cluster: Cluster) -> tuple[str, str]:
 def test_overwritten_proposal_fails_only_once_its_replacement_is_committed() -> None:
     """X6, rule 8: `not_applied` comes with the other term's entry committed at the same index, and not a moment
     before: not with the step-down, and not with the truncation."""
-    cluster = Cluster("abc")
+    cluster = ReplicaCluster("abc")
     old, rest = lone_leader(cluster)
     index = cluster[old].core.last_index - 1
     new = cluster.elect(rest)
@@ -67,7 +67,7 @@ def test_overwritten_proposal_fails_only_once_its_replacement_is_committed() -> 
 
 def test_truncation_alone_does_not_fail_a_proposal() -> None:
     """Rule 8: the entry is gone from this log, but as long as nothing is committed there it may yet come back."""
-    cluster = Cluster("abc")
+    cluster = ReplicaCluster("abc")
     old, rest = lone_leader(cluster)
     new = cluster.elect(rest)
     index = cluster[old].core.last_index - 1
@@ -91,7 +91,7 @@ def test_truncation_alone_does_not_fail_a_proposal() -> None:
 
 def test_proposal_committed_by_the_next_leader_returns_its_result() -> None:
     """Rule 8: a step-down is not an end. The entry was replicated, the next leader commits it, its waiter hears so."""
-    cluster = Cluster("abc")
+    cluster = ReplicaCluster("abc")
     old = cluster.elect()
     cluster.eat = lambda m: m.to == node_id(old)  # nothing comes back, but what it sends arrives
     cluster.submit(old, b"survivor")
@@ -109,7 +109,7 @@ def test_proposal_committed_by_the_next_leader_returns_its_result() -> None:
 def test_timeout_reported_as_unknown() -> None:
     """X1, rule 8: what a former leader cannot decide for long is unknown, and its room is given back. Without that it
     would refuse everybody with 429 until the log of the others happens to grow over it."""
-    cluster = Cluster("abc", limits=ReplicaLimits(in_flight_bytes=1000))
+    cluster = ReplicaCluster("abc", limits=ReplicaLimits(in_flight_bytes=1000))
     old = cluster.elect()
     cluster.split(old, "".join(n for n in "abc" if n != old))
     for number in range(3):
@@ -134,7 +134,7 @@ def test_timeout_reported_as_unknown() -> None:
 def test_apply_lag_backpressure() -> None:
     """F3: while a leader's machine stands still, what is committed and not applied holds back what comes. Nothing is
     given up meanwhile: the leader has it in its log."""
-    cluster = Cluster("abc", limits=ReplicaLimits(in_flight_bytes=1000))
+    cluster = ReplicaCluster("abc", limits=ReplicaLimits(in_flight_bytes=1000))
     leader = cluster.elect()
     cluster.site(leader).apply_waits = True
     for number in range(7):
@@ -155,7 +155,7 @@ def test_apply_lag_backpressure() -> None:
 
 def test_proposal_covered_by_an_installed_snapshot_has_unknown_outcome() -> None:
     """Rule 8: the log that would tell is gone, so nobody says `not_applied`; the entry may be in the snapshot."""
-    cluster = Cluster("abc")
+    cluster = ReplicaCluster("abc")
     old = cluster.elect()
     rest = "".join(n for n in "abc" if n != old)
     cluster.eat = lambda m: m.to == node_id(old)
@@ -181,7 +181,7 @@ def test_proposal_covered_by_an_installed_snapshot_has_unknown_outcome() -> None
 
 def test_stop_fails_every_pending_request_with_the_correct_outcome() -> None:
     """Rule 8: what was proposed or forwarded is unknown, what still waited was not applied; nobody waits on."""
-    cluster = Cluster("abc")
+    cluster = ReplicaCluster("abc")
     leader = cluster.elect()
     name = cluster.follower(leader)
     cluster.split(leader, *(n for n in "abc" if n != leader))
@@ -206,7 +206,7 @@ def test_stop_fails_every_pending_request_with_the_correct_outcome() -> None:
 
 def test_a_write_without_a_leader_waits_as_long_as_most_elections_take() -> None:
     """It was handed to nobody: `not_applied`, and worth trying again; but first it waits for a leader to come."""
-    cluster = Cluster("abc")
+    cluster = ReplicaCluster("abc")
     leader = cluster.elect()
     cluster.split(*"abc")
     cluster.until(lambda: not cluster.leads(leader))
@@ -228,7 +228,7 @@ def test_a_write_without_a_leader_waits_as_long_as_most_elections_take() -> None
 
 
 def test_follower_forwards_in_one_batch_and_relays_the_results() -> None:
-    cluster = Cluster("abc")
+    cluster = ReplicaCluster("abc")
     leader = cluster.elect()
     name = cluster.follower(leader)
     member = cluster[name]
@@ -244,7 +244,7 @@ def test_follower_forwards_in_one_batch_and_relays_the_results() -> None:
 
 def test_forwarded_write_is_never_sent_twice() -> None:
     """X5, rule 8: a forward that left is never sent again, whatever becomes of its stream; its outcome is unknown."""
-    cluster = Cluster("abc")
+    cluster = ReplicaCluster("abc")
     leader = cluster.elect()
     name = cluster.follower(leader)
     cluster.eat = lambda m: isinstance(m, ForwardReply)
@@ -263,7 +263,7 @@ def test_forwarded_write_is_never_sent_twice() -> None:
 
 def test_forward_fails_immediately_as_unknown_if_the_return_stream_breaks() -> None:
     """Only the way back broke: no time-out is waited for, and the leader goes on being heard about."""
-    cluster = Cluster("abc")
+    cluster = ReplicaCluster("abc")
     leader = cluster.elect()
     name = cluster.follower(leader)
     cluster.eat = lambda m: isinstance(m, ForwardReply)
@@ -278,7 +278,7 @@ def test_forward_fails_immediately_as_unknown_if_the_return_stream_breaks() -> N
 
 def test_unsent_forward_is_retried_as_soon_as_the_leader_handshakes() -> None:
     """It was not sent for want of a stream; no tick is waited for once there may be one."""
-    cluster = Cluster("abc")
+    cluster = ReplicaCluster("abc")
     leader = cluster.elect()
     member = cluster[cluster.follower(leader)]
     member.writes.submit(Command(b"x"), b"x", cluster.now)
@@ -294,7 +294,7 @@ def test_unsent_forward_is_retried_as_soon_as_the_leader_handshakes() -> None:
 
 def test_leader_only_requests_are_forwarded_in_batches() -> None:
     """The first after a pause at once; those that follow, when the pause is over or they are many."""
-    cluster = Cluster("abc")
+    cluster = ReplicaCluster("abc")
     member = cluster[cluster.follower(cluster.elect())]
     limits, now = member.limits, cluster.now
 
@@ -315,7 +315,7 @@ def test_leader_only_requests_are_forwarded_in_batches() -> None:
 
 def test_forward_without_a_reply_times_out_with_unknown_outcome() -> None:
     """F4: an answer that was swallowed has a deadline."""
-    cluster = Cluster("abc")
+    cluster = ReplicaCluster("abc")
     name = cluster.follower(cluster.elect())
     cluster.eat = lambda m: isinstance(m, Forward)
     cluster.submit(name, b"swallowed")
@@ -328,7 +328,7 @@ def test_forward_without_a_reply_times_out_with_unknown_outcome() -> None:
 
 def test_forward_that_could_not_be_sent_is_requeued_in_order() -> None:
     """It never left, so trying again is no repetition. The queue keeps its order, and its size."""
-    cluster = Cluster("abc")
+    cluster = ReplicaCluster("abc")
     leader = cluster.elect()
     name = cluster.follower(leader)
     member = cluster[name]
@@ -349,7 +349,7 @@ def test_forward_that_could_not_be_sent_is_requeued_in_order() -> None:
 
 
 def test_forward_that_can_never_be_sent_fails_as_not_applied() -> None:
-    cluster = Cluster("abc")
+    cluster = ReplicaCluster("abc")
     name = cluster.follower(cluster.elect())
     cluster.reject = lambda m: isinstance(m, Forward)
     cluster.submit(name, b"1")
@@ -360,7 +360,7 @@ def test_forward_that_can_never_be_sent_fails_as_not_applied() -> None:
 
 def test_non_leader_rejects_a_forward_instead_of_forwarding_it_again() -> None:
     """Rule 8: who is asked to propose and does not lead refuses; it never forwards further."""
-    cluster = Cluster("abc")
+    cluster = ReplicaCluster("abc")
     leader = cluster.elect()
     name = cluster.follower(leader)
     asker = next(n for n in "abc" if n not in (leader, name))
@@ -377,7 +377,7 @@ def test_non_leader_rejects_a_forward_instead_of_forwarding_it_again() -> None:
 
 def test_forward_held_during_a_transfer_is_returned_and_sent_to_the_new_leader() -> None:
     """Rule 8: it came while that one led, and waited there for a hand-over of leadership. Each hop is the first."""
-    cluster = Cluster("abc")
+    cluster = ReplicaCluster("abc")
     leader = cluster.elect()
     name = cluster.follower(leader)
     cluster.settle()
@@ -397,7 +397,7 @@ def test_forward_held_during_a_transfer_is_returned_and_sent_to_the_new_leader()
 
 
 def test_forward_that_reaches_a_former_leader_is_retried_on_the_new_leader() -> None:
-    cluster = Cluster("abc")
+    cluster = ReplicaCluster("abc")
     leader = cluster.elect()
     name = cluster.follower(leader)
     held: list[Forward] = []
@@ -425,7 +425,7 @@ def test_forward_that_reaches_a_former_leader_is_retried_on_the_new_leader() -> 
 
 def test_repeatedly_returned_forward_times_out_with_no_leader() -> None:
     """A member that takes a former leader for the leader asks it once a tick, and tells its client in the end."""
-    cluster = Cluster("abc")
+    cluster = ReplicaCluster("abc")
     leader = cluster.elect()
     name = cluster.follower(leader)
     member, replies = cluster[name], 0
@@ -448,7 +448,7 @@ def test_repeatedly_returned_forward_times_out_with_no_leader() -> None:
 def test_forward_reply_from_before_a_restart_is_ignored() -> None:
     """Rule 8: a member crashes with a forward out, comes back, forwards another write; the answer to the first must
     not be taken for the second's, which may be lost."""
-    cluster = Cluster("abc")
+    cluster = ReplicaCluster("abc")
     leader = cluster.elect()
     name = cluster.follower(leader)
     replies: list[ForwardReply] = []
@@ -482,7 +482,7 @@ def test_forward_reply_from_before_a_restart_is_ignored() -> None:
 
 def test_commands_missing_from_a_forward_reply_fail_with_unknown_outcome() -> None:
     """F7: whatever a peer sends, every waiter is answered once, and nothing is claimed for the missing ones."""
-    cluster = Cluster("abc")
+    cluster = ReplicaCluster("abc")
     leader = cluster.elect()
     name = cluster.follower(leader)
     cluster.eat = lambda m: isinstance(m, Forward)
@@ -501,7 +501,7 @@ def test_commands_missing_from_a_forward_reply_fail_with_unknown_outcome() -> No
 
 
 def test_write_that_a_stopping_leader_rejects_goes_to_the_next_leader() -> None:
-    cluster = Cluster("abc")
+    cluster = ReplicaCluster("abc")
     leader = cluster.elect()
     name = cluster.follower(leader)
     cluster[leader].writes.draining = True
@@ -515,7 +515,7 @@ def test_write_that_a_stopping_leader_rejects_goes_to_the_next_leader() -> None:
 
 
 def test_write_that_a_stopping_leader_rejects_fails_without_a_next_leader() -> None:
-    cluster = Cluster("abc")
+    cluster = ReplicaCluster("abc")
     leader = cluster.elect()
     cluster[leader].writes.draining = True
     cluster.submit(cluster.follower(leader), b"x")
@@ -525,7 +525,7 @@ def test_write_that_a_stopping_leader_rejects_fails_without_a_next_leader() -> N
 
 def test_writes_wait_during_a_leadership_transfer() -> None:
     """T1: nothing is proposed during a transfer, and nothing is refused for it: the new leader gets it."""
-    cluster = Cluster("abc")
+    cluster = ReplicaCluster("abc")
     leader = cluster.elect()
     name = cluster.follower(leader)
     cluster[leader].core.transfer(node_id(name), cluster.now)
@@ -540,7 +540,7 @@ def test_writes_wait_during_a_leadership_transfer() -> None:
 
 def test_transfer_blocks_then_times_out() -> None:
     """T1: a target that does not answer costs one election timeout; what waited then goes on here, or was refused."""
-    cluster = Cluster("abc")
+    cluster = ReplicaCluster("abc")
     leader = cluster.elect()
     name = cluster.follower(leader)
     cluster.eat = lambda m: isinstance(m, TimeoutNow)
@@ -557,14 +557,14 @@ def test_transfer_blocks_then_times_out() -> None:
 # -- bounds --------------------------------------------------------------------------------------------------------
 
 
-def batches(cluster: Cluster) -> list[list[bytes]]:
+def batches(cluster: ReplicaCluster) -> list[list[bytes]]:
     entries = [e for _, e in sorted(cluster.truth.items()) if e.kind == EntryKind.COMMANDS]
     return [[c.payload for c in decode_batch(e.data).commands] for e in entries]
 
 
 def test_entry_batch_is_limited_to_512_commands() -> None:
     """Rule 32."""
-    cluster = Cluster("a")
+    cluster = ReplicaCluster("a")
     cluster.elect()
     member = cluster["a"]
     for number in range(1100):
@@ -577,7 +577,7 @@ def test_entry_batch_is_limited_to_512_commands() -> None:
 
 def test_entry_batch_is_limited_to_one_mebibyte() -> None:
     """Rule 32: one larger command goes alone."""
-    cluster = Cluster("a")
+    cluster = ReplicaCluster("a")
     cluster.elect()
     member = cluster["a"]
     third = (1 << 20) // 3
@@ -588,7 +588,7 @@ def test_entry_batch_is_limited_to_one_mebibyte() -> None:
     assert ["".join(chr(p[0]) for p in b) for b in batches(cluster)] == ["abcd", "e", "f"]
 
 
-def until_refused(cluster: Cluster, name: str, payload_bytes: int) -> tuple[int, RequestError]:
+def until_refused(cluster: ReplicaCluster, name: str, payload_bytes: int) -> tuple[int, RequestError]:
     """How many were taken before the first that was not."""
     for accepted in range(10_000):
         try:
@@ -600,7 +600,7 @@ def until_refused(cluster: Cluster, name: str, payload_bytes: int) -> tuple[int,
 
 def test_writes_over_the_in_flight_limit_are_rejected_with_429() -> None:
     """Rules 32 and 33: what is beyond the bound is refused at once, nothing of it is queued; answers make room."""
-    cluster = Cluster("abc", limits=ReplicaLimits(in_flight_bytes=1 << 20))
+    cluster = ReplicaCluster("abc", limits=ReplicaLimits(in_flight_bytes=1 << 20))
     leader = cluster.elect()
     cluster.split(*"abc")
     accepted, rejection = until_refused(cluster, leader, 10_000)
@@ -617,7 +617,7 @@ def test_writes_over_the_in_flight_limit_are_rejected_with_429() -> None:
 
 def test_small_commands_cost_more_than_their_payload() -> None:
     """Rule 33: many tiny commands must not get around a bound in bytes."""
-    cluster = Cluster("abc", limits=ReplicaLimits(in_flight_bytes=10_000))
+    cluster = ReplicaCluster("abc", limits=ReplicaLimits(in_flight_bytes=10_000))
     leader = cluster.elect()
     cluster.split(*"abc")
     accepted, _ = until_refused(cluster, leader, 0)
@@ -626,7 +626,7 @@ def test_small_commands_cost_more_than_their_payload() -> None:
 
 def test_uncommitted_bound_without_quorum() -> None:
     """L13: the core's bound is reported as 429, and what was refused was not appended."""
-    cluster = Cluster("abc", options=Options(max_uncommitted_bytes=1000))
+    cluster = ReplicaCluster("abc", options=Options(max_uncommitted_bytes=1000))
     leader = cluster.elect()
     cluster.split(*"abc")
     for number in range(5):
@@ -643,7 +643,7 @@ def test_uncommitted_bound_without_quorum() -> None:
 
 def test_the_table_of_peers_is_bounded() -> None:
     """Rule 33: ids come and go with every incarnation."""
-    cluster = Cluster("abc")
+    cluster = ReplicaCluster("abc")
     member = cluster[cluster.elect()]
     for number in range(2000):
         member.note_version(f"x-{number:016x}", 1)
@@ -658,7 +658,7 @@ def test_the_table_of_peers_is_bounded() -> None:
 def test_enospc_is_not_permanent() -> None:
     """D13, rule 5: with a majority low on space what grows gets 507, deletes and reads go on, and all is well again
     when the reports say so."""
-    cluster = Cluster("abc")
+    cluster = ReplicaCluster("abc")
     leader = cluster.elect()
     others = [n for n in "abc" if n != leader]
     cluster[others[0]].reports.low_on_space = True
@@ -691,7 +691,7 @@ def test_enospc_is_not_permanent() -> None:
 
 def test_puts_are_rejected_while_a_live_member_has_outgrown_its_map() -> None:
     """Rule 5: its machine has no addresses for a larger state, and an entry that others apply must be applied by it."""
-    cluster = Cluster("abc")
+    cluster = ReplicaCluster("abc")
     leader = cluster.elect()
     small = next(n for n in "abc" if n != leader)
     cluster[small].reports.outgrown = True
@@ -712,7 +712,7 @@ def test_puts_are_rejected_while_a_live_member_has_outgrown_its_map() -> None:
 
 
 def test_single_member_rejects_puts_when_its_own_disk_is_low() -> None:
-    cluster = Cluster("a")
+    cluster = ReplicaCluster("a")
     cluster.elect()
     cluster["a"].reports.low_on_space = True
     cluster.submit("a", b"put")
@@ -724,7 +724,7 @@ def test_single_member_rejects_puts_when_its_own_disk_is_low() -> None:
 
 def test_disk_hang_steps_down() -> None:
     """D12: a leader whose disk hangs gives up, the others go on; its waiters hear what became of their writes."""
-    cluster = Cluster("abc")
+    cluster = ReplicaCluster("abc")
     old = cluster.elect()
     cluster.site(old).disk_hangs = True
     cluster.submit(old, b"during")
@@ -745,7 +745,7 @@ def test_disk_hang_steps_down() -> None:
 
 def test_no_write_before_the_cluster_has_its_voters() -> None:
     """The min_voters latch: an acknowledged write on one disk would be lost with it."""
-    cluster = Cluster("a", "bc", min_voters=3)
+    cluster = ReplicaCluster("a", "bc", min_voters=3)
     leader = cluster.elect("a")
     cluster.submit(leader, b"early")
     cluster.submit(leader, b"early delete", grows=False)
@@ -767,7 +767,7 @@ def test_no_write_before_the_cluster_has_its_voters() -> None:
 
 def test_cluster_version_is_raised_only_when_every_member_supports_it() -> None:
     """Rule 34: by the leader, to the lowest of its members, learners too; and again in the same term."""
-    cluster = Cluster("abc", "d")
+    cluster = ReplicaCluster("abc", "d")
     for name in "abcd":
         cluster[name].speaks_version = 3
     leader = cluster.elect("abc")
@@ -793,7 +793,7 @@ def test_cluster_version_is_raised_only_when_every_member_supports_it() -> None:
 
 def test_a_class_version_is_raised_once_every_member_runs_it() -> None:
     """Rule 34, for a user's machine: its entry is one of its own."""
-    cluster = Cluster("abc")
+    cluster = ReplicaCluster("abc")
     leader = cluster[cluster.elect()]
     leader.class_version, leader.declaration = 2, msgspec.msgpack.encode
     first, second = (id for id in cluster.sites if id != leader.core.node_id)
@@ -823,7 +823,7 @@ def test_a_class_version_is_raised_once_every_member_runs_it() -> None:
 
 def test_has_work_is_false_while_requests_wait_for_a_leader() -> None:
     """`has_work` would wake the loop again and again: the driver of these tests fails on a member that spins."""
-    cluster = Cluster("abc")
+    cluster = ReplicaCluster("abc")
     leader = cluster.elect()
     cluster.split(*"abc")
     cluster.until(lambda: not cluster.leads(leader))
@@ -835,7 +835,7 @@ def test_has_work_is_false_while_requests_wait_for_a_leader() -> None:
 
 def test_single_node_ack_after_fsync() -> None:
     """C3: nobody hears of a write that is not on the disk, with one voter too."""
-    cluster = Cluster("a")
+    cluster = ReplicaCluster("a")
     cluster.elect()
     cluster.site("a").disk_hangs = True
     cluster.submit("a", b"x")
@@ -848,7 +848,7 @@ def test_single_node_ack_after_fsync() -> None:
 
 def test_no_response_before_persist() -> None:
     """D2: a follower's acknowledgement leaves with its frame on the disk, not before."""
-    cluster = Cluster("abc")
+    cluster = ReplicaCluster("abc")
     leader = cluster.elect()
     others = [n for n in "abc" if n != leader]
     cluster.run(0.5)
@@ -866,7 +866,7 @@ def test_no_response_before_persist() -> None:
 
 def test_first_batch_of_a_burst_is_proposed_early() -> None:
     """With nothing under way a small batch goes first; with one under way the rest gathers (rule 32)."""
-    cluster = Cluster("abc")
+    cluster = ReplicaCluster("abc")
     leader = cluster.elect()
     member = cluster[leader]
     for n in range(15):
@@ -882,7 +882,7 @@ def test_first_batch_of_a_burst_is_proposed_early() -> None:
 
 def test_commands_are_batched_while_an_entry_is_in_flight() -> None:
     """They go when that entry is applied, when enough have come, or when their patience is over, never later."""
-    cluster = Cluster("abc")
+    cluster = ReplicaCluster("abc")
     leader = cluster.elect()
     member, core = cluster[leader], cluster[leader].core
     cluster.run(0.1)
@@ -906,7 +906,7 @@ def test_commands_are_batched_while_an_entry_is_in_flight() -> None:
 
 
 def test_pending_batch_is_proposed_when_the_previous_entry_is_applied() -> None:
-    cluster = Cluster("abc")
+    cluster = ReplicaCluster("abc")
     leader = cluster.elect()
     member = cluster[leader]
     cluster.run(0.1)
@@ -921,7 +921,7 @@ def test_pending_batch_is_proposed_when_the_previous_entry_is_applied() -> None:
 
 def test_leader_only_request_waits_for_a_read_round() -> None:
     """Rule 29: a leader that was deposed without knowing it must not answer."""
-    cluster = Cluster("abc")
+    cluster = ReplicaCluster("abc")
     leader = cluster.elect()
     cluster.run(0.2)
 
@@ -937,7 +937,7 @@ def test_leader_only_request_waits_for_a_read_round() -> None:
 
 
 def test_leader_only_request_is_forwarded_and_its_result_returned() -> None:
-    cluster = Cluster("abc")
+    cluster = ReplicaCluster("abc")
     leader = cluster.elect()
     follower = cluster.follower(leader)
     cluster[follower].writes.submit(Command(b"?"), b"w", cluster.now, asks=True)
@@ -951,7 +951,7 @@ def test_leader_only_request_is_forwarded_and_its_result_returned() -> None:
 
 def test_leader_reports_unreachable_members_and_commit_wait_time() -> None:
     """Alerts hang on it: a member that is gone cannot say so, and an outage cannot be told by who causes it."""
-    cluster = Cluster("abc")
+    cluster = ReplicaCluster("abc")
     leader = cluster.elect()
     cluster.run(1.0)
     core, writes = cluster[leader].core, cluster[leader].writes

@@ -8,14 +8,14 @@ import threading
 
 import pytest
 from tests.alerts.scenarios import ELSEWHERE
-from tests.mutants.catalog import bugs
+from tests.mutants.catalog import all_mutants
 from tools import evidence, guarantees
 from tools.ci import long
 
 from charts import alerts
 
 FAULTS = evidence.ROOT / "tests/alerts/scenarios.py"
-SOAK = evidence.Run("soak", "0123456789ab", "2026-01-02", "passed", "7 stories, 0 failed")
+SOAK = evidence.Run("soak", "0123456789ab", "2026-01-02", "passed", "7 scenarios, 0 failed")
 CHAOS = evidence.Run("chaos", "ba9876543210", "2026-01-03", "failed", "1 scenario")
 
 
@@ -31,7 +31,7 @@ def test_run_replaces_only_its_own_section_of_the_page(page: pathlib.Path) -> No
         evidence.write(run)
     assert evidence.read() == {"chaos": CHAOS, "soak": SOAK}
     before = page.read_text()
-    evidence.write(evidence.Run("soak", "000000000000", "2026-01-04", "passed", "8 stories, 0 failed"))
+    evidence.write(evidence.Run("soak", "000000000000", "2026-01-04", "passed", "8 scenarios, 0 failed"))
     assert page.read_text() == before.replace("0123456789ab", "0" * 12).replace("-02 ", "-04 ").replace("7 st", "8 st")
 
 
@@ -61,12 +61,10 @@ def test_interrupted_run_resumes_with_the_unfinished_scenarios(tmp_path: pathlib
     first = {"a": scenario("a", passed=False), "b": scenario("b", interrupted=True)}
     with pytest.raises(KeyboardInterrupt):
         long.run(first, "one", progress)
-    whole = {"a": scenario("a"), "b": scenario("b")}
-    assert long.run(whole, "one", progress) == {"a": {"passed": False}, "b": {"passed": True}}, (
-        "a failure was forgotten"
-    )
+    full = {"a": scenario("a"), "b": scenario("b")}
+    assert long.run(full, "one", progress) == {"a": {"passed": False}, "b": {"passed": True}}, "a failure was forgotten"
     assert ran == ["a", "b", "b"]
-    long.run(whole, "another commit", progress)
+    long.run(full, "another commit", progress)
     assert ran == ["a", "b", "b", "a", "b"]
 
 
@@ -105,7 +103,7 @@ def test_failed_scenarios_are_repeated_only_on_a_later_commit(tmp_path: pathlib.
 
 def test_every_mutant_is_in_exactly_one_scenario() -> None:
     grouped = [name for group in long.mutant_groups().values() for name in group]
-    assert sorted(grouped) == sorted(bug.name for bug in bugs())
+    assert sorted(grouped) == sorted(mutant.name for mutant in all_mutants())
 
 
 def test_every_alert_is_fired_by_a_fault_or_by_a_test_elsewhere() -> None:

@@ -102,7 +102,7 @@ def test_required_tier_fails_the_run_if_it_skips_tests_or_cannot_run(result: dic
 
 def test_host_capabilities_are_checked_before_anything_is_installed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(tiers, "prepare", lambda *_: pytest.fail("something was installed"))
-    assert run.refusal(tier(permits=(refuse(CannotRun("no namespaces")),), packages=("no-such-package",))) == (
+    assert run.refusal(tier(requirements=(refuse(CannotRun("no namespaces")),), packages=("no-such-package",))) == (
         "no namespaces"
     )
     assert run.refusal(tier()) == ""
