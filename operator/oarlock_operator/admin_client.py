@@ -100,8 +100,8 @@ class MemberClient:
         """Sends one request of a quorum recovery."""
         method = "GET" if call.body is None else "POST"
         path = call.path.removeprefix("/admin/")
-        if call.answer is not None:
-            return await self._call(method, path, endpoint, call.answer, call.body)
+        if call.response_type is not None:
+            return await self._call(method, path, endpoint, call.response_type, call.body)
         await self._send(method, path, endpoint, call.body)
         return None
 

@@ -290,7 +290,9 @@ def test_applied_state_matches_the_log() -> None:
 def test_model_detects_injected_bugs(wrong: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """The oracle fires: rule 21 left out."""
     if wrong == "trusts any state":
-        monkeypatch.setattr(crash_recovery, "_vouched_for", lambda path, *rest: Environment.peek(path) is not None)
+        monkeypatch.setattr(
+            crash_recovery, "_is_confirmed_by_log", lambda path, *rest: Environment.peek(path) is not None
+        )
     else:
         monkeypatch.setattr(DataDirectory, "stopped_cleanly", property(lambda self: True))
     with pytest.raises(BaseException, match=r"entries that are not in the log|was trusted"):

@@ -63,7 +63,7 @@ def findings(lives: tuple[Life, ...], voters: int) -> Iterator[tuple[int, Diverg
 
 
 def judged(finding: DivergenceFinding) -> set[int]:
-    return {int(id.partition("-")[0][1:]) for id in finding.odd}
+    return {int(id.partition("-")[0][1:]) for id in finding.outliers}
 
 
 def wrong(lives: tuple[Life, ...]) -> set[int]:

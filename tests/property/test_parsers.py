@@ -43,13 +43,13 @@ from oarlock.machine.auth import AuthState, Token, digest_of
 from oarlock.machine.command import Batch, Command, decode_batch, encode_batch
 from oarlock.machine.permissions import Permissions
 from oarlock.peers.asgi import _stream_kind
-from oarlock.peers.client import DialAddress, _refused
+from oarlock.peers.client import DialAddress, _decode_rejection
 from oarlock.peers.frames import FrameError, FrameReader, encode_frame
 from oarlock.peers.handshake import BadHandshake, Handshake, HandshakeKind, decode_handshake, encode_handshake
 from oarlock.peers.incoming import Link
 from oarlock.peers.messages import KINDS, PeerMessage, StreamKind, Undecodable, decode_message, encode_message
 from oarlock.peers.options import PeerCounters, PeerOptions
-from oarlock.peers.snapshot_serve import answer_range
+from oarlock.peers.snapshot_serve import evaluate_range
 from oarlock.peers.stream_client import StreamBroken, StreamConnection
 from oarlock.raft.configurations import encode, placed_of
 from oarlock.raft.errors import RemoteError
@@ -230,7 +230,7 @@ def read_answer(data: bytes) -> None:
     """As a socket hands it over, in two pieces, and then ends."""
 
     async def hear(connection: StreamConnection) -> None:
-        await connection.head()
+        await connection.read_headers()
         await connection.read(lambda piece: FrameReader().feed(piece) and None)
 
     async def play() -> None:
@@ -248,7 +248,7 @@ def read_answer(data: bytes) -> None:
 
 
 def read_refusal(data: bytes) -> None:
-    rejection = _refused(410, data, None)
+    rejection = _decode_rejection(410, data, None)
     assert rejection.status == 410
     assert rejection.code
 
@@ -288,7 +288,7 @@ PARSERS: dict[str, tuple[bytes, Callable[[bytes], object], tuple[type[Exception]
     "refusal": (REFUSAL, read_refusal, ()),
     "kind": (b"kind=control", _stream_kind, ()),
     "hello": (encode_handshake(HELLO), decode_handshake, (BadHandshake,)),
-    "range": (b"bytes=0-99", lambda data: answer_range(1000, "d", None, data.decode("latin-1")), ()),
+    "range": (b"bytes=0-99", lambda data: evaluate_range(1000, "d", None, data.decode("latin-1")), ()),
     "log": (wal_bytes(), read_wal, ()),
     "segment": (encode_segment_header(3, NONCE), lambda d: decode_segment_header(d, 3), (Corrupt, NewerFormat)),
     "snapshot": (encode_meta(META), decode_meta, (Corrupt, NewerFormat)),
@@ -368,7 +368,7 @@ def test_deeply_nested_input_raises_only_declared_errors(name: str) -> None:
 
 def test_error_codes_from_a_peer_cannot_create_unbounded_counters() -> None:
     """Whoever listens at a peer's address answers what it likes: the counters by code must not grow by it (rule 33)."""
-    codes = {_refused(410, b'{"code":"%d"}' % n, None).code for n in range(100)}
+    codes = {_decode_rejection(410, b'{"code":"%d"}' % n, None).code for n in range(100)}
     assert len(codes) == 1
 
 
@@ -403,13 +403,13 @@ class Owner:
     def deliver(self, message: PeerMessage) -> None:
         self.delivered.append(message)
 
-    def admit_answer(self, answer: Handshake) -> None:
+    def admit_response(self, answer: Handshake) -> None:
         pass
 
     def received_handshake(self, handshake: Handshake) -> None:
         pass
 
-    def unheard(self, peer: str, kind: StreamKind) -> None:
+    def stream_closed(self, peer: str, kind: StreamKind) -> None:
         self.ended.set()
 
 

@@ -59,7 +59,7 @@ def test_two_recoveries_without_a_common_member_never_both_proceed() -> None:
         going_on = []
         for here in subsets(names):
             for gone in subsets([n for n in names if n not in here]):
-                if decide_recovery([frozen(n, one) for n in sorted(here)], ids(gone)).may_go_on:
+                if decide_recovery([frozen(n, one) for n in sorted(here)], ids(gone)).can_proceed:
                     going_on.append((here, gone))
         for (here, gone), (there, lost) in itertools.combinations(going_on, 2):
             both += 1
@@ -73,7 +73,7 @@ def test_missing_members_of_a_joint_configuration_are_reported() -> None:
     joint = configuration("ad", outgoing="abc", at="3.7", committed=False)
     told = [frozen("a", configuration("abc"), joint)]
     assert {m.id for m in decide_recovery(told, ids("d")).missing} == ids("bc")
-    assert decide_recovery(told, ids("bcd")).may_go_on
+    assert decide_recovery(told, ids("bcd")).can_proceed
 
 
 def test_decision_uses_the_latest_committed_configuration_and_all_later_ones() -> None:
@@ -101,23 +101,23 @@ def test_unreadable_outdated_returned_and_contested_members_affect_the_decision(
     one = configuration("abc")
     damaged = frozen("b", failure="damaged")
     found = decide_recovery([frozen("a", one), damaged], ids("c"))
-    assert found.may_go_on
+    assert found.can_proceed
     assert found.unreadable == (damaged,)
-    assert decide_recovery([damaged], ids("ac")).may_go_on is False
+    assert decide_recovery([damaged], ids("ac")).can_proceed is False
     outdated = damaged.model_copy(update={"outdated": True})
-    assert decide_recovery([frozen("a", one), outdated], ids("c")).may_go_on is False, (
+    assert decide_recovery([frozen("a", one), outdated], ids("c")).can_proceed is False, (
         "a newer version can read what it holds"
     )
     returned = decide_recovery([frozen("a", one), frozen("b", one)], ids("bc"))
-    assert (returned.may_go_on, set(returned.returned)) == (False, ids("b"))
+    assert (returned.can_proceed, set(returned.returned)) == (False, ids("b"))
     contested = decide_recovery([frozen("a", one, before=False), frozen("b", one)], ids("c"))
-    assert (contested.may_go_on, set(contested.contested)) == (False, ids("a"))
+    assert (contested.can_proceed, set(contested.contested)) == (False, ids("a"))
     earlier = frozen("b", one).model_copy(update={"survivor": member("a").id})
     assert decide_recovery([earlier], ids("ac")).chosen == (member("a").id,), (
         "a cluster may have come of it, and have grown"
     )
-    assert decide_recovery([earlier], ids("ac"), start_over=True).may_go_on
-    assert decide_recovery([frozen("a", one), earlier], ids("c")).may_go_on, (
+    assert decide_recovery([earlier], ids("ac"), start_over=True).can_proceed
+    assert decide_recovery([frozen("a", one), earlier], ids("c")).can_proceed, (
         "who is frozen still has founded no other cluster"
     )
     with pytest.raises(ValueError, match="different clusters"):

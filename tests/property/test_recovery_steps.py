@@ -28,7 +28,7 @@ def drive(steps: RecoverySteps[Any], serve: Callable[[AdminCall], AdminReply]) -
 
 def recovering(request_id: str, urls: Collection[str], gone: Collection[str] = ()) -> RecoverySteps[Any]:
     everybody = yield from freeze(request_id, CLUSTER, urls)
-    if everybody.judge(gone).may_go_on:
+    if everybody.decide(gone).can_proceed:
         return (yield from recover(request_id, CLUSTER, everybody))
     return None
 

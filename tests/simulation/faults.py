@@ -379,7 +379,7 @@ class Faults:
         process = self._one()
         if process is None or not self._may_destroy(process) or process.log is None or not process.log.idle:
             return
-        if not process.log._wal.begun:
+        if not process.log._wal.is_initialized:
             return
         segment = self.world.rng.choice([s for s in process.log._wal._segments if s.end > SEGMENT_HEADER_BYTES])
         process.kill()

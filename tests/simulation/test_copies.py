@@ -110,7 +110,7 @@ def test_a_copy_is_thawed_recovered_and_reset(released: bool) -> None:
         lost = original.cluster_id or ""
         frozen = cluster.on(first, lambda node: node.freeze("r", lost))
         assert (status(first).state, status(first).copied_from) == ("Frozen", origin)
-        assert not {m.peer_url for m in frozen.held.configurations[-1].configuration.voters} & urls_in(original)
+        assert not {m.peer_url for m in frozen.log_summary.configurations[-1].configuration.voters} & urls_in(original)
         cluster.on(first, lambda node: node.unfreeze("r"))
         cluster.until(lambda: status(first).state == "Copied")
 

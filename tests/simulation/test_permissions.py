@@ -12,7 +12,7 @@ from oarlock.machine.auth import AuthChange, IssueToken, RevokeToken, SwitchAuth
 from oarlock.machine.command import MEMBER, Batch, Command, changes_access, encode_batch
 from oarlock.machine.permissions import Permissions
 from oarlock.raft.types import Entry, EntryKind
-from oarlock.runtime.applier import PATIENCE_SECONDS
+from oarlock.runtime.applier import APPLY_DELAY_SECONDS
 from oarlock.runtime.node import Node
 
 SECRET = b"web.secret"
@@ -75,7 +75,7 @@ def test_followers_apply_every_change_of_permissions_immediately(scenario: Scena
         (SwitchAuth(False), False, None),
     ]
     for what, on, rights in steps:
-        assert max(apply_delays(scenario, change(what))) < PATIENCE_SECONDS / 4, what
+        assert max(apply_delays(scenario, change(what))) < APPLY_DELAY_SECONDS / 4, what
         for node in followers(scenario):
             token = node.auth.state.find(SECRET, 0)
             assert (node.auth.state.on, token and token.rights) == (on, rights)
@@ -83,7 +83,7 @@ def test_followers_apply_every_change_of_permissions_immediately(scenario: Scena
 
 def test_followers_still_delay_a_put_whose_value_looks_like_a_change_of_permissions(scenario: Scenario) -> None:
     lookalike = encode_batch(Batch(0, (change(RevokeToken("web")),)))
-    assert min(apply_delays(scenario, put(lookalike))) > PATIENCE_SECONDS / 2
+    assert min(apply_delays(scenario, put(lookalike))) > APPLY_DELAY_SECONDS / 2
 
 
 @pytest.mark.parametrize("entry_at", range(3))

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from tests.simulation.scenario import opened
 
-from oarlock.runtime.admin.reset import _why_unneeded
+from oarlock.runtime.admin.reset import _quarantine_cause
 from oarlock.runtime.errors import RequestError
 
 
@@ -19,6 +19,6 @@ def test_voter_rejects_a_reset_until_its_removal_is_committed() -> None:
         scenario.admin.wanted.remove(leader.name)
         assert scenario.world.run(60_000, until=lambda: node.driver.participant(node.node_id) is None)
         with pytest.raises(RequestError, match="not known to be committed") as caught:
-            _why_unneeded(node, None)
+            _quarantine_cause(node, None)
         assert caught.value.retryable
         assert scenario.world.run(60_000, until=scenario.whole)

@@ -341,7 +341,7 @@ class ReplicaCluster:
                 self._turn(site)
 
     def _turn(self, site: Site) -> None:
-        turn = site.replica.turn(self.now, lambda: 0)
+        turn = site.replica.iterate(self.now, lambda: 0)
         ready = turn.ready
         if site.core.role is Role.LEADER:
             self._check_batch(site, ready.entries)

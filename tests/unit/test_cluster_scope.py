@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from oarlock.cluster_scope import check_scope, may_follow, scope_of, scopes_differ
-from oarlock.peers.client import HandshakeRejected, removed_by, stale_by
+from oarlock.peers.client import HandshakeRejected, is_cluster_mismatch, removed_by
 from oarlock.peers.duplicates import MAX_TRACKED, Duplicates
 from oarlock.peers.handshake import Handshake, HandshakeKind, LocalIdentity, Process, make_handshake
 from oarlock.raft.types import Configuration, Member, PlacedConfiguration
@@ -128,7 +128,10 @@ def test_rejection_from_a_different_scope_is_ignored() -> None:
     for scope, believed in (("prod", True), ("staging", False)):
         answer = replace(HELLO, node_id="a-00", scope=scope)
         assert bool(removed_by(HELLO, HandshakeRejected(410, "removed", "", answer))) == believed
-        assert stale_by(HELLO, HandshakeRejected(409, "wrong_cluster", "", replace(answer, cluster_id="x"))) == believed
+        assert (
+            is_cluster_mismatch(HELLO, HandshakeRejected(409, "wrong_cluster", "", replace(answer, cluster_id="x")))
+            == believed
+        )
 
 
 class Records:

@@ -109,7 +109,7 @@ def test_source_check_extracts_the_retryable_flag_of_retry_advice(body: str, fla
 
 def test_errors_from_tables_that_ask_for_a_retry_are_retryable() -> None:
     errors = [(text, retryable) for _, retryable, text in STATUS_ERRORS.values()]
-    errors += [(text, handshake.STATUS[verdict] == 503) for verdict, text in asgi._WHY.items()]
+    errors += [(text, handshake.STATUS[verdict] == 503) for verdict, text in asgi._REJECTION_MESSAGES.items()]
     flags = [retryable for text, retryable in errors if ASKS_FOR_RETRY.search(text)]
     assert len(flags) > 4
     assert all(flags)

@@ -43,7 +43,7 @@ SEARCH_SECONDS = 1.0  # The timeout per member when searching for the leader. It
 MAX_SECONDS = 365 * 24 * 3600.0  # Sockets reject an infinite timeout.
 MAX_CHANGE_SECONDS = 600.0  # The largest `timeout_seconds` that a member accepts.
 
-OUTSIDE = (State.IDLE, State.REMOVED, State.STALE, State.CORRUPT, State.OUTDATED, State.FROZEN, State.COPIED)
+NON_VOTING_STATES = (State.IDLE, State.REMOVED, State.STALE, State.CORRUPT, State.OUTDATED, State.FROZEN, State.COPIED)
 """A member in one of these states takes no part in elections. The client does not wait for it to report a leader."""
 
 
@@ -124,9 +124,9 @@ class AdminClient:
             errors: list[CallError] = []
             # `silent`: a member did not respond, and may still be starting. `electing`: a member may find a leader.
             silent = electing = False
-            for url in self._known():
+            for url in self._ordered_urls():
                 try:
-                    status = self.status(url, self._patience(url))
+                    status = self.status(url, self._status_timeout(url))
                 except CallError as e:
                     errors.append(e)
                     silent = silent or not isinstance(e, WrongEndpoint)
@@ -135,11 +135,11 @@ class AdminClient:
                     return url, status
                 named = _peer_url(status, status.leader)
                 if named is not None and named != url:
-                    led = self.try_status(named, self._patience(named))
+                    led = self.try_status(named, self._status_timeout(named))
                     if led is not None and led.role is Role.LEADER:
                         return named, led
-                electing = electing or status.state not in OUTSIDE
-                errors.append(_leaderless(url, status))
+                electing = electing or status.state not in NON_VOTING_STATES
+                errors.append(_no_leader_error(url, status))
             mistakes = [e for e in errors if isinstance(e, WrongEndpoint)]
             if not electing and (mistakes or not silent):
                 raise (mistakes or errors)[0]
@@ -155,16 +155,16 @@ class AdminClient:
         assert status.configuration is not None, "a leader has a configuration"
         return status.configuration
 
-    def _known(self) -> list[str]:
+    def _ordered_urls(self) -> list[str]:
         """Returns the peer URLs without duplicates. A URL comes last if its latest status request got no response."""
         return sorted(dict.fromkeys(self.urls), key=lambda url: self._misses[url] > 0)
 
-    def _patience(self, url: str) -> float:
+    def _status_timeout(self, url: str) -> float:
         """Returns the timeout for a status request to one member.
 
         The timeout is short, so that an unresponsive member leaves enough time to try the other members.
         """
-        if self._known() == [url]:
+        if self._ordered_urls() == [url]:
             return STATUS_SECONDS
         return min(SEARCH_SECONDS * (1 + self._misses[url]), STATUS_SECONDS, self.seconds / 3)
 
@@ -275,7 +275,7 @@ def after_change(change: str) -> Iterator[None]:
         ) from None
 
 
-def _leaderless(url: str, status: StatusResponse) -> CallError:
+def _no_leader_error(url: str, status: StatusResponse) -> CallError:
     if status.state is State.IDLE:
         text = (
             f"{url} is Idle and does not belong to a cluster yet: create one with `oarlock cluster bootstrap`, or point"

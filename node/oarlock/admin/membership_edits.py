@@ -26,7 +26,7 @@ def member_of(status: StatusResponse, *, promote: bool) -> MemberModel:
     return MemberModel(id=status.node_id, peer_url=status.peer_url, client_url=status.client_url, promote=promote)
 
 
-def adding(newcomers: Sequence[MemberModel]) -> Edit:
+def add_learners(newcomers: Sequence[MemberModel]) -> Edit:
     """Adds members as learners. A learner that has `promote` set becomes a voter once it has caught up."""
 
     def edit(now: ConfigurationModel) -> tuple[list[MemberModel], list[MemberModel]] | None:
@@ -54,7 +54,7 @@ def check_id(now: ConfigurationModel, given: str, kind: str = "member") -> None:
     raise CallError(text, reason="unknown_member")
 
 
-def promoting(node_id: str) -> Edit:
+def promote_learner(node_id: str) -> Edit:
     def edit(now: ConfigurationModel) -> tuple[list[MemberModel], list[MemberModel]] | None:
         if any(m.id == node_id for m in now.voters):
             return None
@@ -71,7 +71,7 @@ def promoting(node_id: str) -> Edit:
     return edit
 
 
-def moving(member: MemberModel) -> Edit:
+def update_urls(member: MemberModel) -> Edit:
     """Updates the URLs of a member. The member remains a voter or a learner as before."""
 
     def edit(now: ConfigurationModel) -> tuple[list[MemberModel], list[MemberModel]] | None:
@@ -86,7 +86,7 @@ def moving(member: MemberModel) -> Edit:
     return edit
 
 
-def removing(node_id: str) -> Edit:
+def remove_member(node_id: str) -> Edit:
     def edit(now: ConfigurationModel) -> tuple[list[MemberModel], list[MemberModel]] | None:
         voters = [m for m in now.voters if m.id != node_id]
         learners = [m for m in now.learners if m.id != node_id]
@@ -102,7 +102,7 @@ def removing(node_id: str) -> Edit:
     return edit
 
 
-def swapping(old_id: str, new: MemberModel) -> Edit:
+def swap_member(old_id: str, new: MemberModel) -> Edit:
     """Replaces `old_id` with the learner `new` in one joint consensus change.
 
     If the addition and the removal were separate changes, the cluster would have an even number of voters in between.

@@ -203,7 +203,7 @@ def _leader_contact_age(node: Node, status: NodeStatus) -> float:
     """
     if status.leader_contact_age_seconds is not None:
         return status.leader_contact_age_seconds
-    return node.host.monotonic() - node.driver.since if node.driver is not None else NEVER
+    return node.host.monotonic() - node.driver.started_at if node.driver is not None else NEVER
 
 
 def _storage(node: Node, status: NodeStatus) -> Iterator[Metric]:

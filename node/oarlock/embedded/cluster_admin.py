@@ -10,7 +10,7 @@ from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
 from oarlock.admin.client import AdminClient
-from oarlock.admin.membership_edits import removing
+from oarlock.admin.membership_edits import remove_member
 from oarlock.embedded.discovery import administer
 from oarlock.embedded.lifecycle import public_error
 from oarlock.errors import CallError, Error, Outcome
@@ -56,7 +56,7 @@ async def transfer(node: Node, target: str) -> None:
 
 async def leave(node: Node) -> None:
     urls = [peer.url for peer in peers(node)] or [node.settings.peer_url]
-    await change(urls, node.settings.token, lambda admin: admin.change(removing(node.node_id)))
+    await change(urls, node.settings.token, lambda admin: admin.change(remove_member(node.node_id)))
 
 
 async def snapshot(node: Node) -> int:

@@ -20,7 +20,7 @@ from threading import Event
 import httpx
 
 from oarlock.admin.client import AdminClient, http_client
-from oarlock.admin.membership_edits import adding, member_of, moving
+from oarlock.admin.membership_edits import add_learners, member_of, update_urls
 from oarlock.errors import CallError, WrongEndpoint
 from oarlock.event_logging import log
 from oarlock.runtime.errors import RequestError
@@ -127,7 +127,7 @@ class Discovery:
         found = await asyncio.gather(*(asyncio.to_thread(admin.status, one) for one in others), return_exceptions=True)
         there = [one for one in found if isinstance(one, StatusResponse)]
         if any(one.cluster_id is not None for one in there):
-            await asyncio.to_thread(admin.change, adding([member_of(mine, promote=True)]))
+            await asyncio.to_thread(admin.change, add_learners([member_of(mine, promote=True)]))
             return True
         first = not self._urls or self._urls[0] == url
         if self._bootstrap and first and len(there) == len(others):
@@ -153,5 +153,5 @@ async def _stay(mine: StatusResponse, client: httpx.Client, over: Event) -> bool
     known = next((m for m in (*configuration.voters, *configuration.learners) if m.id == mine.node_id), None)
     if known is not None and known.peer_url != mine.peer_url:
         urls = [m.peer_url for m in configuration.voters if m.id != mine.node_id] + [mine.peer_url]
-        await asyncio.to_thread(admin_of(urls, client, over).change, moving(member_of(mine, promote=False)))
+        await asyncio.to_thread(admin_of(urls, client, over).change, update_urls(member_of(mine, promote=False)))
     return True

@@ -76,7 +76,7 @@ class Lifecycle:
             self._tasks.append(asyncio.create_task(self._stop_with(node, server)))
 
     async def _open(self) -> Node:
-        host = Host(settled=lambda: None, rng=random.SystemRandom())
+        host = Host(after_startup=lambda: None, rng=random.SystemRandom())
         opening = asyncio.ensure_future(Node.start(self.settings, self.machine, self._failed, host))
         try:
             node = await asyncio.shield(opening)

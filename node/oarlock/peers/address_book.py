@@ -23,7 +23,8 @@ class PeerAddresses:
 
     peer_url: str
     ip: str = ""  # the IP address in the peer's last handshake
-    said: str = ""  # the peer's advertised URL, as last reported in a handshake by the peer or by a third member
+    # the peer's advertised URL, as last reported in a handshake by the peer or by a third member
+    advertised_url: str = ""
 
     def all(self, further: Sequence[str] = ()) -> list[DialAddress]:
         """Returns the distinct addresses in the order in which to try them. Invalid URLs are skipped."""
@@ -38,9 +39,9 @@ class PeerAddresses:
     @property
     def moved_to(self) -> str:
         """The URL that the peer advertises, or "" if that URL is unknown or equals the configured URL."""
-        return self.said if self.said != self.peer_url else ""
+        return self.advertised_url if self.advertised_url != self.peer_url else ""
 
-    def heard(self, peer_url: str) -> bool:
+    def record_advertised(self, peer_url: str) -> bool:
         """Records the URL that the peer advertises. Returns True if this changes `moved_to`."""
-        before, self.said = self.moved_to, peer_url
+        before, self.advertised_url = self.moved_to, peer_url
         return self.moved_to != before

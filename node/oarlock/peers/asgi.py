@@ -46,7 +46,7 @@ Send = Callable[[MutableMapping[str, Any]], Awaitable[None]]
 
 _SNAPSHOT = re.compile(r"/raft/snapshot/([0-9a-f]{64})\Z")
 
-_WHY = {
+_REJECTION_MESSAGES = {
     HandshakeResult.WRONG_CLUSTER: "this member belongs to a different cluster, or the sender has no cluster",
     HandshakeResult.WRONG_TARGET: (
         "the request is addressed to a different node ID; the oarlock-hello response header has this member's node ID"
@@ -77,7 +77,7 @@ class TransportEndpoint(Protocol):
 
     def local_identity(self) -> LocalIdentity: ...
     def handshake_for(self, peer: NodeId, kind: HandshakeKind) -> Handshake: ...
-    async def judge(self, handshake: Handshake) -> HandshakeResult: ...
+    async def check_handshake(self, handshake: Handshake) -> HandshakeResult: ...
     def note_rejected(self, handshake: Handshake, verdict: HandshakeResult) -> None: ...
     def is_removed(self, node_id: NodeId) -> bool: ...
     def open_outbox(self, handshake: Handshake, kind: StreamKind) -> Outbox: ...
@@ -89,7 +89,7 @@ class TransportEndpoint(Protocol):
 
 class RaftStreamApp:
     def __init__(self, served: TransportEndpoint, tokens: ClusterTokens) -> None:
-        self._served = served
+        self._transport = served
         self._tokens = tokens
         self._snapshot_streams = 0
 
@@ -99,18 +99,18 @@ class RaftStreamApp:
             return
         headers: dict[bytes, bytes] = dict(scope["headers"])
         if not self._tokens.admits(headers.get(b"authorization", b"")):
-            await self._refuse(
+            await self._send_error(
                 send, 401, "unauthorized", "the cluster's bearer token is missing or wrong", handshake=None
             )
             return
         if scope["method"] != "GET":
-            await self._refuse(send, 405, "method_not_allowed", "only GET is allowed", extra=[(b"allow", b"GET")])
+            await self._send_error(send, 405, "method_not_allowed", "only GET is allowed", extra=[(b"allow", b"GET")])
             return
         path: str = scope["path"]
         if path == "/raft/stream":
             kind = _stream_kind(scope["query_string"])
             if kind is None:
-                await self._refuse(send, 400, "bad_request", "kind must be control or data")
+                await self._send_error(send, 400, "bad_request", "kind must be control or data")
                 return
             handshake = await self._admit(headers, HandshakeKind(kind.value), send)
             if handshake is not None:
@@ -118,14 +118,14 @@ class RaftStreamApp:
         elif path == "/raft/hello":
             handshake = await self._admit(headers, HandshakeKind.HELLO, send)
             if handshake is not None:
-                await send(_start(200, [*self._own_hello(handshake.node_id), (b"content-length", b"0")]))
+                await send(_start(200, [*self._handshake_headers(handshake.node_id), (b"content-length", b"0")]))
                 await send({"type": "http.response.body", "body": b""})
         elif match := _SNAPSHOT.match(path):
             handshake = await self._admit(headers, HandshakeKind.SNAPSHOT, send)
             if handshake is not None:
                 await self._snapshot(handshake, match[1], headers, receive, send)
         else:
-            await self._refuse(send, 404, "not_found", "no such path")
+            await self._send_error(send, 404, "not_found", "no such path")
 
     async def _admit(self, headers: dict[bytes, bytes], kind: HandshakeKind, send: Send) -> Handshake | None:
         """Returns the sender's handshake if it is accepted. Otherwise sends an error response, and returns None."""
@@ -137,20 +137,20 @@ class RaftStreamApp:
                     f"the handshake has the kind {handshake.kind}, but this path needs {kind}",
                 )
         except BadHandshake as error:
-            self._served.counters.rejected[error.verdict.value] += 1
-            await self._refuse(send, STATUS[error.verdict], error.verdict.value, str(error))
+            self._transport.counters.rejected[error.verdict.value] += 1
+            await self._send_error(send, STATUS[error.verdict], error.verdict.value, str(error))
             return None
-        verdict = check_identity(self._served.local_identity(), handshake)
+        verdict = check_identity(self._transport.local_identity(), handshake)
         if verdict is HandshakeResult.OK:
-            verdict = await self._served.judge(handshake)
-        elif verdict is HandshakeResult.WRONG_TARGET and self._served.is_removed(handshake.node_id):
+            verdict = await self._transport.check_handshake(handshake)
+        elif verdict is HandshakeResult.WRONG_TARGET and self._transport.is_removed(handshake.node_id):
             # A removed sender must learn of its removal, even if it addresses only members that have been replaced.
             verdict = HandshakeResult.REMOVED
         if verdict is HandshakeResult.OK:
             return handshake
-        self._served.counters.rejected[verdict.value] += 1
-        self._served.note_rejected(handshake, verdict)
-        await self._refuse(send, STATUS[verdict], verdict.value, _WHY[verdict], handshake=handshake)
+        self._transport.counters.rejected[verdict.value] += 1
+        self._transport.note_rejected(handshake, verdict)
+        await self._send_error(send, STATUS[verdict], verdict.value, _REJECTION_MESSAGES[verdict], handshake=handshake)
         return None
 
     async def _stream(
@@ -162,40 +162,40 @@ class RaftStreamApp:
         send: Send,
     ) -> None:
         headers = [
-            *self._own_hello(handshake.node_id),
+            *self._handshake_headers(handshake.node_id),
             (b"content-type", b"application/octet-stream"),
             (b"cache-control", b"no-store, no-transform"),
             (b"connection", b"close"),
         ]
         await send(_start(200, headers))
-        outbox = self._served.open_outbox(handshake, kind)
+        outbox = self._transport.open_outbox(handshake, kind)
         if direct is not None:
             outbox.direct = direct
-        watcher = asyncio.create_task(_until_gone(receive), name=f"watch-{kind}-{handshake.node_id}")
+        watcher = asyncio.create_task(_wait_for_disconnect(receive), name=f"watch-{kind}-{handshake.node_id}")
         watcher.add_done_callback(lambda _: outbox.abandon())
         try:
             async with asyncio.timeout(None) as timeout:
-                self._served.register_pump(outbox, timeout)
+                self._transport.register_pump(outbox, timeout)
                 await outbox.pump(send)
         except TimeoutError:
             # The peer is not reading. The server closes the connection if this function leaves the response incomplete.
-            self._served.counters.streams_stalled += 1
+            self._transport.counters.streams_stalled += 1
         finally:
-            self._served.close_outbox(outbox)
+            self._transport.close_outbox(outbox)
             watcher.cancel()
 
     async def _snapshot(
         self, handshake: Handshake, digest: str, headers: dict[bytes, bytes], receive: Receive, send: Send
     ) -> None:
-        served = self._served
+        served = self._transport
         path = served.snapshot_path(digest)
         if path is None:
             why = "this member does not have the snapshot; a newer snapshot may have replaced it"
-            await self._refuse(send, 404, "not_found", why, handshake=handshake)
+            await self._send_error(send, 404, "not_found", why, handshake=handshake)
             return
         if self._snapshot_streams >= served.options.max_snapshot_streams:
             served.counters.rejected[HandshakeResult.TOO_MANY.value] += 1
-            await self._refuse(
+            await self._send_error(
                 send, 503, HandshakeResult.TOO_MANY.value, "too many snapshots are being fetched", handshake=handshake
             )
             return
@@ -205,35 +205,35 @@ class RaftStreamApp:
             served.snapshot_progress(handshake.node_id, digest)
 
         self._snapshot_streams += 1
-        watcher = asyncio.create_task(_until_gone(receive), name=f"watch-snapshot-{handshake.node_id}")
+        watcher = asyncio.create_task(_wait_for_disconnect(receive), name=f"watch-snapshot-{handshake.node_id}")
         try:
             await send_file(
                 path,
                 digest,
                 _text(headers.get(b"if-match")),
                 _text(headers.get(b"range")),
-                self._own_hello(handshake.node_id),
+                self._handshake_headers(handshake.node_id),
                 send,
                 watcher,
                 served.options.chunk_bytes,
                 on_chunk,
             )
         except FileNotFoundError:
-            await self._refuse(send, 404, "not_found", "the snapshot has just been deleted", handshake=handshake)
+            await self._send_error(send, 404, "not_found", "the snapshot has just been deleted", handshake=handshake)
         except OSError as error:
             if error.errno not in (errno.EMFILE, errno.ENFILE):  # Only `open` raises these, before anything is sent.
                 raise
             why = "this member has run out of file descriptors; try again later"
-            await self._refuse(send, 503, HandshakeResult.NOT_READY.value, why, handshake=handshake)
+            await self._send_error(send, 503, HandshakeResult.NOT_READY.value, why, handshake=handshake)
         finally:
             self._snapshot_streams -= 1
             watcher.cancel()
 
-    def _own_hello(self, opener: NodeId) -> list[tuple[bytes, bytes]]:
-        handshake = self._served.handshake_for(opener, HandshakeKind.HELLO)
+    def _handshake_headers(self, opener: NodeId) -> list[tuple[bytes, bytes]]:
+        handshake = self._transport.handshake_for(opener, HandshakeKind.HELLO)
         return [(HEADER_NAME.encode(), encode_handshake(handshake))]
 
-    async def _refuse(
+    async def _send_error(
         self,
         send: Send,
         status: int,
@@ -245,7 +245,7 @@ class RaftStreamApp:
     ) -> None:
         """Sends an RFC 9457 error response. If `handshake` is given, the response includes this member's handshake."""
         if status == 401:
-            self._served.counters.rejected["unauthorized"] += 1
+            self._transport.counters.rejected["unauthorized"] += 1
         problem = {
             "type": "about:blank",
             "title": HTTPStatus(status).phrase,
@@ -260,7 +260,7 @@ class RaftStreamApp:
             (b"content-type", b"application/problem+json"),
             (b"content-length", b"%d" % len(body)),
             *(extra or []),
-            *(self._own_hello(handshake.node_id) if handshake is not None else []),
+            *(self._handshake_headers(handshake.node_id) if handshake is not None else []),
         ]
         if status == 401:
             headers.append((b"www-authenticate", b"Bearer"))
@@ -283,7 +283,7 @@ def _text(value: bytes | None) -> str | None:
     return None if value is None else value.decode("latin-1")
 
 
-async def _until_gone(receive: Receive) -> None:
+async def _wait_for_disconnect(receive: Receive) -> None:
     """Returns when the peer has closed its connection. Any data that it sends is discarded."""
     while (await receive())["type"] != "http.disconnect":
         pass

@@ -33,7 +33,7 @@ from oarlock.peers.tokens import ClusterTokens
 from oarlock.raft.types import NodeId
 from oarlock.tls import client_context_from_file
 
-_MAX_REFUSAL_BYTES = 8192
+_MAX_ERROR_BYTES = 8192
 _CODES = frozenset(
     {
         *(verdict.value for verdict in HandshakeResult),
@@ -108,15 +108,16 @@ class PeerClient:
         self._tokens = tokens
         self._tls = tls if tls is not None else client_context_from_file(None)
         self._http = _http(self._tls)
-        self._before: httpx.AsyncClient | None = None  # the previous client, which may still have requests in flight
+        # the previous client, which may still have requests in flight
+        self._previous_http: httpx.AsyncClient | None = None
 
-    def show(self, tls: ssl.SSLContext) -> None:
+    def set_tls_context(self, tls: ssl.SSLContext) -> None:
         """Makes all new connections use the TLS context `tls`."""
         self._tls = tls
-        self._before, self._http = self._http, _http(tls)
+        self._previous_http, self._http = self._http, _http(tls)
 
     async def close(self) -> None:
-        for client in (self._http, self._before):
+        for client in (self._http, self._previous_http):
             if client is not None:
                 await client.aclose()
 
@@ -144,12 +145,12 @@ class PeerClient:
             raise PeerUnreachable(f"{address.base_url}: {error}") from error
         try:
             try:
-                await connection.head()
+                await connection.read_headers()
             except StreamBroken as error:
                 raise PeerUnreachable(f"{address.base_url}: {error}") from error
-            answer = _decode_answer(connection.headers.get(HEADER_NAME.encode()))
+            answer = _decode_peer_handshake(connection.headers.get(HEADER_NAME.encode()))
             if connection.status != 200:
-                raise await _stream_refusal(connection, answer)
+                raise await _read_stream_rejection(connection, answer)
             if answer is None:
                 raise PeerUnreachable(f"{address.base_url} is not a member's peer port: its response has no handshake")
             yield connection, answer
@@ -183,9 +184,9 @@ class PeerClient:
             kind = PeerDisconnected if closed else PeerUnreachable
             raise kind(f"{address.base_url}: {type(error).__name__} {error}".rstrip()) from error
         try:
-            answer = _decode_answer(response.headers.get(HEADER_NAME, "").encode("utf-8", "replace"))
+            answer = _decode_peer_handshake(response.headers.get(HEADER_NAME, "").encode("utf-8", "replace"))
             if response.status_code not in (200, 206):
-                raise await _refusal(response, answer)
+                raise await _read_rejection(response, answer)
             if answer is None:
                 raise PeerUnreachable(f"{address.base_url} is not a member's peer port: its response has no handshake")
             yield response, answer
@@ -272,7 +273,7 @@ def removed_by(asked: Handshake, rejection: HandshakeRejected) -> NodeId | None:
     return handshake.node_id
 
 
-def stale_by(asked: Handshake, rejection: HandshakeRejected) -> bool:
+def is_cluster_mismatch(asked: Handshake, rejection: HandshakeRejected) -> bool:
     """Returns True if the request's target member rejected the request because the two cluster IDs differ."""
     handshake = rejection.handshake
     return (
@@ -284,37 +285,37 @@ def stale_by(asked: Handshake, rejection: HandshakeRejected) -> bool:
     )
 
 
-def _decode_answer(value: bytes | None) -> Handshake | None:
+def _decode_peer_handshake(value: bytes | None) -> Handshake | None:
     try:
         return decode_handshake(value) if value else None
     except BadHandshake:
         return None
 
 
-async def _refusal(response: httpx.Response, handshake: Handshake | None) -> HandshakeRejected:
+async def _read_rejection(response: httpx.Response, handshake: Handshake | None) -> HandshakeRejected:
     body = bytearray()
     with suppress(httpx.HTTPError):  # A response with a truncated body is still a rejection.
         async for piece in response.aiter_raw():
             body += piece
-            if len(body) > _MAX_REFUSAL_BYTES:
+            if len(body) > _MAX_ERROR_BYTES:
                 break
-    return _refused(response.status_code, bytes(body), handshake)
+    return _decode_rejection(response.status_code, bytes(body), handshake)
 
 
-async def _stream_refusal(connection: StreamConnection, handshake: Handshake | None) -> HandshakeRejected:
+async def _read_stream_rejection(connection: StreamConnection, handshake: Handshake | None) -> HandshakeRejected:
     body = bytearray()
 
     def keep(piece: bytes) -> None:
         body.extend(piece)
-        if len(body) > _MAX_REFUSAL_BYTES:
+        if len(body) > _MAX_ERROR_BYTES:
             raise StreamBroken("the body of the error response is too long")
 
     with suppress(StreamBroken):
         await connection.read(keep)
-    return _refused(connection.status, bytes(body), handshake)
+    return _decode_rejection(connection.status, bytes(body), handshake)
 
 
-def _refused(status: int, body: bytes, handshake: Handshake | None) -> HandshakeRejected:
+def _decode_rejection(status: int, body: bytes, handshake: Handshake | None) -> HandshakeRejected:
     try:
         problem = msgspec.json.decode(body, type=_Problem)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):

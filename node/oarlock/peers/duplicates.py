@@ -51,12 +51,12 @@ class Duplicates:
         self._confirm_ticks, self._keep_ticks = confirm_ticks, keep_ticks
         self._now = 0
         self._suspects: dict[tuple[NodeId, Process], _Suspect] = {}
-        self._found: dict[tuple[NodeId, Process], int] = {}  # the tick of the last rejection
+        self._confirmed: dict[tuple[NodeId, Process], int] = {}  # the tick of the last rejection
 
     @property
     def recent(self) -> tuple[NodeId, ...]:
         """The node IDs that a rejected duplicate process has used within the last `keep_ticks` ticks."""
-        return tuple(sorted({node_id for node_id, _ in self._found}))
+        return tuple(sorted({node_id for node_id, _ in self._confirmed}))
 
     def rejects(self, handshake: Handshake) -> bool:
         """Returns True if the sender must be rejected, because a different process has its node ID.
@@ -73,7 +73,7 @@ class Duplicates:
         first = self._connected(handshake.node_id)
         if first == handshake.process:
             return False
-        if key in self._found:
+        if key in self._confirmed:
             if first is not None or handshake.process_id:
                 self.report(handshake)
             return True
@@ -84,8 +84,8 @@ class Duplicates:
     def report(self, handshake: Handshake) -> None:
         """Records a sender that is known to be a duplicate."""
         key = handshake.node_id, handshake.process
-        known = self._found.pop(key, None) is not None
-        _put(self._found, key, self._now)
+        known = self._confirmed.pop(key, None) is not None
+        _put(self._confirmed, key, self._now)
         if not known:
             self._on_found(handshake)
 
@@ -99,8 +99,8 @@ class Duplicates:
                 elif self._now - suspect.since >= self._confirm_ticks:
                     del self._suspects[key]
                     self.report(suspect.handshake)
-        if self._found:
-            self._found = {key: at for key, at in self._found.items() if self._now - at < self._keep_ticks}
+        if self._confirmed:
+            self._confirmed = {key: at for key, at in self._confirmed.items() if self._now - at < self._keep_ticks}
 
 
 def _put(records: dict[K, V], key: K, value: V) -> None:

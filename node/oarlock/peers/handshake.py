@@ -26,7 +26,7 @@ FORMAT_VERSION = 1
 """The version of the format of frames, messages and the handshake. See safety rule 34 (mixed versions)."""
 
 HEADER_NAME = "oarlock-hello"
-MAX_HELLO_BYTES = 4096
+MAX_HANDSHAKE_BYTES = 4096
 _MAX_ID = 256
 _PATH = re.compile(r"(/[A-Za-z0-9._~-]+)*")
 
@@ -153,8 +153,8 @@ class _Format(Struct):
 
 
 _encoder = msgspec.json.Encoder()
-_format = msgspec.json.Decoder(_Format)
-_hello = msgspec.json.Decoder(Handshake)
+_format_decoder = msgspec.json.Decoder(_Format)
+_handshake_decoder = msgspec.json.Decoder(Handshake)
 
 
 def make_handshake(
@@ -189,24 +189,24 @@ def encode_handshake(handshake: Handshake) -> bytes:
     If the value would be too long, the addresses of other members are omitted.
     """
     value = _encoder.encode(handshake)
-    if len(value) <= MAX_HELLO_BYTES:
+    if len(value) <= MAX_HANDSHAKE_BYTES:
         return value
     return _encoder.encode(msgspec.structs.replace(handshake, known={}, moved={}))
 
 
 def decode_handshake(value: bytes) -> Handshake:
     """Decodes and validates a header value. Raises only BadHandshake, whatever the input is."""
-    if len(value) > MAX_HELLO_BYTES:
-        why = f"the handshake has {len(value)} bytes, but at most {MAX_HELLO_BYTES} are allowed"
+    if len(value) > MAX_HANDSHAKE_BYTES:
+        why = f"the handshake has {len(value)} bytes, but at most {MAX_HANDSHAKE_BYTES} are allowed"
         raise BadHandshake(HandshakeResult.BAD_HELLO, why)
     try:
-        version = _format.decode(value).format_version
+        version = _format_decoder.decode(value).format_version
         if version != FORMAT_VERSION:
             raise BadHandshake(
                 HandshakeResult.UNKNOWN_FORMAT,
                 f"the handshake has format version {version}, but this member supports only version {FORMAT_VERSION}",
             )
-        handshake = _hello.decode(value)
+        handshake = _handshake_decoder.decode(value)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
         raise BadHandshake(HandshakeResult.BAD_HELLO, f"the handshake is missing or malformed: {error}") from error
     named = [("node_id", handshake.node_id), ("target_node_id", handshake.target_node_id)]

@@ -24,8 +24,8 @@ from oarlock.peers.client import (
     PeerGone,
     PeerUnreachable,
     check_response,
+    is_cluster_mismatch,
     removed_by,
-    stale_by,
 )
 from oarlock.peers.frames import FrameError, FrameReader
 from oarlock.peers.handshake import Handshake, HandshakeKind, Process
@@ -46,10 +46,10 @@ class LinkOwner(Protocol):
     def handshake_for(self, peer: NodeId, kind: HandshakeKind) -> Handshake: ...
     def addresses_of(self, peer: NodeId) -> list[DialAddress]: ...
     def deliver(self, message: PeerMessage) -> None: ...
-    def admit_answer(self, answer: Handshake) -> None: ...
+    def admit_response(self, answer: Handshake) -> None: ...
     def received_handshake(self, handshake: Handshake) -> None: ...
-    def unheard(self, peer: NodeId, kind: StreamKind) -> None: ...
-    def nobody_at(self, addresses: Collection[DialAddress], peer: NodeId) -> None: ...
+    def stream_closed(self, peer: NodeId, kind: StreamKind) -> None: ...
+    def connections_refused(self, addresses: Collection[DialAddress], peer: NodeId) -> None: ...
     def reported_removed(self, by: NodeId) -> None: ...
     def reported_stale(self, by: NodeId) -> None: ...
 
@@ -68,12 +68,12 @@ class Link:
         self.last_failure = ""  # why the stream is not open, for the transport's status
         self._owner = owner
         self._reader = FrameReader()
-        self._heard = False
+        self._received_data = False
         self._quiet_ticks = 0
         self._opened_at = -1.0  # when the latest stream was opened
-        self._silence: asyncio.Timeout | None = None
-        self._opening: asyncio.Timeout | None = None
-        self._nudged = asyncio.Event()
+        self._silence_timeout: asyncio.Timeout | None = None
+        self._dial_timeout: asyncio.Timeout | None = None
+        self._retry_requested = asyncio.Event()
         self._task: asyncio.Task[None] | None = None
 
     def start(self) -> None:
@@ -88,38 +88,38 @@ class Link:
         self._task.cancel()
         return self._task
 
-    def nudge(self, moved: bool) -> None:
+    def retry_soon(self, moved: bool) -> None:
         """Shortens the backoff before the next connection attempt. Call it when the peer is known to be alive.
 
         A short minimum delay still applies. If `moved` is True, the peer's address has changed, and this method also
         aborts the connection attempt to the old address.
         """
-        self._nudged.set()
-        if moved and self._opening is not None:
-            self._opening.reschedule(asyncio.get_running_loop().time())
-            self._opening = None  # An expired timeout cannot be rescheduled.
+        self._retry_requested.set()
+        if moved and self._dial_timeout is not None:
+            self._dial_timeout.reschedule(asyncio.get_running_loop().time())
+            self._dial_timeout = None  # An expired timeout cannot be rescheduled.
 
     def tick(self, silence_ticks: int) -> None:
         """Runs once per heartbeat interval, and closes the stream after `silence_ticks` ticks without data."""
-        if self._silence is None:
+        if self._silence_timeout is None:
             return
-        if self._heard:
-            self._heard = False
+        if self._received_data:
+            self._received_data = False
             self._quiet_ticks = 0
             return
         self._quiet_ticks += 1
         if self._quiet_ticks >= silence_ticks:
-            self._silence.reschedule(asyncio.get_running_loop().time())
-            self._silence = None  # An expired timeout cannot be rescheduled.
+            self._silence_timeout.reschedule(asyncio.get_running_loop().time())
+            self._silence_timeout = None  # An expired timeout cannot be rescheduled.
 
     async def _run(self) -> None:
         options, rng, loop = self._owner.options, self._owner.rng, asyncio.get_running_loop()
         backoff = options.backoff_min_seconds
         while True:
-            self._nudged.clear()
+            self._retry_requested.clear()
             opened_at = self._opened_at
             try:
-                await self._attempts()
+                await self._try_addresses()
             except Exception as error:
                 # A local callback raised, which has closed the stream. Report the error, and open a new stream.
                 loop.call_exception_handler(
@@ -129,15 +129,15 @@ class Link:
                 self._owner.counters.reconnects += 1
                 if loop.time() - self._opened_at > options.backoff_max_seconds:
                     backoff = options.backoff_min_seconds  # Only a long-lived stream resets the backoff.
-            # The jitter keeps members from reconnecting in lockstep after they were disconnected together. `nudge`
+            # The jitter keeps members from reconnecting in lockstep after they were disconnected together. `retry_soon`
             # cannot skip the first sleep. Otherwise two members could break each other's streams in a tight loop.
             await asyncio.sleep(options.backoff_min_seconds * rng.uniform(0.5, 1.0))
             with suppress(TimeoutError):
                 async with asyncio.timeout(backoff * rng.uniform(0.5, 1.0)):
-                    await self._nudged.wait()
+                    await self._retry_requested.wait()
             backoff = min(backoff * 2, options.backoff_max_seconds)
 
-    async def _attempts(self) -> None:
+    async def _try_addresses(self) -> None:
         """Tries each of the peer's addresses once. Stops early if a stream opens or the addresses change."""
         addresses = self._owner.addresses_of(self.peer)
         refused = []
@@ -146,7 +146,7 @@ class Link:
                 return
             handshake = self._owner.handshake_for(self.peer, HandshakeKind(self.kind.value))
             try:
-                if await self._hear(address, handshake):
+                if await self._read_stream(address, handshake):
                     return
             except HandshakeRejected as rejection:
                 self.last_failure = str(rejection)
@@ -154,19 +154,19 @@ class Link:
                 by = removed_by(handshake, rejection)
                 if by is not None:
                     self._owner.reported_removed(by)
-                elif stale_by(handshake, rejection):
+                elif is_cluster_mismatch(handshake, rejection):
                     self._owner.reported_stale(self.peer)
             except PeerUnreachable as error:
                 self.last_failure = str(error)
                 self._owner.counters.dial_failures += 1
                 if isinstance(error, PeerGone):
                     refused.append(address)
-        self._owner.nobody_at(refused, self.peer)
+        self._owner.connections_refused(refused, self.peer)
 
-    async def _hear(self, address: DialAddress, handshake: Handshake) -> bool:
+    async def _read_stream(self, address: DialAddress, handshake: Handshake) -> bool:
         """Opens the stream, and reads it until it ends. Returns True if it was opened."""
         opened = False
-        timeout = self._opening = asyncio.timeout(self._owner.options.dial_timeout_seconds)
+        timeout = self._dial_timeout = asyncio.timeout(self._owner.options.dial_timeout_seconds)
         try:
             async with (
                 timeout,
@@ -176,10 +176,10 @@ class Link:
                 ),
             ):
                 check_response(handshake, answer)
-                self._owner.admit_answer(answer)
+                self._owner.admit_response(answer)
                 opened = True
                 self._opened(timeout, answer)
-                await stream.read(self._take_chunk)
+                await stream.read(self._receive_chunk)
                 self.last_failure = "the peer ended the stream"
         except TimeoutError:
             if not opened:
@@ -193,16 +193,16 @@ class Link:
             self.last_failure = f"the stream broke: {error}"
         finally:
             self.connected = False
-            self._silence = self._opening = None
+            self._silence_timeout = self._dial_timeout = None
             if opened:
-                self._owner.unheard(self.peer, self.kind)
+                self._owner.stream_closed(self.peer, self.kind)
         return opened
 
     def _opened(self, timeout: asyncio.Timeout, answer: Handshake) -> None:
         timeout.reschedule(None)  # From here on, `tick` decides when the timeout expires.
-        self._opening, self._silence = None, timeout
+        self._dial_timeout, self._silence_timeout = None, timeout
         self._reader = FrameReader()
-        self._heard = True
+        self._received_data = True
         self._quiet_ticks = 0
         self._opened_at = asyncio.get_running_loop().time()
         self.connected, self.process = True, answer.process
@@ -210,14 +210,14 @@ class Link:
         self._owner.counters.streams_opened += 1
         self._owner.received_handshake(answer)
 
-    def _take_chunk(self, chunk: bytes) -> None:
+    def _receive_chunk(self, chunk: bytes) -> None:
         """Delivers the messages in `chunk` immediately, within the same event loop iteration. Raises FrameError."""
-        self._heard = True
+        self._received_data = True
         self._owner.counters.bytes_received += len(chunk)
         for payload in self._reader.feed(chunk):
-            self._take(payload, self._owner.counters)
+            self._receive_frame(payload, self._owner.counters)
 
-    def _take(self, payload: bytes, counters: PeerCounters) -> None:
+    def _receive_frame(self, payload: bytes, counters: PeerCounters) -> None:
         counters.frames_received += 1
         try:
             message = decode_message(payload)

@@ -24,7 +24,7 @@ class PeerOptions:
     chunk_bytes: int = 256 * 1024  # the size of one write to a connection; see rule 31 (peer handshake)
     range_bytes: int = 16 * 1024 * 1024  # the size of one range request for a snapshot
     fetch_stall_seconds: float = 30.0  # a snapshot fetch fails if it receives no data for this long
-    max_guests: int = 64  # the limit for connected peers that are not in the configuration yet
+    max_unconfigured_peers: int = 64  # the limit for connected peers that are not in the configuration yet
     max_snapshot_streams: int = 8
     duplicate_seconds: float = 300.0  # how long a rejected duplicate is remembered and reported
 

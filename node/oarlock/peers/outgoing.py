@@ -60,7 +60,7 @@ class Outbox:
     ) -> None:
         self.peer = peer
         self.kind = kind
-        self.direct: Callable[[bytes], bool] = _nothing
+        self.direct: Callable[[bytes], bool] = _never_write
         self._window_bytes = window_bytes
         self._chunk_bytes = chunk_bytes
         self._counters = counters
@@ -119,7 +119,7 @@ class Outbox:
         self._frames.clear()
         self.close()
 
-    def greet(self) -> None:
+    def queue_keepalive(self) -> None:
         """Queues an empty frame, which shows the peer that the stream works end to end."""
         self._frames.append(EMPTY_FRAME)
         self._queued_bytes += HEADER_BYTES
@@ -132,7 +132,7 @@ class Outbox:
         if self._sending:
             self._stalled_ticks += 1
         elif not self._wrote and not self._frames and not self._closed:
-            self.greet()
+            self.queue_keepalive()
             self._wake()
         self._wrote = False
         return self._stalled_ticks
@@ -170,6 +170,6 @@ class Outbox:
             self._waiter.set_result(None)
 
 
-def _nothing(_: bytes) -> bool:
+def _never_write(_: bytes) -> bool:
     """The default for `direct`. It never writes anything, so all frames are queued and then sent by `pump`."""
     return False

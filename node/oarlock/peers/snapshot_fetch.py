@@ -41,7 +41,7 @@ class SnapshotFetchFailed(Exception):
         self.code = code
 
 
-class _Broken(Exception):
+class _RangeInterrupted(Exception):
     """The response to a range request was cut off. The next request resumes after the last byte that was received."""
 
 
@@ -83,8 +83,8 @@ async def fetch_file(
         while held < meta.size_bytes:
             before = held
             try:
-                await _one_range(client, addresses[attempt % len(addresses)], handshake, meta, held, options, keep)
-            except (_Broken, PeerUnreachable) as error:
+                await _fetch_range(client, addresses[attempt % len(addresses)], handshake, meta, held, options, keep)
+            except (_RangeInterrupted, PeerUnreachable) as error:
                 if loop.time() - moved_at > options.fetch_stall_seconds:
                     why = f"no snapshot data arrived for {options.fetch_stall_seconds} s: {error}"
                     raise SnapshotFetchFailed("stalled", why) from error
@@ -99,7 +99,7 @@ async def fetch_file(
         raise SnapshotFetchFailed("mismatch", f"the downloaded snapshot's SHA-256 is {digest}, not {meta.digest}")
 
 
-async def _one_range(
+async def _fetch_range(
     client: PeerClient,
     address: DialAddress,
     handshake: Handshake,
@@ -144,14 +144,14 @@ async def _one_range(
             raise SnapshotFetchFailed("gone", str(rejection)) from rejection
         # The peer is busy, or its IP address has been reassigned to a different member.
         if rejection.status == 503 or rejection.code in ("wrong_target", "wrong_scope"):
-            raise _Broken(str(rejection)) from rejection
+            raise _RangeInterrupted(str(rejection)) from rejection
         raise SnapshotFetchFailed("refused", str(rejection)) from rejection
     except (TimeoutError, httpx.HTTPError) as error:
         await keep(buffer)
-        raise _Broken(f"{type(error).__name__} {error}".rstrip()) from error
+        raise _RangeInterrupted(f"{type(error).__name__} {error}".rstrip()) from error
     await keep(buffer)
     if missing:
-        raise _Broken(f"the range ended {missing} bytes early")
+        raise _RangeInterrupted(f"the range ended {missing} bytes early")
 
 
 def _write_all(descriptor: int, piece: bytearray, at: int) -> None:

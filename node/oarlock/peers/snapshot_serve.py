@@ -31,7 +31,7 @@ class RangeResponse:
     partial: bool = False
 
 
-def answer_range(size: int, digest: str, if_match: str | None, range_header: str | None) -> RangeResponse:
+def evaluate_range(size: int, digest: str, if_match: str | None, range_header: str | None) -> RangeResponse:
     """Evaluates `If-Match` and `Range`. The status is 200, 206, 412 or 416 (RFC 9110, sections 13.1.1 and 14.2).
 
     Only a single range `a-b` or `a-` is supported. Any other range gets 416 instead of being ignored. The only clients
@@ -72,7 +72,7 @@ async def send_file(
     descriptor = await loop.run_in_executor(None, os.open, path, os.O_RDONLY | os.O_CLOEXEC)
     try:
         size = os.fstat(descriptor).st_size
-        answer = answer_range(size, digest, if_match, range_header)
+        answer = evaluate_range(size, digest, if_match, range_header)
         length = answer.end - answer.start
         headers = [
             *headers,

@@ -4,7 +4,7 @@ Invariants:
 * Incoming bytes go from the socket to `on_chunk` within one event loop iteration, without a task in between. When this
   process resumes after a pause, it therefore handles all data that is waiting in the sockets before it acts on an
   expired timer. See safety rule 11 (heartbeats before data).
-* The client buffers only the response headers (up to MAX_HEAD_BYTES) and any data that arrived with them.
+* The client buffers only the response headers (up to MAX_HEADER_BYTES) and any data that arrived with them.
 
 Streams do not use httpx, because they are on the path of every commit. With httpx, reading a frame takes about 35 µs,
 and an asyncio task has to wake up three times. This client needs 5 µs and no task.
@@ -19,7 +19,7 @@ from typing import cast
 
 import httptools
 
-MAX_HEAD_BYTES = 16 * 1024
+MAX_HEADER_BYTES = 16 * 1024
 
 
 class StreamBroken(Exception):
@@ -27,7 +27,7 @@ class StreamBroken(Exception):
 
 
 class StreamConnection(asyncio.Protocol):
-    """One request and its response. Call `head` and then `read`, and always call `close`."""
+    """One request and its response. Call `read_headers` and then `read`, and always call `close`."""
 
     def __init__(self, request: bytes) -> None:
         self.status = 0
@@ -36,22 +36,22 @@ class StreamConnection(asyncio.Protocol):
         self._parser = httptools.HttpResponseParser(self)
         self._transport: asyncio.Transport | None = None
         loop = asyncio.get_running_loop()
-        self._head: asyncio.Future[None] = loop.create_future()
+        self._headers_received: asyncio.Future[None] = loop.create_future()
         self._end: asyncio.Future[None] = loop.create_future()
         self._ended = False
-        self._head_bytes = 0
-        self._pieces: list[bytes] = []  # parsed body data that has not been passed to `on_chunk` yet
+        self._header_bytes = 0
+        self._chunks: list[bytes] = []  # parsed body data that has not been passed to `on_chunk` yet
         self._on_chunk: Callable[[bytes], None] | None = None
 
-    async def head(self) -> None:
+    async def read_headers(self) -> None:
         """Waits for the status and the headers. Raises StreamBroken."""
-        await self._head
+        await self._headers_received
 
     async def read(self, on_chunk: Callable[[bytes], None]) -> None:
         """Passes the body to `on_chunk` as it arrives. Raises StreamBroken, or any exception from `on_chunk`."""
         assert self._transport is not None, "read() follows head()"
         self._on_chunk = on_chunk
-        self._hand_over()
+        self._deliver_chunks()
         if not self._end.done():
             self._transport.resume_reading()
         await self._end
@@ -76,11 +76,11 @@ class StreamConnection(asyncio.Protocol):
             self._finish(StreamBroken(f"the response is not HTTP: {error}"))
             return
         if self._on_chunk is not None:
-            self._hand_over()
-        elif not self._head.done():
-            self._head_bytes += len(data)
-            if self._head_bytes > MAX_HEAD_BYTES:
-                self._finish(StreamBroken(f"the response headers exceed {MAX_HEAD_BYTES} bytes"))
+            self._deliver_chunks()
+        elif not self._headers_received.done():
+            self._header_bytes += len(data)
+            if self._header_bytes > MAX_HEADER_BYTES:
+                self._finish(StreamBroken(f"the response headers exceed {MAX_HEADER_BYTES} bytes"))
 
     def connection_lost(self, error: Exception | None) -> None:
         why = "the connection was closed" if error is None else f"{type(error).__name__} {error}".rstrip()
@@ -93,25 +93,25 @@ class StreamConnection(asyncio.Protocol):
 
     def on_headers_complete(self) -> None:
         self.status = self._parser.get_status_code()
-        if not self._head.done():
+        if not self._headers_received.done():
             assert self._transport is not None, "headers follow a connection"
             self._transport.pause_reading()  # until read()
-            self._head.set_result(None)
+            self._headers_received.set_result(None)
 
     def on_body(self, body: bytes) -> None:
-        self._pieces.append(body)
+        self._chunks.append(body)
 
     def on_message_complete(self) -> None:
         if self._on_chunk is not None:
-            self._hand_over()
+            self._deliver_chunks()
         self._finish(None)
 
     # --- internal ---------------------------------------------------------------------------------------------------
 
-    def _hand_over(self) -> None:
+    def _deliver_chunks(self) -> None:
         """Passes the parsed data to `on_chunk`. If that raises, the stream ends and `read` raises the exception."""
         assert self._on_chunk is not None
-        pieces, self._pieces = self._pieces, []
+        pieces, self._chunks = self._chunks, []
         try:
             for piece in pieces:
                 self._on_chunk(piece)
@@ -120,7 +120,7 @@ class StreamConnection(asyncio.Protocol):
 
     def _finish(self, error: Exception | None) -> None:
         self._ended = True
-        for future in (self._head, self._end):
+        for future in (self._headers_received, self._end):
             if future.done():
                 continue
             if error is None:

@@ -51,7 +51,7 @@ from oarlock.raft.types import Member, NodeId, SnapshotMeta
 @dataclass(slots=True)
 class _Peer:
     node_id: NodeId
-    places: PeerAddresses
+    addresses: PeerAddresses
     configured: bool = False
     links: dict[StreamKind, Link] = field(default_factory=dict)
     outboxes: dict[StreamKind, Outbox] = field(default_factory=dict)
@@ -64,39 +64,40 @@ class _Peer:
 class PeerConnectionStatus:
     """The streams that are open between this member and one peer, for status and metrics.
 
-    `hears` lists the streams on which this member receives from the peer. `heard` lists the streams on which this
+    `incoming` lists the streams on which this member receives from the peer. `outgoing` lists the streams on which this
     member sends to the peer.
     """
 
     node_id: NodeId
     configured: bool
-    hears: tuple[StreamKind, ...]
-    heard: tuple[StreamKind, ...]
+    incoming: tuple[StreamKind, ...]
+    outgoing: tuple[StreamKind, ...]
     queued_bytes: int
     last_failure: str
 
 
-def _nothing(*_: object) -> None:
+def _noop(*_: object) -> None:
     return None
 
 
 class Transport:
     """The peer transport of one member. It can be created before the event loop runs, and runs from `start` to `close`.
 
-    `asgi` is the application for /raft/*. The argument `further` lists additional URLs, which are tried if a configured
-    member does not respond at its other addresses.
+    `asgi` is the application for /raft/*. The argument `extra_urls` lists additional URLs, which are tried if a
+    configured member does not respond at its other addresses.
 
     Callbacks:
     * `local()` returns this member's current identity. `local_id()` returns only the node ID, and is called for every
       incoming message.
-    * `judge(handshake)` is called for a request with a valid identity. It returns the runtime's decision, such as
+    * `admit(handshake)` is called for a request with a valid identity. It returns the runtime's decision, such as
       REMOVED for a tombstoned sender. An Idle member must persist `handshake.cluster_id` before it accepts a stream
       (safety rule 16, cluster ID binding).
     * `is_removed(id)` returns whether the ID is tombstoned. If a request is addressed to a different member, the
       transport checks the sender's ID with this callback, so that a removed sender still learns of its removal.
     * `on_message(message)` receives a message that is addressed to this member and comes from the stream's peer.
     * `on_connected(id)`: both streams to the peer are open. `on_disconnected(id)`: one of them has closed.
-    * `on_unheard(id)`: the data stream from the peer has closed. That stream carries the replies to forwarded commands.
+    * `on_reply_stream_closed(id)`: the data stream from the peer has closed. That stream carries the replies to
+      forwarded commands.
     * `on_gone(id)`: all of the peer's addresses refuse connections, and no stream from the peer is open. As long as
       both conditions hold, `on_gone` is called again after each attempt to connect.
     * `on_handshake(handshake)` receives every accepted handshake, from requests and from responses. The runtime needs
@@ -104,9 +105,9 @@ class Transport:
     * `on_removed(by)`: a member of the same cluster reports that this member's ID is tombstoned. See safety rule 10
       (membership never blocks votes).
     * `on_stale(by)`: the configured member `by` reports that its cluster ID differs from this member's.
-    * `on_double(handshake)`: this member has rejected the sender of `handshake`. Either the sender duplicates the node
-      ID of another running process, or its scope (installation name) differs from this member's. See safety rule 39
-      (duplicate processes).
+    * `on_duplicate(handshake)`: this member has rejected the sender of `handshake`. Either the sender duplicates the
+      node ID of another running process, or its scope (installation name) differs from this member's. See safety rule
+      39 (duplicate processes).
     * `snapshot_file(digest)` returns the path of a complete snapshot to serve, or None.
     * `on_snapshot_progress(id, digest)`: a part of that snapshot was sent to the peer.
     """
@@ -118,19 +119,19 @@ class Transport:
         local_id: Callable[[], NodeId],
         tokens: ClusterTokens,
         on_message: Callable[[PeerMessage], None],
-        judge: Callable[[Handshake], Awaitable[HandshakeResult]],
+        admit: Callable[[Handshake], Awaitable[HandshakeResult]],
         is_removed: Callable[[NodeId], bool] = lambda _: False,
-        on_connected: Callable[[NodeId], None] = _nothing,
-        on_disconnected: Callable[[NodeId], None] = _nothing,
-        on_unheard: Callable[[NodeId], None] = _nothing,
-        on_gone: Callable[[NodeId], None] = _nothing,
-        on_handshake: Callable[[Handshake], None] = _nothing,
-        on_removed: Callable[[NodeId], None] = _nothing,
-        on_stale: Callable[[NodeId], None] = _nothing,
-        on_double: Callable[[Handshake], None] = _nothing,
+        on_connected: Callable[[NodeId], None] = _noop,
+        on_disconnected: Callable[[NodeId], None] = _noop,
+        on_reply_stream_closed: Callable[[NodeId], None] = _noop,
+        on_gone: Callable[[NodeId], None] = _noop,
+        on_handshake: Callable[[Handshake], None] = _noop,
+        on_removed: Callable[[NodeId], None] = _noop,
+        on_stale: Callable[[NodeId], None] = _noop,
+        on_duplicate: Callable[[Handshake], None] = _noop,
         snapshot_file: Callable[[str], Path | None] = lambda _: None,
-        on_snapshot_progress: Callable[[NodeId, str], None] = _nothing,
-        further: Sequence[str] = (),
+        on_snapshot_progress: Callable[[NodeId, str], None] = _noop,
+        extra_urls: Sequence[str] = (),
         options: PeerOptions | None = None,
         rng: Random | None = None,
         client: PeerClient | None = None,
@@ -150,15 +151,15 @@ class Transport:
         self.reported_removed = on_removed
         self.reported_stale = on_stale
         self._on_message = on_message
-        self._judge = judge
+        self._admit = admit
         self._on_connected = on_connected
         self._on_disconnected = on_disconnected
-        self._on_unheard = on_unheard
-        self._further = tuple(further)
+        self._on_reply_stream_closed = on_reply_stream_closed
+        self._extra_urls = tuple(extra_urls)
         self._silence_ticks = max(2, math.ceil(self.options.silence_seconds / self.options.heartbeat_seconds))
         self.duplicates = Duplicates(
             self._connected_process,
-            on_double,
+            on_duplicate,
             confirm_ticks=2 * self._silence_ticks,
             keep_ticks=math.ceil(self.options.duplicate_seconds / self.options.heartbeat_seconds),
         )
@@ -202,7 +203,7 @@ class Transport:
             if peer is None:
                 peer = self._peers[node_id] = _Peer(node_id, PeerAddresses(member.peer_url))
             peer.configured = True
-            peer.places.peer_url = member.peer_url
+            peer.addresses.peer_url = member.peer_url
             self._start_links(peer)
         for node_id, peer in list(self._peers.items()):
             if node_id not in wanted and peer.configured:
@@ -220,7 +221,7 @@ class Transport:
         """
         peer = self._peers.get(message.to)
         outbox = peer.outboxes.get(KINDS[message.__class__]) if peer is not None else None
-        if outbox is None or (message.__class__ is Forward and not self._hears(message.to)):
+        if outbox is None or (message.__class__ is Forward and not self._receives_from(message.to)):
             self.counters.dropped["no_stream"] += 1
         elif outbox.put(encode_message(message)):
             return True
@@ -240,7 +241,7 @@ class Transport:
     def url_of(self, node_id: NodeId) -> str | None:
         """Returns the peer's configured URL, or the URL from its handshake if it is not in the configuration."""
         peer = self._peers.get(node_id)
-        return peer.places.peer_url if peer is not None else None
+        return peer.addresses.peer_url if peer is not None else None
 
     def drop_all(self) -> None:
         """Closes all streams and forgets all peers, because this member is being reset and gets a new node ID."""
@@ -256,8 +257,8 @@ class Transport:
             PeerConnectionStatus(
                 node_id=peer.node_id,
                 configured=peer.configured,
-                hears=tuple(kind for kind, link in peer.links.items() if link.connected),
-                heard=tuple(peer.outboxes),
+                incoming=tuple(kind for kind, link in peer.links.items() if link.connected),
+                outgoing=tuple(peer.outboxes),
                 queued_bytes=sum(outbox.queued_bytes for outbox in peer.outboxes.values()),
                 last_failure=next((link.last_failure for link in peer.links.values() if link.last_failure), ""),
             )
@@ -267,9 +268,9 @@ class Transport:
     def addresses_for(self, member: Member) -> list[DialAddress]:
         """Returns the addresses of `member` in the order in which to try them.
 
-        The result does not include `further`, the fallback URLs from this member's startup options.
+        The result does not include `extra_urls`, the fallback URLs from this member's startup options.
         """
-        return self._places(member).all()
+        return self._peer_addresses(member).all()
 
     async def dial(self, member: Member) -> Handshake:
         """Requests a member's handshake, which has no side effects on that member.
@@ -280,7 +281,7 @@ class Transport:
         failure: HandshakeRejected | PeerUnreachable = PeerUnreachable(
             f"{member.peer_url!r} is not a URL of the form http://host:port"
         )
-        for address in self._places(member).all():
+        for address in self._peer_addresses(member).all():
             try:
                 async with (
                     asyncio.timeout(self.options.dial_timeout_seconds),
@@ -319,11 +320,11 @@ class Transport:
         return False
 
     async def fetch_snapshot(
-        self, source: Member, meta: SnapshotMeta, destination: Path, on_progress: Callable[[int], None] = _nothing
+        self, source: Member, meta: SnapshotMeta, destination: Path, on_progress: Callable[[int], None] = _noop
     ) -> None:
         """Downloads a snapshot with `fetch_file`. Raises SnapshotFetchFailed, or OSError if the local disk fails."""
         handshake = self.handshake_for(source.id, HandshakeKind.SNAPSHOT)
-        candidates = self._places(source).all(self._further)
+        candidates = self._peer_addresses(source).all(self._extra_urls)
         await fetch_file(
             self.client, candidates, handshake, meta, destination, on_progress, self.options, self.counters
         )
@@ -332,11 +333,11 @@ class Transport:
 
     def handshake_for(self, peer: NodeId, kind: HandshakeKind) -> Handshake:
         hearing = [p for p in self._peers.values() if p.outboxes and p.node_id != peer]
-        known = {p.node_id: p.places.ip for p in hearing if p.places.ip}
-        moved = {p.node_id: p.places.moved_to for p in hearing if p.places.moved_to}
+        known = {p.node_id: p.addresses.ip for p in hearing if p.addresses.ip}
+        moved = {p.node_id: p.addresses.moved_to for p in hearing if p.addresses.moved_to}
         return make_handshake(self.local_identity(), peer, kind, known, moved)
 
-    def admit_answer(self, answer: Handshake) -> None:
+    def admit_response(self, answer: Handshake) -> None:
         """Raises HandshakeRejected if the response is from a second process that uses the peer's node ID.
 
         This check ensures that a peer's control stream and data stream always come from the same process.
@@ -356,22 +357,22 @@ class Transport:
         """
         for node_id in {**handshake.known, **handshake.moved}:
             peer = self._peers.get(node_id)
-            if peer is None or peer.outboxes or self._hears(node_id):
+            if peer is None or peer.outboxes or self._receives_from(node_id):
                 continue
-            ip = handshake.known.get(node_id, peer.places.ip)
-            news = peer.places.ip != ip
-            peer.places.ip = ip
+            ip = handshake.known.get(node_id, peer.addresses.ip)
+            news = peer.addresses.ip != ip
+            peer.addresses.ip = ip
             if node_id in handshake.moved:
-                news |= peer.places.heard(handshake.moved[node_id])
+                news |= peer.addresses.record_advertised(handshake.moved[node_id])
             if news:
                 for link in peer.links.values():
-                    link.nudge(moved=True)
+                    link.retry_soon(moved=True)
         self._on_handshake(handshake)
 
     def addresses_of(self, peer: NodeId) -> list[DialAddress]:
         """Returns the peer's addresses in the order in which to try them. The list is empty if no URL is valid."""
         known = self._peers[peer]
-        return known.places.all(self._further if known.configured else ())
+        return known.addresses.all(self._extra_urls if known.configured else ())
 
     def deliver(self, message: PeerMessage) -> None:
         if message.to != self._local_id():
@@ -379,32 +380,32 @@ class Transport:
             return
         self._on_message(message)
 
-    def unheard(self, peer: NodeId, kind: StreamKind) -> None:
+    def stream_closed(self, peer: NodeId, kind: StreamKind) -> None:
         if kind is StreamKind.DATA:
-            self._on_unheard(peer)
+            self._on_reply_stream_closed(peer)
 
-    def nobody_at(self, addresses: Collection[DialAddress], peer: NodeId) -> None:
+    def connections_refused(self, addresses: Collection[DialAddress], peer: NodeId) -> None:
         known = self._peers[peer]
-        own = known.places.all()  # excludes `further`, because other members may listen at those URLs
+        own = known.addresses.all()  # excludes `extra_urls`, because other members may listen at those URLs
         heard = [link for link in known.links.values() if link.connected]
         if own and not heard and all(address in addresses for address in own):
             self._on_gone(peer)
 
     # --- called by the ASGI application (asgi.TransportEndpoint) ----------------------------------------------------
 
-    async def judge(self, handshake: Handshake) -> HandshakeResult:
+    async def check_handshake(self, handshake: Handshake) -> HandshakeResult:
         if self._closed or self._ticker is None:
             return HandshakeResult.NOT_READY
         if self.duplicates.rejects(handshake):
             return HandshakeResult.DUPLICATE
-        verdict = await self._judge(handshake)
+        verdict = await self._admit(handshake)
         if verdict is not HandshakeResult.OK:
             return verdict
         if self._closed:
             return HandshakeResult.NOT_READY
         if handshake.kind in (HandshakeKind.CONTROL, HandshakeKind.DATA) and handshake.node_id not in self._peers:
             guests = sum(not peer.configured for peer in self._peers.values())
-            if guests >= self.options.max_guests:
+            if guests >= self.options.max_unconfigured_peers:
                 return HandshakeResult.TOO_MANY
         return HandshakeResult.OK
 
@@ -428,18 +429,19 @@ class Transport:
         outbox = Outbox(
             handshake.node_id, kind, window_bytes=window, chunk_bytes=self.options.chunk_bytes, counters=self.counters
         )
-        if self._closed or self.duplicates.rejects(handshake):  # Either condition may have changed since `judge`.
+        # Either condition may have changed since `check_handshake`.
+        if self._closed or self.duplicates.rejects(handshake):
             outbox.close()
             return outbox
         peer = self._peers.get(handshake.node_id)
         if peer is None:
             peer = self._peers[handshake.node_id] = _Peer(handshake.node_id, PeerAddresses(handshake.peer_url))
-        places, previous = peer.places, peer.outboxes.get(kind)
+        places, previous = peer.addresses, peer.outboxes.get(kind)
         moved = places.ip not in ("", handshake.ip)
         places.ip = handshake.ip
         if not peer.configured:
             places.peer_url = handshake.peer_url
-        moved |= places.heard(handshake.peer_url)
+        moved |= places.record_advertised(handshake.peer_url)
         self.counters.streams_accepted += 1
         if peer.process != handshake.process:
             self._drop_outboxes(peer)
@@ -449,10 +451,10 @@ class Transport:
         peer.process = handshake.process
         self._peers[handshake.node_id] = peer  # Detaching the previous stream may have removed a guest.
         peer.outboxes[kind] = outbox
-        outbox.greet()
+        outbox.queue_keepalive()
         self._start_links(peer)
         for link in peer.links.values():
-            link.nudge(moved)
+            link.retry_soon(moved)
         self.received_handshake(handshake)
         if len(peer.outboxes) == len(StreamKind) and not peer.path_open:
             peer.path_open = True
@@ -472,17 +474,17 @@ class Transport:
 
     # --- internal ---------------------------------------------------------------------------------------------------
 
-    def _places(self, member: Member) -> PeerAddresses:
+    def _peer_addresses(self, member: Member) -> PeerAddresses:
         """Returns the stored `PeerAddresses` of `member`.
 
         If the peer is unknown or its configured URL has changed, returns a new `PeerAddresses` instead.
         """
         peer = self._peers.get(member.id)
-        if peer is not None and peer.places.peer_url == member.peer_url:
-            return peer.places
-        return PeerAddresses(member.peer_url, peer.places.ip if peer is not None else "")
+        if peer is not None and peer.addresses.peer_url == member.peer_url:
+            return peer.addresses
+        return PeerAddresses(member.peer_url, peer.addresses.ip if peer is not None else "")
 
-    def _hears(self, node_id: NodeId) -> bool:
+    def _receives_from(self, node_id: NodeId) -> bool:
         link = self._peers[node_id].links.get(StreamKind.DATA)
         return link is not None and link.connected
 

@@ -131,7 +131,7 @@ class Core(Views):
         )
         state.configuration_changed()
         state.notice_removal()
-        state.draw_election_deadline()
+        state.reset_election_deadline()
         if state.halves == ((node_id,),):
             state.election_deadline = now  # The only voter can campaign immediately.
         super().__init__(state)
@@ -192,7 +192,8 @@ class Core(Views):
             room = state.options.max_uncommitted_bytes - size_of(Entry(0, 0, kind, 0, data))
             if 0 < state.uncommitted_bytes > room:
                 raise Busy("too much data is waiting to be committed; retry shortly")
-            if 0 < state.durability.owed_bytes > room:  # Followers with faster disks may have committed these entries.
+            # Followers with faster disks may have committed these entries.
+            if 0 < state.durability.pending_bytes > room:
                 raise Busy("too much data is waiting to be written to the leader's disk; retry shortly")
         entry = replication.append_entry(state, kind, data)
         self._settle()
@@ -348,12 +349,12 @@ class Core(Views):
         while state.role is Role.LEADER:
             if state.commit < state.log.last_index:
                 replication.advance_commit(state)
-            if not state.at_rest and membership.advance(state):
+            if not state.membership_is_stable and membership.advance(state):
                 continue  # The new configuration may commit entries that the old configuration could not.
             if state.transferring != NOBODY:
                 transfer.advance(state)
             if state.role is Role.LEADER:
-                if state.forming or state.flight is not None:
+                if state.queued_reads or state.read_round is not None:
                     reads.advance(state)
                 replication.send_appends(state)
             return
@@ -370,7 +371,7 @@ class Core(Views):
             or state.log.next_to_persist <= state.log.last_index
             or state.install is not None
             or state.fetch is not None
-            or state.doubted is not None
+            or state.suspect_snapshot is not None
             or state.durability.issued_state != (state.term, state.vote)
         )
 
@@ -380,7 +381,11 @@ class Core(Views):
         state.now = now
         durability = state.durability
         ready = Ready(
-            messages=state.messages, reads=state.reads, install=state.install, fetch=state.fetch, doubted=state.doubted
+            messages=state.messages,
+            reads=state.reads,
+            install=state.install,
+            fetch=state.fetch,
+            suspect_snapshot=state.suspect_snapshot,
         )
         if state.log.next_to_persist <= state.log.last_index:
             ready.entries = state.log.take_unpersisted()
@@ -401,7 +406,7 @@ class Core(Views):
             ready.committed = state.log.entries(state.handed_out + 1, state.commit)
             state.handed_out = state.commit
         state.messages, state.promises, state.reads = [], [], []
-        state.install = state.fetch = state.doubted = None
+        state.install = state.fetch = state.suspect_snapshot = None
         return ready
 
     def _is_durable(self, promise: RaftMessage) -> bool:

@@ -30,7 +30,7 @@ class Views:
         """The time at which `tick` should be called next."""
         state = self._state
         if state.role is not Role.LEADER:
-            oldest = next(iter(state.asked.values()), None)
+            oldest = next(iter(state.forwarded_reads.values()), None)
             if oldest is None:
                 return state.election_deadline
             return min(state.election_deadline, oldest + state.options.election_timeout_seconds)
@@ -116,7 +116,7 @@ class Views:
         return self._state.configurations.latest
 
     @property
-    def place(self) -> tuple[int, NodeId]:
+    def term_and_leader(self) -> tuple[int, NodeId]:
         """The current term and leader."""
         return self._state.term, self._state.leader
 
@@ -164,7 +164,7 @@ class Views:
     @property
     def unwritten_bytes(self) -> int:
         """The size of the entries that are still being written to this member's disk."""
-        return self._state.durability.owed_bytes
+        return self._state.durability.pending_bytes
 
     @property
     def noop_committed(self) -> bool:

@@ -29,24 +29,24 @@ class Outstanding(Struct):
 
 class Durability:
     __slots__ = (
-        "_answered_at",
+        "_completed_at",
         "_outstanding",
         "_sequence",
         "_state_sequence",
         "durable_index",
         "durable_sequence",
         "issued_state",
-        "owed_bytes",
+        "pending_bytes",
     )
 
     def __init__(self, term: int, vote: NodeId, last_index: int) -> None:
         self.durable_index = last_index
         self.durable_sequence = 0
-        self.owed_bytes = 0  # The size of the entries that are still being written.
+        self.pending_bytes = 0  # The size of the entries that are still being written.
         self._sequence = 0
         self.issued_state = (term, vote)  # The term and vote that are durable or being written.
         self._state_sequence = 0
-        self._answered_at: float | None = None
+        self._completed_at: float | None = None
         self._outstanding: deque[Outstanding] = deque()
 
     @property
@@ -54,7 +54,7 @@ class Durability:
         return self._sequence
 
     @property
-    def owed_since(self) -> float | None:
+    def pending_since(self) -> float | None:
         """The time at which this member started to wait for the disk, or None if no write is outstanding.
 
         This time is reset whenever the disk completes a write, so waiting in the queue behind earlier writes does not
@@ -63,7 +63,7 @@ class Durability:
         if not self._outstanding:
             return None
         issued_at = self._outstanding[0].issued_at
-        return issued_at if self._answered_at is None else max(issued_at, self._answered_at)
+        return issued_at if self._completed_at is None else max(issued_at, self._completed_at)
 
     def state_is_durable(self, term: int, vote: NodeId) -> bool:
         return self.issued_state == (term, vote) and self._state_sequence <= self.durable_sequence
@@ -75,7 +75,7 @@ class Durability:
             self._state_sequence = self._sequence
         token = PersistToken(term, self._sequence)
         self._outstanding.append(Outstanding(token, now, last_index, size_bytes))
-        self.owed_bytes += size_bytes
+        self.pending_bytes += size_bytes
         return token
 
     def persisted(self, token: PersistToken, term: int, now: float) -> bool:
@@ -84,13 +84,13 @@ class Durability:
         A token from an older term can be ignored, because the member issues a new token when the term changes, and that
         token covers all earlier entries.
         """
-        self._answered_at = now
+        self._completed_at = now
         if token.term < term:
             return False
         news = False
         while self._outstanding and self._outstanding[0].token.sequence <= token.sequence:
             done = self._outstanding.popleft()
-            self.owed_bytes -= done.size_bytes
+            self.pending_bytes -= done.size_bytes
             self.durable_index = max(self.durable_index, done.last_index)
             self.durable_sequence = done.token.sequence
             news = True

@@ -47,4 +47,4 @@ class Ready(Struct):
     # A snapshot to download from the leader. Report the result with install() or refuse_snapshot().
     fetch: tuple[NodeId, SnapshotMeta] | None = None
     # A local snapshot that a peer rejected. Verify its file, and take a new snapshot if the file is damaged.
-    doubted: SnapshotMeta | None = None
+    suspect_snapshot: SnapshotMeta | None = None

@@ -137,7 +137,7 @@ def on_vote(state: RaftState, message: Vote) -> None:
     if granted:
         state.vote = message.sender
         state.has_voted = True
-        state.draw_election_deadline()
+        state.reset_election_deadline()
     state.promise(VoteReply(state.id, message.sender, state.term, granted))
 
 

@@ -51,7 +51,7 @@ def first_step(old: Configuration, voters: Sequence[Member], learners: Sequence[
         voters=new_voters,
         learners=tuple(learners),
         outgoing=() if same_voters else old.voters,
-        tombstones=_with(old.tombstones, dropped),
+        tombstones=_add_tombstones(old.tombstones, dropped),
         min_voters=0 if len(new_voters) >= old.min_voters else old.min_voters,
     )
 
@@ -60,10 +60,10 @@ def last_step(joint: Configuration) -> Configuration:
     """Returns the final configuration that follows a joint configuration."""
     present = _ids((*joint.voters, *joint.learners))
     dropped = [id for id in _ids(joint.outgoing) if id not in present]
-    return msgspec.structs.replace(joint, outgoing=(), tombstones=_with(joint.tombstones, dropped))
+    return msgspec.structs.replace(joint, outgoing=(), tombstones=_add_tombstones(joint.tombstones, dropped))
 
 
-def _with(tombstones: tuple[NodeId, ...], dropped: Iterable[NodeId]) -> tuple[NodeId, ...]:
+def _add_tombstones(tombstones: tuple[NodeId, ...], dropped: Iterable[NodeId]) -> tuple[NodeId, ...]:
     return tuple(dict.fromkeys((*tombstones, *dropped)))[-MAX_TOMBSTONES:]
 
 
@@ -216,7 +216,7 @@ def advance(state: RaftState) -> bool:
     sets `at_rest`, which means that no step remains.
     """
     latest = state.configurations.latest
-    _say_farewell(state)
+    _drop_removed_peers(state)
     if not state.noop_committed or latest.index > state.commit or state.transferring != NOBODY:
         return False
     configuration = latest.configuration
@@ -227,7 +227,7 @@ def advance(state: RaftState) -> bool:
         transfer.begin(state, _best_voter(state))
         return False
     awaited = any(learner.promote for learner in configuration.learners)
-    state.at_rest = not awaited and not any(peer.leaving for peer in state.peers.values())
+    state.membership_is_stable = not awaited and not any(peer.leaving for peer in state.peers.values())
     return awaited and _promote(state, configuration)
 
 
@@ -253,7 +253,7 @@ def _best_voter(state: RaftState) -> NodeId:
     return max(voters, key=lambda node: (in_contact(state, node), state.peers[node].match))
 
 
-def _say_farewell(state: RaftState) -> None:
+def _drop_removed_peers(state: RaftState) -> None:
     """Stops tracking a removed member once it knows of its removal.
 
     If the member does not respond, the leader gives up one election timeout after the removal is committed.
@@ -263,5 +263,5 @@ def _say_farewell(state: RaftState) -> None:
             continue
         if peer.leave_at is None:
             peer.leave_at = state.now + state.options.election_timeout_seconds
-        if 0 < peer.farewell_round <= peer.acked_round or state.now >= peer.leave_at:
+        if 0 < peer.removal_round <= peer.acked_round or state.now >= peer.leave_at:
             del state.peers[node]

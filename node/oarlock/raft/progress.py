@@ -38,7 +38,7 @@ class PeerProgress:
     declined: SnapshotMeta | None = None  # The last snapshot that the peer failed to fetch or verify.
     declined_at: float = 0.0
     leaving: int = 0  # The log index of the configuration that removed the peer, or 0 if it is still a member.
-    farewell_round: int = 0  # The heartbeat round in which the peer was notified that its removal is committed.
+    removal_round: int = 0  # The heartbeat round in which the peer was notified that its removal is committed.
     leave_at: float | None = None  # The time at which the leader stops trying to notify the removed peer.
     stalled: bool = False  # The peer is behind and made no progress between the last two regular heartbeats.
     match_at_heartbeat: int = 0

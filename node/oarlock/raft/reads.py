@@ -35,27 +35,27 @@ All reads of one event loop iteration form a single entry in the queue, so a hea
 def read(state: RaftState, context: int) -> None:
     """Starts a local read. Raises NotLeader if no leader is known, or Busy if too many reads are waiting."""
     if state.role is Role.LEADER:
-        if len(state.forming) >= MAX_WAITING_READS:
+        if len(state.queued_reads) >= MAX_WAITING_READS:
             raise Busy("too many reads are waiting for confirmation by a quorum")
-        state.forming.append(Read(state.id, context))
+        state.queued_reads.append(Read(state.id, context))
         return
     if state.leader == NOBODY:
         raise NotLeader(NOBODY)
-    if len(state.asked) >= MAX_WAITING_READS:
+    if len(state.forwarded_reads) >= MAX_WAITING_READS:
         raise Busy("too many reads are waiting for a response from the leader")
-    state.asked[context] = state.now
+    state.forwarded_reads[context] = state.now
     state.send(ReadIndex(state.id, state.leader, state.term, context))
 
 
 def on_read_index(state: RaftState, message: ReadIndex) -> None:
-    if state.role is not Role.LEADER or len(state.forming) >= MAX_WAITING_READS:
-        _answer(state, Read(message.sender, message.context), FAILED)
+    if state.role is not Role.LEADER or len(state.queued_reads) >= MAX_WAITING_READS:
+        _respond(state, Read(message.sender, message.context), FAILED)
     else:
-        state.forming.append(Read(message.sender, message.context))
+        state.queued_reads.append(Read(message.sender, message.context))
 
 
 def on_read_index_reply(state: RaftState, message: ReadIndexReply) -> None:
-    if message.sender == state.leader and state.asked.pop(message.context, None) is not None:
+    if message.sender == state.leader and state.forwarded_reads.pop(message.context, None) is not None:
         state.reads.append(ReadReady(message.context, max(message.index, FAILED)))
 
 
@@ -64,17 +64,17 @@ def advance(state: RaftState) -> None:
     if not state.noop_committed:
         return
     while True:
-        if state.flight is None:
-            if not state.forming:
+        if state.read_round is None:
+            if not state.queued_reads:
                 return
             send_heartbeats(state)
-            state.flight = Round(state.round, state.commit, state.forming)
-            state.forming = []
-        if not _confirmed(state, state.flight.number):
+            state.read_round = Round(state.round, state.commit, state.queued_reads)
+            state.queued_reads = []
+        if not _confirmed(state, state.read_round.number):
             return
-        for waiting in state.flight.reads:
-            _answer(state, waiting, state.flight.index)
-        state.flight = None
+        for waiting in state.read_round.reads:
+            _respond(state, waiting, state.read_round.index)
+        state.read_round = None
 
 
 def _confirmed(state: RaftState, number: int) -> bool:
@@ -87,12 +87,12 @@ def _confirmed(state: RaftState, number: int) -> bool:
 
 def fail_all(state: RaftState) -> None:
     """Fails all waiting reads. After a leadership change, this member cannot determine a safe read index for them."""
-    waiting = [*(state.flight.reads if state.flight else ()), *state.forming]
-    state.flight = None
-    state.forming = []
+    waiting = [*(state.read_round.reads if state.read_round else ()), *state.queued_reads]
+    state.read_round = None
+    state.queued_reads = []
     for one in waiting:
-        _answer(state, one, FAILED)
-    _fail_asked(state, list(state.asked))
+        _respond(state, one, FAILED)
+    _fail_forwarded(state, list(state.forwarded_reads))
 
 
 def expire(state: RaftState) -> None:
@@ -100,19 +100,19 @@ def expire(state: RaftState) -> None:
 
     The request or its reply may have been lost. The caller retries with a new context.
     """
-    if state.asked:
+    if state.forwarded_reads:
         # This uses the same sum as `Core.deadline`, so that rounding cannot leave a request unexpired at its deadline.
         patience = state.options.election_timeout_seconds
-        _fail_asked(state, [context for context, at in state.asked.items() if state.now >= at + patience])
+        _fail_forwarded(state, [context for context, at in state.forwarded_reads.items() if state.now >= at + patience])
 
 
-def _fail_asked(state: RaftState, contexts: list[int]) -> None:
+def _fail_forwarded(state: RaftState, contexts: list[int]) -> None:
     for context in contexts:
-        del state.asked[context]
+        del state.forwarded_reads[context]
         state.reads.append(ReadReady(context, FAILED))
 
 
-def _answer(state: RaftState, waiting: Read, index: int) -> None:
+def _respond(state: RaftState, waiting: Read, index: int) -> None:
     if waiting.origin == state.id:
         state.reads.append(ReadReady(waiting.context, index))
     else:

@@ -86,8 +86,8 @@ def send_heartbeats(state: RaftState) -> None:
     for peer in state.peers.values():
         commit = min(state.commit, peer.match)
         peer.sent_commit = max(peer.sent_commit, commit)
-        if peer.leaving and not peer.farewell_round and commit >= peer.leaving:
-            peer.farewell_round = state.round
+        if peer.leaving and not peer.removal_round and commit >= peer.leaving:
+            peer.removal_round = state.round
         state.send(Heartbeat(state.id, peer.id, state.term, commit, state.round))
 
 
@@ -124,7 +124,7 @@ def advance_commit(state: RaftState) -> None:
     for peer in state.peers.values():
         held[peer.id] = peer.match
         further += peer.match > commit
-    if further < state.fewest:
+    if further < state.smallest_majority:
         return  # Too few members are past the commit index. The shortcut saves time on every input.
     index = quorum.agreed_value(state.halves, held)
     if index > commit and state.log.term_at(index) == state.term:
@@ -200,17 +200,17 @@ def peer_connected(state: RaftState, node: NodeId) -> None:
     """Probes `node` after a stream to it opens, because earlier appends or a snapshot offer may have been lost."""
     peer = state.peers.get(node)
     if peer is not None:
-        _doubt(peer)
+        _restart_probing(peer)
         peer.paused = False
 
 
 def peer_disconnected(state: RaftState, node: NodeId) -> None:
     peer = state.peers.get(node)
     if peer is not None:
-        _doubt(peer)
+        _restart_probing(peer)
         peer.paused = True  # Probing resumes when the peer reconnects or responds to a heartbeat.
 
 
-def _doubt(peer: PeerProgress) -> None:
+def _restart_probing(peer: PeerProgress) -> None:
     if peer.state is not ProgressState.PROBE:  # A probe that is in progress keeps its position.
         peer.become_probe()

@@ -23,10 +23,10 @@ def become_follower(state: RaftState, term: int, leader: NodeId) -> None:
         reads.fail_all(state)
     _leave_role(state)
     state.role = Role.FOLLOWER
-    _know_leader(state, leader)
+    _set_leader(state, leader)
     if leader != NOBODY:
         state.leader_contact_at = state.now
-    state.draw_election_deadline()
+    state.reset_election_deadline()
 
 
 def follow(state: RaftState, leader: NodeId) -> None:
@@ -37,7 +37,7 @@ def follow(state: RaftState, leader: NodeId) -> None:
         become_follower(state, state.term, leader)
     else:
         state.leader_contact_at = state.now
-        state.draw_election_deadline()
+        state.reset_election_deadline()
 
 
 def become_pre_candidate(state: RaftState) -> None:
@@ -45,8 +45,8 @@ def become_pre_candidate(state: RaftState) -> None:
     reads.fail_all(state)
     _leave_role(state)
     state.role = Role.PRE_CANDIDATE
-    _know_leader(state, NOBODY)
-    state.draw_election_deadline()
+    _set_leader(state, NOBODY)
+    state.reset_election_deadline()
 
 
 def become_candidate(state: RaftState) -> None:
@@ -54,16 +54,16 @@ def become_candidate(state: RaftState) -> None:
     _leave_role(state)
     state.role = Role.CANDIDATE
     state.term, state.vote = state.term + 1, state.id
-    _know_leader(state, NOBODY)
+    _set_leader(state, NOBODY)
     state.elections_started += 1
-    state.draw_election_deadline()
+    state.reset_election_deadline()
 
 
 def become_leader(state: RaftState) -> None:
     _leave_role(state)
     state.role = Role.LEADER
     state.elections_won += 1
-    _know_leader(state, state.id)
+    _set_leader(state, state.id)
     state.leader_contact_at = None
     state.elected_at = state.now
     state.time_base_ms = state.log.last_time_ms
@@ -73,11 +73,11 @@ def become_leader(state: RaftState) -> None:
     state.commit_at_heartbeat = state.commit
     state.uncommitted_bytes = sum(map(size_of, state.log.entries(state.commit + 1, state.log.last_index)))
     state.match_peers()
-    _inherit_farewells(state)
+    _track_leaving_peers(state)
     append_entry(state, EntryKind.NOOP, state.id.encode())
 
 
-def _inherit_farewells(state: RaftState) -> None:
+def _track_leaving_peers(state: RaftState) -> None:
     """On a new leader, tracks the members whose removal is in the log but is not known to be committed.
 
     This leader can then notify those members of their removal.
@@ -98,10 +98,10 @@ def _leave_role(state: RaftState) -> None:
     state.uncommitted_bytes = 0
     state.notice_at = None
     state.transferring = NOBODY
-    state.at_rest = False
+    state.membership_is_stable = False
 
 
-def _know_leader(state: RaftState, leader: NodeId) -> None:
+def _set_leader(state: RaftState, leader: NodeId) -> None:
     state.leader = leader
     if leader != NOBODY:
         state.has_voted = False

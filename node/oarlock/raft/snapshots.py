@@ -51,7 +51,7 @@ def on_refusal(state: RaftState, message: SnapshotRefusal) -> None:
     if peer is None or peer.state is not ProgressState.SNAPSHOT or peer.snapshot != message.index:
         return
     peer.contact_at = peer.declined_at = state.now
-    peer.declined = state.doubted = peer.offer
+    peer.declined = state.suspect_snapshot = peer.offer
     peer.become_probe()
 
 
@@ -62,8 +62,8 @@ def on_offer(state: RaftState, message: SnapshotOffer) -> None:
     meta = message.meta
     if meta.index < 1 or meta.term < 1 or meta.term > message.term or meta.placed.index > meta.index:
         raise RemoteError("impossible snapshot")
-    state.hear_of_commit(meta.index)
-    if _needless(state, meta):
+    state.record_leader_commit(meta.index)
+    if _is_redundant(state, meta):
         acknowledge(state, min(meta.index, state.commit))
         return
     if state.fetching == (message.sender, meta) or state.installing is not None:
@@ -71,7 +71,7 @@ def on_offer(state: RaftState, message: SnapshotOffer) -> None:
     state.fetching = state.fetch = (message.sender, meta)
 
 
-def _needless(state: RaftState, meta: SnapshotMeta) -> bool:
+def _is_redundant(state: RaftState, meta: SnapshotMeta) -> bool:
     """Returns whether the snapshot is unnecessary, because this member already has every entry that it covers.
 
     If the log has an entry with the snapshot's index and term, this function also commits that entry.
@@ -89,7 +89,7 @@ def install(state: RaftState, meta: SnapshotMeta) -> bool:
     state.fetching = None
     if state.role is Role.LEADER:
         return False
-    if _needless(state, meta):
+    if _is_redundant(state, meta):
         acknowledge(state, min(meta.index, state.commit))
         return False
     # The entries before the snapshot index are discarded too, because a log that conflicts at that index may conflict

@@ -79,8 +79,8 @@ class RaftState:
     known_commit: int | None = None  # The highest commit index that a leader reported. It can be beyond the local log.
     removed: bool = False
     halves: quorum.Halves = ()
-    fewest: int = 0  # The number of voters that form a majority in the smaller half of the configuration.
-    at_rest: bool = False  # The leader has found that the active configuration requires no further step.
+    smallest_majority: int = 0  # The number of voters that form a majority in the smaller half of the configuration.
+    membership_is_stable: bool = False  # The leader has found that the active configuration requires no further step.
 
     # Election state
     votes: dict[NodeId, bool] = field(default_factory=dict)
@@ -103,11 +103,12 @@ class RaftState:
     transferring: NodeId = NOBODY
     transfer_deadline: float = 0.0
     transfer_sent: bool = False
-    forming: list[Read] = field(default_factory=list)
-    flight: Round | None = None
+    queued_reads: list[Read] = field(default_factory=list)
+    read_round: Round | None = None
 
     # Follower state
-    asked: dict[int, float] = field(default_factory=dict)  # The time at which each read context was sent to the leader.
+    # The time at which each read context was sent to the leader.
+    forwarded_reads: dict[int, float] = field(default_factory=dict)
     fetching: tuple[NodeId, SnapshotMeta] | None = None
     installing: SnapshotMeta | None = None  # A snapshot that was delivered to the state machine but is not applied yet.
 
@@ -119,7 +120,7 @@ class RaftState:
     reads: list[ReadReady] = field(default_factory=list)
     fetch: tuple[NodeId, SnapshotMeta] | None = None
     install: SnapshotMeta | None = None
-    doubted: SnapshotMeta | None = None
+    suspect_snapshot: SnapshotMeta | None = None
 
     remote_errors: Counter[str] = field(default_factory=Counter)
     elections_started: int = 0
@@ -138,7 +139,7 @@ class RaftState:
 
     # -- time -----------------------------------------------------------------------------------------------------
 
-    def draw_election_deadline(self) -> None:
+    def reset_election_deadline(self) -> None:
         timeout = self.options.election_timeout_seconds
         self.election_deadline = self.now + timeout + self.rng.random() * timeout
 
@@ -154,7 +155,7 @@ class RaftState:
         soon = self.now + self.options.heartbeat_seconds + self.rng.random() * self.options.election_timeout_seconds / 4
         self.election_deadline = min(self.election_deadline, soon)
 
-    def hear_of_commit(self, index: int) -> None:
+    def record_leader_commit(self, index: int) -> None:
         """Records a commit index that a leader reported, which may be beyond the end of the local log."""
         self.known_commit = index if self.known_commit is None else max(self.known_commit, index)
 
@@ -164,7 +165,7 @@ class RaftState:
     @property
     def disk_hangs(self) -> bool:
         """Whether the disk has made no progress for an election timeout. If so, this member must not lead."""
-        owed_since = self.durability.owed_since
+        owed_since = self.durability.pending_since
         return owed_since is not None and not self.within_election_timeout(owed_since)
 
     @property
@@ -219,8 +220,8 @@ class RaftState:
     def configuration_changed(self) -> None:
         """Updates derived state. Call this when the latest configuration changes (append, truncation or snapshot)."""
         self.halves = quorum.halves(self.configurations.latest.configuration)
-        self.fewest = min([quorum.majority(len(half)) for half in self.halves], default=0)
-        self.at_rest = False
+        self.smallest_majority = min([quorum.majority(len(half)) for half in self.halves], default=0)
+        self.membership_is_stable = False
         if self.role is Role.LEADER:
             self.match_peers()
 

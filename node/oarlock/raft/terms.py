@@ -39,14 +39,14 @@ def admit(state: RaftState, message: RaftMessage) -> bool:
             return False  # The term is not adopted either, so that a partitioned member cannot depose a healthy leader.
         become_follower(state, message.term, message.sender if isinstance(message, FROM_LEADERS) else NOBODY)
     elif message.term < state.term:
-        _answer_old(state, message)
+        _reject_old_term(state, message)
         return False
     if message.__class__ in FROM_LEADERS:
         follow(state, message.sender)
     return True
 
 
-def _answer_old(state: RaftState, message: RaftMessage) -> None:
+def _reject_old_term(state: RaftState, message: RaftMessage) -> None:
     """Rejects a request from an older term with a reply that carries the current term.
 
     A follower can have a higher term than its leader if it campaigned during a partition or a leadership transfer.

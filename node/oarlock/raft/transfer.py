@@ -22,7 +22,7 @@ def start(state: RaftState, target: NodeId) -> None:
         raise NotLeader(state.leader)
     if target == state.id:
         raise TransferRefused("this member is already the leader")
-    if target not in _heirs(state):
+    if target not in _eligible_targets(state):
         raise TransferRefused(f"cannot transfer leadership to {target}, because it is not a voter")
     if target != state.transferring:
         begin(state, target)
@@ -65,5 +65,5 @@ def leads_from_outside(state: RaftState) -> bool:
     return latest.index <= state.commit and not state.is_voter(state.id)
 
 
-def _heirs(state: RaftState) -> list[NodeId]:
+def _eligible_targets(state: RaftState) -> list[NodeId]:
     return [voter.id for voter in state.configurations.latest.configuration.voters if voter.id != state.id]

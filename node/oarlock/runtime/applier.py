@@ -29,11 +29,11 @@ from oarlock.raft.types import Entry, SnapshotMeta
 from oarlock.runtime.replica.state_hash_comparison import job_length
 
 SLICE_SECONDS = 0.01
-PATIENCE_SECONDS = 0.1  # the apply delay on a member whose clients are not reading or waiting for results
-WATCHED_SECONDS = 0.002  # the apply delay on a member that has watchers
+APPLY_DELAY_SECONDS = 0.1  # the apply delay on a member whose clients are not reading or waiting for results
+WATCHED_DELAY_SECONDS = 0.002  # the apply delay on a member that has watchers
 # After one of these delays, the slice is kept short, because all followers start it at about the same time. The leader
 # cannot commit until a follower has finished its slice and responds again.
-PATIENT_SLICE_SECONDS = 0.002
+DELAYED_SLICE_SECONDS = 0.002
 JOB_BYTES = 256 << 10
 """No more entries are added to a transaction once its entries have this many bytes.
 
@@ -74,15 +74,15 @@ class Applier:
         self._loop = loop
         self._work_clock = work_clock
         self._on_applied, self._on_failure = on_applied, on_failure
-        self._swap, self._clear, self._on_swapped = swap, clear, on_swapped
+        self._swap, self._delete_old_states, self._on_swapped = swap, clear, on_swapped
         self._queue: deque[list[Entry] | StateSwap] = deque()
         self._job: ApplyJob | None = None
         self._entries: list[Entry] = []
-        self._began = 0.0
-        self._swapping: asyncio.Task[None] | None = None
+        self._job_started_at = 0.0
+        self._swap_task: asyncio.Task[None] | None = None
         self._durable_markers = 0  # how many queued swaps, from the front, have a durable marker; see `add_swap`
-        self._next: asyncio.Handle | None = None  # the scheduled call of `_run`
-        self._patient = False  # whether `_next` is a delayed call, which `run` may bring forward
+        self._next_run: asyncio.Handle | None = None  # the scheduled call of `_run`
+        self._is_delayed = False  # whether `_next_run` is a delayed call, which `run` may bring forward
         self._slice_seconds = SLICE_SECONDS
         self._closed = False
         self.out_of_space = ""  # why a committed entry is waiting for space; the member is not ready while this is set
@@ -112,7 +112,7 @@ class Applier:
 
     @property
     def idle(self) -> bool:
-        return not self._queue and self._job is None and self._swapping is None
+        return not self._queue and self._job is None and self._swap_task is None
 
     def run(self) -> None:
         """Applies entries for one time slice, and schedules another slice if work remains.
@@ -121,10 +121,10 @@ class Applier:
         for another reason, this call does nothing.
         """
         self._slice_seconds = SLICE_SECONDS
-        if self._next is not None and self._patient:
-            self._next.cancel()
-            self._next = None
-        if self._next is None:
+        if self._next_run is not None and self._is_delayed:
+            self._next_run.cancel()
+            self._next_run = None
+        if self._next_run is None:
             self._run()
 
     def run_later(self, *, watched: bool) -> None:
@@ -132,37 +132,37 @@ class Applier:
 
         This is for entries that no local client is waiting for. See safety rule 27 (follower apply batching).
         """
-        if self._next is None:
-            self._patient = True
-            self._slice_seconds = PATIENT_SLICE_SECONDS
-            self._next = self._loop.call_later(WATCHED_SECONDS if watched else PATIENCE_SECONDS, self._run)
+        if self._next_run is None:
+            self._is_delayed = True
+            self._slice_seconds = DELAYED_SLICE_SECONDS
+            self._next_run = self._loop.call_later(WATCHED_DELAY_SECONDS if watched else APPLY_DELAY_SECONDS, self._run)
 
     def _run(self) -> None:
-        self._next = None
-        self._patient = False
-        if self._closed or self._waits:
+        self._next_run = None
+        self._is_delayed = False
+        if self._closed or self._must_wait:
             return
         try:
-            self._slice()
+            self._apply_slice()
         except StateOutOfSpace as e:
             self.out_of_space = str(e)
             self._job = None
             self._queue.appendleft(self._entries)
-            self._next = self._loop.call_later(NO_SPACE_SECONDS, self._run)
+            self._next_run = self._loop.call_later(NO_SPACE_SECONDS, self._run)
             return
         except Exception as e:
             self.halt()
             self._on_failure(e)
             return
-        if not self._closed and not self._waits:
-            self._next = self._loop.call_soon(self._run)
+        if not self._closed and not self._must_wait:
+            self._next_run = self._loop.call_soon(self._run)
 
     @property
-    def _waits(self) -> bool:
+    def _must_wait(self) -> bool:
         """Whether nothing can be applied right now."""
         if self._job is not None:
             return False
-        if self._swapping is not None or not self._queue:
+        if self._swap_task is not None or not self._queue:
             return True
         head = self._queue[0]
         return isinstance(head, StateSwap) and head.has_marker and not self._durable_markers
@@ -174,7 +174,7 @@ class Applier:
         such entries. If maintenance waited until they were applied, the follower would never delete its compacted
         history.
         """
-        only_delayed = self._patient and self._job is None and self._swapping is None
+        only_delayed = self._is_delayed and self._job is None and self._swap_task is None
         if not (self.idle or only_delayed) or self._closed:
             return False
         try:
@@ -188,30 +188,30 @@ class Applier:
     def halt(self) -> None:
         """Permanently stops applying log entries."""
         self._closed = True
-        if self._next is not None:
-            self._next.cancel()
-            self._next = None
+        if self._next_run is not None:
+            self._next_run.cancel()
+            self._next_run = None
 
     async def close(self) -> None:
         """Stops applying, waits for any snapshot installation in progress, and aborts the current transaction."""
         self.halt()
-        if self._swapping is not None:
-            await asyncio.gather(self._swapping, return_exceptions=True)
+        if self._swap_task is not None:
+            await asyncio.gather(self._swap_task, return_exceptions=True)
         if self._job is not None:
             self._job.abort()
             self._job = None
 
-    def _slice(self) -> None:
+    def _apply_slice(self) -> None:
         if self._job is None:
             head = self._queue.popleft()
             if isinstance(head, StateSwap):
                 self._durable_markers -= head.has_marker
-                self._swapping = self._loop.create_task(self._run_swap(head.meta))
+                self._swap_task = self._loop.create_task(self._run_swap(head.meta))
                 return
             if self._queue or len(head) > 1:
-                head = self._one_job(head)
+                head = self._take_job_entries(head)
             self._entries = head
-            self._began = self._work_clock()
+            self._job_started_at = self._work_clock()
             self._job = self.environment.begin(head)
         if self._job.run(self._slice_seconds, self._work_clock):
             results = self._job.commit()
@@ -222,9 +222,9 @@ class Applier:
             # fails. The failure stops the member, as safety rule 34 (mixed versions) requires.
             if rest := entries[done:]:
                 self._queue.appendleft(rest)
-            self._on_applied(entries[:done], results, self._work_clock() - self._began)
+            self._on_applied(entries[:done], results, self._work_clock() - self._job_started_at)
 
-    def _one_job(self, head: list[Entry]) -> list[Entry]:
+    def _take_job_entries(self, head: list[Entry]) -> list[Entry]:
         """Returns the entries to apply in one transaction. They come from `head` first, and then from the queue.
 
         The list ends early at a queued snapshot, or at an index where all members must record a state hash. It also
@@ -251,14 +251,14 @@ class Applier:
             before, self.environment = self.environment, environment
             before.close()
             self._on_swapped(meta)
-            await self._clear()
+            await self._delete_old_states()
         except Exception as e:
             if not self._closed:
                 self.halt()
                 self._on_failure(e)
             return
         finally:
-            self._swapping = None
+            self._swap_task = None
         self.run()
 
     async def _swap_with_space(self, meta: SnapshotMeta) -> Environment:

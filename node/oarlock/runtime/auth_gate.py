@@ -48,7 +48,7 @@ class AuthGate:
         self.switched_at = max(self.switched_at, environment.access.switched_at)
         self.state = environment.access if environment.applied.index >= self.switched_at else UNKNOWN
 
-    def learn_of_switch(self, index: int) -> None:
+    def record_switch(self, index: int) -> None:
         """Records that the log entry at `index` enabled or disabled authentication, as a peer's handshake reported."""
         if index > self.switched_at:
             self.switched_at = index

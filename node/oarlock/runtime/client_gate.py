@@ -109,20 +109,20 @@ class ClientGate:
             return Phase.DRAINING
         if node.cluster_id is None:
             return Phase.INACTIVE
-        if self._joined_since != driver.since and not _has_applied_own_addition(driver):
+        if self._joined_since != driver.started_at and not _has_applied_own_addition(driver):
             return Phase.LOADING  # A stale read would report that the cluster's keys do not exist.
         if not driver.core.leader:
             return self._phase_without_leader(driver)
-        if self._joined_since != driver.since:
+        if self._joined_since != driver.started_at:
             if node.auth.state is UNKNOWN or _is_catching_up(driver):
                 return Phase.JOINING
-            self._joined_since = driver.since
+            self._joined_since = driver.started_at
         return Phase.SERVING
 
     def _phase_without_leader(self, driver: Driver) -> Phase:
         seconds = driver.leaderless_seconds
         if seconds is None:
-            return Phase.JOINING if driver.now() - driver.since < DISCOVERY_SECONDS else Phase.ALONE
+            return Phase.JOINING if driver.now() - driver.started_at < DISCOVERY_SECONDS else Phase.ALONE
         is_brief = seconds <= ELECTION_TIMEOUTS * self._node.settings.election_timeout_seconds
         return Phase.ELECTING if is_brief else Phase.NO_LEADER
 

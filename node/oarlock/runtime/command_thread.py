@@ -19,7 +19,7 @@ from collections.abc import Callable
 
 from oarlock import system
 from oarlock.machine.execution import Round
-from oarlock.runtime.errors import starting_a_thread
+from oarlock.runtime.errors import thread_failure_as_os_error
 from oarlock.runtime.freeze_record import FreezeRecord
 
 INLINE_SECONDS = 0.02
@@ -61,7 +61,7 @@ class CommandThread:
         """Starts a job, and waits briefly for it. Raises OSError if the thread cannot be started."""
         if self._thread is None:
             thread = threading.Thread(target=self._serve, args=(self._jobs,), name="commands", daemon=True)
-            with starting_a_thread():
+            with thread_failure_as_os_error():
                 thread.start()
             self._thread = thread
         done = threading.Lock()

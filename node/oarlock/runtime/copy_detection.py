@@ -98,4 +98,4 @@ def disable_copy(node: NodeState, held: LogSummary) -> None:
             "Copied", f"{cause}. A copied member contacts no peer and serves no client. {remedy}"
         )
     node.participation.log_summary = as_reported(node, held)
-    node.announce()
+    node.notify_changed()

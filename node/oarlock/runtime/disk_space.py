@@ -72,8 +72,8 @@ class SpaceFigures(NamedTuple):
 class SpaceAction(Enum):
     NOTHING = auto()
     TAKE = auto()  # Take a snapshot.
-    LET_GO = auto()  # Delete the older snapshots, and the log before the newest snapshot.
-    LET_GO_AND_TAKE = auto()  # Do both in one step, because puts would otherwise fill the freed space.
+    PRUNE = auto()  # Delete the older snapshots, and the log before the newest snapshot.
+    PRUNE_AND_TAKE = auto()  # Do both in one step, because puts would otherwise fill the freed space.
 
 
 def next_step(room: SpaceFigures, *, due: bool, accepts_puts: bool, worth_bytes: int, bound_bytes: int) -> SpaceAction:
@@ -92,8 +92,8 @@ def next_step(room: SpaceFigures, *, due: bool, accepts_puts: bool, worth_bytes:
     if due or (short and room.newest - room.copy >= max(worth_bytes, room.copy // 4)):
         grows = bound_bytes if accepts_puts else 0  # an allowance for puts that arrive before the snapshot is taken
         if room.free < need and room.free + room.older >= need + grows:
-            return SpaceAction.LET_GO_AND_TAKE
+            return SpaceAction.PRUNE_AND_TAKE
         return SpaceAction.TAKE if due or need <= room.free else SpaceAction.NOTHING
     if short and room.older >= worth_bytes and room.free + room.older >= need + well:
-        return SpaceAction.LET_GO
+        return SpaceAction.PRUNE
     return SpaceAction.NOTHING

@@ -62,8 +62,8 @@ NOT_DETERMINISTIC = (
 )
 
 
-_ANSWERS = frozenset({AppendReply, HeartbeatReply})
-_AWAITED = _ANSWERS | {Append, Heartbeat}
+_REPLY_TYPES = frozenset({AppendReply, HeartbeatReply})
+_URGENT_TYPES = _REPLY_TYPES | {Append, Heartbeat}
 """The types of peer message that a client's request may be waiting for.
 
 When such a message arrives, the driver normally runs an iteration immediately, so that the client is not delayed. The
@@ -90,36 +90,37 @@ class Driver:
         self.loop = asyncio.get_running_loop()
         self.halted = False
         self.disk_full = False
-        self.since = self.now()
+        self.started_at = self.now()
         self.replay_target = recovered.hard_state.commit
         self.cut_bytes = recovered.cut_bytes
         self.snapshots = Snapshotter(self, recovered.store, recovered.snapshot)
-        self.state_transfer = StateRepair(self)
-        self._keeping = LeaderRequests(self, machine.leader_state())
-        self._transport, self._events = transport, events
+        self.state_repair = StateRepair(self)
+        self._leader_requests = LeaderRequests(self, machine.leader_state())
+        self._transport, self._callbacks = transport, events
         self._access = recovered.environment.access
         self._applier = Applier(
             recovered.environment,
             self.loop,
-            self._applied,
-            self._swap,
-            self._clear,
-            self._swapped,
+            self._on_applied,
+            self._open_snapshot_state,
+            self._delete_old_states,
+            self._on_swapped,
             self._apply_failed,
             host.work_clock,
         )
         self._wal = host.log_thread(
-            recovered.wal, self.loop, self._durable, self._wal_failed, self._space_changed, host.work_clock
+            recovered.wal, self.loop, self._on_durable, self._wal_failed, self._space_changed, host.work_clock
         )
-        self.chore: asyncio.Future[Result] = self.loop.create_future()  # the state machine's last housekeeping command
-        self.chore.cancel()  # No such command is pending yet.
-        self._turn_due = False
+        # the state machine's last housekeeping command
+        self.housekeeping_result: asyncio.Future[Result] = self.loop.create_future()
+        self.housekeeping_result.cancel()  # No such command is pending yet.
+        self._iteration_scheduled = False
         self._timer = Timer(self.loop, host.monotonic, self._deadline, self._tick)
         self.history = EventHistory(host.monotonic, host.wall_ms())
         self._changes = ChangeNotifier(transport, metrics, events, host.monotonic, self.history)
-        core = self._core(recovered.hard_state, recovered.entries, recovered.snapshot)
+        core = self._create_core(recovered.hard_state, recovered.entries, recovered.snapshot)
         self.last_index_at_start = core.last_index
-        self.replica = self._replica(core)
+        self.replica = self._create_replica(core)
         self.execution: ExecutionCoordinator | None = None
         if machine.executes_since:
             self.execution = ExecutionCoordinator(self, cast(ExecutingMachine, machine).executor)
@@ -150,34 +151,34 @@ class Driver:
     def submit(self, command: Command, waiter: ResultWaiter | None, *, grows: bool) -> None:
         writes = self.replica.writes
         writes.submit(command, waiter, self.now(), grows=grows)
-        if writes.could_begin:
-            self._turn()  # Start replicating this batch while the rest of a burst is still being parsed.
-        elif not self._turn_due:
+        if writes.has_first_batch:
+            self._iterate()  # Start replicating this batch while the rest of a burst is still being parsed.
+        elif not self._iteration_scheduled:
             self.wake()
 
-    def ask(self, question: bytes, waiter: ResultWaiter, by: int = MEMBER) -> None:
+    def submit_leader_request(self, question: bytes, waiter: ResultWaiter, by: int = MEMBER) -> None:
         """Queues a request that the leader serves from memory, such as a lease keepalive. Raises RequestError.
 
         See `machine.interface.LeaderState`.
         """
         writes, now = self.replica.writes, self.now()
         writes.submit(Command(question, by=by), waiter, now, grows=False, asks=True)
-        wait = writes.questions_at - now
+        wait = writes.leader_requests_due_at - now
         if wait <= 0:
             self.wake()
-        elif len(writes.questions) == 1:
+        elif len(writes.leader_requests) == 1:
             self.loop.call_later(wait, self.wake)  # Any request that arrives in the meantime joins the same batch.
 
     def reject(self, asked: PendingWrite | Forward, refused: RequestError) -> None:
         """Rejects one leader-only request, or all the requests that another member forwarded in one message."""
         for pending in (asked,) if isinstance(asked, PendingWrite) else leader_requests_of(asked):
-            self.answer(pending, refused)
+            self.respond(pending, refused)
 
     def reply(self, message: ForwardReply) -> None:
         self.replica.outputs.send(message)
         self.wake()
 
-    def answer(self, pending: PendingWrite, said: Result | RequestError) -> None:
+    def respond(self, pending: PendingWrite, said: Result | RequestError) -> None:
         """Delivers the outcome of a request to a local client, or to the member that forwarded the request."""
         waiter, outputs = pending.waiter, self.replica.outputs
         if isinstance(waiter, ForwardSlot):
@@ -190,14 +191,14 @@ class Driver:
             return
         elif not isinstance(said, RequestError):
             waiter.set_result(said)
-        elif said.code == "no_leader" and self.replica.writes.ask_next_leader(pending, self.now()):
+        elif said.code == "no_leader" and self.replica.writes.requeue_leader_request(pending, self.now()):
             self.wake()
         else:
             waiter.set_exception(said)
 
     def read(self, waiter: ReadWaiter) -> None:
         self.replica.read(waiter, self.now())
-        if not self._turn_due:
+        if not self._iteration_scheduled:
             self.wake()
 
     def receive(self, message: PeerMessage) -> None:
@@ -205,19 +206,19 @@ class Driver:
             return
         try:
             if message.__class__ is TakeState:
-                self.state_transfer.offered(message)
+                self.state_repair.on_offer(message)
             elif self.execution is not None and isinstance(message, (ClusterTime, Wake, StopWaiting)):
                 self.execution.receive(message)
                 return
             else:
                 self.replica.receive(message, self.now())
         except Exception as e:
-            self._failed(e)
+            self._halt_on_error(e)
             return
-        if self._turn_due or (message.__class__ in _ANSWERS and not self.replica.has_work()):
+        if self._iteration_scheduled or (message.__class__ in _REPLY_TYPES and not self.replica.has_work()):
             return  # Most acknowledgments commit nothing. An entry is committed only when a majority is first reached.
-        if message.__class__ in _AWAITED and not self.replica.writes.queue:
-            self._turn()
+        if message.__class__ in _URGENT_TYPES and not self.replica.writes.queue:
+            self._iterate()
         else:
             self.wake()
 
@@ -233,13 +234,13 @@ class Driver:
             self.execution.disconnected(peer)
         self.wake()
 
-    def unheard(self, peer: NodeId) -> None:
-        self.replica.writes.unheard(peer)
+    def reply_stream_closed(self, peer: NodeId) -> None:
+        self.replica.writes.fail_forwarded(peer)
         if self.execution is not None:
             self.execution.disconnected(peer)
         self.wake()
 
-    def gone(self, peer: NodeId) -> None:
+    def peer_gone(self, peer: NodeId) -> None:
         self.replica.core.peer_gone(peer, self.now())
         self.wake()
 
@@ -249,9 +250,9 @@ class Driver:
 
     def wake(self) -> None:
         """Schedules an iteration. Further calls have no effect until that iteration has run."""
-        if not self._turn_due and not self.halted:
-            self._turn_due = True
-            self.loop.call_soon(self._turn)
+        if not self._iteration_scheduled and not self.halted:
+            self._iteration_scheduled = True
+            self.loop.call_soon(self._iterate)
 
     @property
     def leaderless_seconds(self) -> float | None:
@@ -270,22 +271,22 @@ class Driver:
         """Runs `function(wal)` on the WAL thread, between two writes."""
         return self._wal.call(function)
 
-    def look_at_log(self, view: Callable[[Wal], T]) -> T:
+    def inspect_log(self, view: Callable[[Wal], T]) -> T:
         """Returns the result of the read-only function `view(wal)`, even while a write waits for disk space."""
-        return self._wal.look(view)
+        return self._wal.inspect(view)
 
-    async def begin_log(self) -> None:
+    async def initialize_log(self) -> None:
         """Writes an empty record to the log if it has no records, so that the loss of the log can be detected later.
 
         Raises OutOfSpace or WalFailed.
         """
-        await self.in_log_thread(lambda wal: wal.begin())
+        await self.in_log_thread(lambda wal: wal.initialize())
 
-    async def begin_from(self, hard_state: HardState, entries: tuple[Entry, ...]) -> None:
+    async def bootstrap_log(self, hard_state: HardState, entries: tuple[Entry, ...]) -> None:
         """Writes the first entries of a new cluster durably to the empty log, and then starts Raft from that log."""
         assert self.core.last_index == 0, "a bootstrap requires an empty log"
         await self.in_log_thread(lambda wal: wal.append([Frame(hard_state, entries, None)]))
-        self.replica = self._replica(self._core(hard_state, entries, None))
+        self.replica = self._create_replica(self._create_core(hard_state, entries, None))
         self.wake()
 
     def apply_now(self) -> None:
@@ -306,7 +307,7 @@ class Driver:
             self.execution.stop()
         self.replica.stop()
         self._deliver(self.replica.outputs.take())
-        self._keeping.stop(stopping())
+        self._leader_requests.stop(stopping())
         self._timer.cancel()
 
     async def close(self) -> bool:
@@ -329,22 +330,22 @@ class Driver:
 
     # -- iterations -------------------------------------------------------------------------------------------------
 
-    def _turn(self) -> None:
-        self._turn_due = False
+    def _iterate(self) -> None:
+        self._iteration_scheduled = False
         if self.halted:
             return
         try:
-            self._take_turn()
+            self._run_iteration()
         except Exception as e:  # The Raft core may expect log writes that the failed iteration has lost, so halt.
-            self._failed(e)
+            self._halt_on_error(e)
 
-    def _take_turn(self) -> None:
+    def _run_iteration(self) -> None:
         """Handles all input since the last iteration as one batch. See safety rule 32 (entry batching)."""
         replica = self.replica
         if self.execution is not None:
             self.execution.step()
         now = self.now()
-        turn = replica.turn(now, self.host.wall_ms)
+        turn = replica.iterate(now, self.host.wall_ms)
         ready = turn.ready
         send = self._transport.send
         for message in turn.messages:  # Send first, because a follower's write takes longer than the local write.
@@ -369,14 +370,14 @@ class Driver:
             elif changes_access(ready.committed):  # A permission change takes effect only when it is applied.
                 self._applier.run()
             else:
-                self._applier.run_later(watched=bool(self._events.applied))
+                self._applier.run_later(watched=bool(self._callbacks.applied))
         if ready.fetch is not None:
             self.fetch(*ready.fetch)
-        if ready.doubted is not None:
-            self.snapshots.doubt(ready.doubted)
+        if ready.suspect_snapshot is not None:
+            self.snapshots.reverify(ready.suspect_snapshot)
         if turn.results or turn.rejections or turn.readable:
             self._deliver(turn)
-        self._changes.notice(replica.core)
+        self._changes.check_for_changes(replica.core)
         if replica.has_work():
             self.wake()
         self._timer.arm(replica.deadline)
@@ -396,11 +397,11 @@ class Driver:
             with self.environment.share_reader():
                 for waiter in turn.readable:
                     if waiter.__class__ is PendingLeaderRequest:
-                        questions.append(waiter.asked)
+                        questions.append(waiter.request)
                     elif not waiter.done():
                         waiter.set_result(index)
             if questions:
-                self._keeping.answer(questions)
+                self._leader_requests.serve(questions)
 
     def _deadline(self) -> float:
         return self.replica.deadline
@@ -410,16 +411,16 @@ class Driver:
             return
         try:
             if self.replica.tick(now):
-                self._keeping.tick(now)
+                self._leader_requests.tick(now)
                 if self.execution is not None:
                     self.execution.tick(now)
         except Exception as e:
-            self._failed(e)
+            self._halt_on_error(e)
             return
         if self.replica.has_work():
             self.wake()
         else:
-            self._changes.notice(self.core)
+            self._changes.check_for_changes(self.core)
             self._timer.arm(self.replica.deadline)
 
     def _observe_commits(self, committed: Sequence[Entry], now: float) -> None:
@@ -432,7 +433,7 @@ class Driver:
 
     # -- log --------------------------------------------------------------------------------------------------------
 
-    def _durable(self, durable: Durable) -> None:
+    def _on_durable(self, durable: Durable) -> None:
         self.metrics.wal_fsync.observe(durable.seconds)
         self.metrics.wal_bytes_written += durable.wal_bytes
         if self.halted:
@@ -447,14 +448,14 @@ class Driver:
         try:
             self.replica.core.persisted(durable.submissions[-1].token, self.now())
         except Exception as e:
-            self._failed(e)
+            self._halt_on_error(e)
             return
-        if not self._turn_due and self.replica.has_work():
+        if not self._iteration_scheduled and self.replica.has_work():
             self.wake()
 
     def _wal_failed(self, error: BaseException) -> None:
         self.halt()
-        self._events.fatal(f"the log could not be written: {error!r}")
+        self._callbacks.fatal(f"the log could not be written: {error!r}")
 
     def _space_changed(self, full: bool) -> None:
         self.disk_full = full
@@ -465,7 +466,7 @@ class Driver:
 
     # -- state machine ----------------------------------------------------------------------------------------------
 
-    def _applied(self, entries: Sequence[Entry], results: Sequence[Sequence[Result]], seconds: float) -> None:
+    def _on_applied(self, entries: Sequence[Entry], results: Sequence[Sequence[Result]], seconds: float) -> None:
         if self.halted:
             return
         replica = self.replica
@@ -473,24 +474,24 @@ class Driver:
         self.metrics.apply_seconds.observe(seconds)
         replica.applied(entries, results)
         self._note_state(replica)
-        self.state_transfer.applied()
+        self.state_repair.applied()
         self._deliver(replica.outputs.take())
-        if self._keeping.held:
-            self._keeping.retry()
-        for told in self._events.applied:
+        if self._leader_requests.deferred:
+            self._leader_requests.retry()
+        for told in self._callbacks.applied:
             told()
         if [e for e in entries if e.kind != EntryKind.COMMANDS]:
             self._note_versions(replica)
-            self._events.changed()
+            self._callbacks.changed()
         if self.execution is not None:
             self.execution.applied()
-        if not self._turn_due and replica.has_work():
+        if not self._iteration_scheduled and replica.has_work():
             self.wake()
 
     def _apply_failed(self, error: BaseException) -> None:
-        self._failed(error)
+        self._halt_on_error(error)
 
-    async def _swap(self, meta: SnapshotMeta) -> Environment:
+    async def _open_snapshot_state(self, meta: SnapshotMeta) -> Environment:
         """Copies the snapshot to a new state file, and opens that file. See safety rule 18 (snapshot installation)."""
         path = next_state(self.directory)
         await self.snapshots.copy_to(meta, path)
@@ -516,7 +517,7 @@ class Driver:
             if self.halted:
                 raise stopping()
 
-    async def _clear(self) -> None:
+    async def _delete_old_states(self) -> None:
         """Deletes all state files except the newest, which is in use.
 
         A reader that still has an older file open is not affected, because an open file stays readable after deletion.
@@ -528,7 +529,7 @@ class Driver:
                 "old_states_not_deleted", why=str(e), effect="the old state files use disk space until a restart"
             )
 
-    def _swapped(self, meta: SnapshotMeta) -> None:
+    def _on_swapped(self, meta: SnapshotMeta) -> None:
         if self.halted:
             return
         self._note_access()
@@ -539,14 +540,14 @@ class Driver:
         else:
             self.replica.reports.installed()
             self.snapshot_published(meta)
-        self.state_transfer.over()
+        self.state_repair.finish()
         self._note_state(self.replica)
         self.history.record("snapshot_installed", meta.term, meta.index)
         log.info("snapshot_installed", index=meta.index, term=meta.term, bytes=meta.size_bytes)
-        self._keeping.retry()
-        for told in self._events.applied:
+        self._leader_requests.retry()
+        for told in self._callbacks.applied:
             told()
-        self._events.changed()
+        self._callbacks.changed()
         self.wake()
 
     # -- snapshots --------------------------------------------------------------------------------------------------
@@ -576,25 +577,25 @@ class Driver:
         if self.halted:
             return
         self.core.snapshot_taken(meta)
-        self.snapshots.let_go()
+        self.snapshots.release_log()
 
     def snapshot_fetched(self, meta: SnapshotMeta) -> None:
         if self.halted:
             return
-        if not self.core.install(meta, self.now()) and not self.state_transfer.fetched(meta):
+        if not self.core.install(meta, self.now()) and not self.state_repair.fetched(meta):
             log.info("snapshot_not_needed", index=meta.index)
         self.wake()
 
     def snapshot_refused(self, meta: SnapshotMeta, why: str) -> None:
         log.warning("snapshot_not_fetched", index=meta.index, why=why)
-        self.state_transfer.over()
+        self.state_repair.finish()
         if not self.halted:
             self.core.refuse_snapshot(meta, self.now())
             self.wake()
 
     # -- internals --------------------------------------------------------------------------------------------------
 
-    def _core(self, hard_state: HardState, entries: Sequence[Entry], snapshot: SnapshotMeta | None) -> Core:
+    def _create_core(self, hard_state: HardState, entries: Sequence[Entry], snapshot: SnapshotMeta | None) -> Core:
         return Core(
             self.directory.identity.node_id,
             rng=self.host.rng,
@@ -609,11 +610,11 @@ class Driver:
             applied=self.environment.applied.index,
         )
 
-    def _replica(self, core: Core) -> Replica:
+    def _create_replica(self, core: Core) -> Replica:
         limits = ReplicaLimits().for_execution() if self.machine.executes_since else ReplicaLimits()
         # Request numbers start at a random value. A late response to an earlier process then matches no new request.
         replica = Replica(core, self.now(), limits, first_number=self.host.rng.getrandbits(56))
-        replica.speaks_version, replica.class_version = self.machine.version, self.machine.class_version
+        replica.supported_version, replica.class_version = self.machine.version, self.machine.class_version
         replica.executes_since = self.machine.executes_since
         replica.writes.may_conflict = bool(replica.executes_since)
         replica.declaration = self.machine.declaration
@@ -632,14 +633,14 @@ class Driver:
         access = self._applier.environment.access
         if access is not self._access:
             self._access = access
-            self._events.access()
+            self._callbacks.access()
 
     def _note_versions(self, replica: Replica) -> None:
         replica.cluster_version = self.environment.cluster_version
-        replica.class_in_force = self.environment.class_version
+        replica.active_class_version = self.environment.class_version
         replica.writes.executes = 0 < replica.executes_since <= replica.cluster_version
 
-    def _failed(self, error: BaseException) -> None:
+    def _halt_on_error(self, error: BaseException) -> None:
         """Halts the driver after an error.
 
         Three kinds of error disable the member: a violated Raft invariant, a diverged state, and data from a newer
@@ -651,8 +652,8 @@ class Driver:
             broken = disabled_by(error)
             if isinstance(error, StateDiverged) and self.machine.class_version and not self.replica.writes.executes:
                 broken = replace(broken, why=f"{broken.why}. {NOT_DETERMINISTIC}")
-            self._events.out_of_order(broken)
+            self._callbacks.disabled(broken)
         else:
             log.error("member_failed", exc_info=error)
             self.halt()
-            self._events.fatal(f"the member failed: {error!r}")
+            self._callbacks.fatal(f"the member failed: {error!r}")

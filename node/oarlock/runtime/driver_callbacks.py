@@ -27,7 +27,7 @@ class DriverCallbacks:
     applied: list[Callable[[], None]]  # Entries were applied, or a snapshot was installed.
     access: Callable[[], None]  # The permissions changed. This is called before any waiter receives its result.
     changed: Callable[[], None]  # The leader or the configuration changed, or a non-command entry was applied.
-    out_of_order: Callable[[Disabled], None]  # This member must stop participating.
+    disabled: Callable[[Disabled], None]  # This member must stop participating.
     fatal: Callable[[str], None]  # The process must exit. See safety rule 5 (disk failures and full disks).
     removed: Callable[[], None]  # The log has a tombstone for this member's node ID.
 
@@ -42,11 +42,11 @@ class ChangeNotifier:
         history: EventHistory,
     ) -> None:
         self._history = history
-        self._transport, self._metrics, self._events, self._monotonic = transport, metrics, events, monotonic
+        self._transport, self._metrics, self._callbacks, self._monotonic = transport, metrics, events, monotonic
         self._leader: tuple[NodeId, int] = (NOBODY, 0)
         self._without_leader_since: float | None = self._monotonic()
         self._has_had_leader = False
-        self._placed: PlacedConfiguration | None = None
+        self._configuration: PlacedConfiguration | None = None
         self._outline: Outline | None = None
 
     @property
@@ -56,7 +56,7 @@ class ChangeNotifier:
             return None
         return 0.0 if self._without_leader_since is None else self._monotonic() - self._without_leader_since
 
-    def notice(self, core: Core) -> None:
+    def check_for_changes(self, core: Core) -> None:
         outline = core.outline
         if outline == self._outline:
             return
@@ -65,8 +65,8 @@ class ChangeNotifier:
             self._leader = (core.leader, core.term)
             self._history.leader_changed(core.node_id, core.leader, core.term)
             self._leader_changed(core)
-        if core.placed is not self._placed:
-            self._placed = core.placed
+        if core.placed is not self._configuration:
+            self._configuration = core.placed
             self._history.configuration_changed(core.node_id, core.placed)
             self._configuration_changed(core.placed)
         if before is None or outline[2:5] != before[2:5]:
@@ -75,7 +75,7 @@ class ChangeNotifier:
             if participants:
                 self._transport.set_peers(participants.values())
         if core.removed:
-            self._events.removed()
+            self._callbacks.removed()
 
     def _leader_changed(self, core: Core) -> None:
         if core.leader:
@@ -87,7 +87,7 @@ class ChangeNotifier:
         elif self._without_leader_since is None:
             self._without_leader_since = self._monotonic()
             log.info("leader_lost", term=core.term)
-        self._events.changed()
+        self._callbacks.changed()
 
     def _configuration_changed(self, placed: PlacedConfiguration) -> None:
         log.info(
@@ -97,4 +97,4 @@ class ChangeNotifier:
             learners=[m.id for m in placed.configuration.learners],
             joint=bool(placed.configuration.outgoing),
         )
-        self._events.changed()
+        self._callbacks.changed()

@@ -93,7 +93,8 @@ class Disabled:
 
     state: Literal["Corrupt", "Outdated", "Frozen", "Copied"]
     why: str
-    lasting: bool = False  # True if the problem must be stored in the identity file, because a restart would miss it
+    # True if the problem must be stored in the identity file, because a restart would miss it
+    survives_restart: bool = False
 
     @property
     def rejection(self) -> RequestError:
@@ -117,7 +118,7 @@ def disabled_by(error: Exception) -> Disabled:
         return Disabled("Outdated", str(error))
     if isinstance(error, OUTDATED):
         return Disabled("Outdated", f"{error}; run a newer version")
-    return Disabled("Corrupt", f"{error}; replace this member", lasting=isinstance(error, StateDiverged))
+    return Disabled("Corrupt", f"{error}; replace this member", survives_restart=isinstance(error, StateDiverged))
 
 
 def no_leader(why: str = "no leader is known, and an election may be in progress; try again shortly") -> RequestError:
@@ -164,7 +165,7 @@ def disk_error(what: str, error: OSError) -> RequestError:
 
 
 @contextmanager
-def starting_a_thread() -> Iterator[None]:
+def thread_failure_as_os_error() -> Iterator[None]:
     """Converts the RuntimeError that Python raises when it cannot start a thread into an OSError."""
     try:
         yield

@@ -46,7 +46,7 @@ class EventHistory:
         self._events: dict[Kind, deque[Event]] = {}
         self._count = 0
         self._leader: tuple[NodeId, int] = (NOBODY, 0)  # the last known leader and its term
-        self._placed: PlacedConfiguration | None = None
+        self._configuration: PlacedConfiguration | None = None
         self.leader_lost_at: float | None = None  # None while there is a leader, and before the first leader is known
         self.record("started")
 
@@ -84,7 +84,7 @@ class EventHistory:
 
     def configuration_changed(self, own_id: NodeId, placed: PlacedConfiguration) -> None:
         """Records a membership change. Changes from before this member joined the cluster are ignored."""
-        previous, self._placed = self._placed, placed
+        previous, self._configuration = self._configuration, placed
         if previous is None or own_id not in _members(previous.configuration):
             return
         change = membership_change(previous.configuration, placed.configuration)

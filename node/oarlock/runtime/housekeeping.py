@@ -30,7 +30,7 @@ from oarlock.storage.wal import Wal
 DELAYED_ROUNDS = 5
 
 
-async def housekeep(node: NodeState) -> None:
+async def run_housekeeping(node: NodeState) -> None:
     """Runs each maintenance task once, and never raises.
 
     A task's failure is logged once. It is logged again only if the task has succeeded in between, or the error differs.
@@ -46,15 +46,15 @@ async def housekeep(node: NodeState) -> None:
                 trace = None if isinstance(e, OSError) else e  # An OSError is not a bug, so it needs no traceback.
                 log.warning("housekeeping_failed", what=what, why=repr(e), exc_info=trace)
 
-    await attempt("measure free disk space", _look_at_disk(node))
+    await attempt("measure free disk space", _measure_disk(node))
     await attempt("delete expendable quarantines", discard_quarantines(node, _wanted_bytes(node)))
     await attempt("delete an unused backup", restore.discard_unused_backup(node))
     driver = node.driver
     if driver is not None and not driver.halted:
         await attempt("finish the bootstrap", finish_bootstrap(node))
-        await attempt("manage disk space", _keep_space(node, driver))
-        await attempt("take snapshots and compact the log", _keep_log_short(node.disk, driver))
-        await attempt("maintain the state machine", _look_after_machine(node, driver))
+        await attempt("manage disk space", _manage_disk_space(node, driver))
+        await attempt("take snapshots and compact the log", _snapshot_and_compact(node.disk, driver))
+        await attempt("maintain the state machine", _maintain_machine(node, driver))
         await attempt("save the authentication state", _save_auth_switch(node))
         if not node.participation.removed:
             node.identity_writer.save_states_alike(driver.replica.reports.states_alike)
@@ -71,7 +71,7 @@ async def _save_auth_switch(node: NodeState) -> None:
         await node.identity_writer.update(access_at=node.auth.switched_at)
 
 
-async def _look_at_disk(node: NodeState) -> None:
+async def _measure_disk(node: NodeState) -> None:
     node.identity_writer.save_divergence(node.participation.disabled)
     node.disk.free_bytes = await _free_bytes(node)
 
@@ -125,8 +125,8 @@ async def discard_quarantines(node: NodeState, wanted_bytes: int) -> None:
         node.disk.free_bytes = await _free_bytes(node)
 
 
-async def _keep_space(node: NodeState, driver: Driver) -> None:
-    _judge_space(driver, node.disk.free_bytes, driver.environment.free_bytes)
+async def _manage_disk_space(node: NodeState, driver: Driver) -> None:
+    _update_space_flags(driver, node.disk.free_bytes, driver.environment.free_bytes)
     _set_state_budget(node.disk, driver)
     # Even a delete needs some free space before it releases any. The same is true of removing compacted revisions.
     if driver.applying_blocked or driver.maintenance_blocked:
@@ -146,7 +146,7 @@ def _can_spare_ballast(driver: Driver, free_bytes: int) -> bool:
     )
 
 
-async def _keep_log_short(disk: DiskUsage, driver: Driver) -> None:
+async def _snapshot_and_compact(disk: DiskUsage, driver: Driver) -> None:
     newest = driver.snapshots.newest
     since = newest.index if newest is not None else 0
     applied = driver.environment.applied.index
@@ -155,32 +155,32 @@ async def _keep_log_short(disk: DiskUsage, driver: Driver) -> None:
         before = wal.releasable_bytes(since)
         return wal.bytes(), LogBytes(wal.bytes_since(since), before, wal.releasable_bytes(applied) - before)
 
-    disk.wal_bytes, log_bytes = driver.look_at_log(measure)
+    disk.wal_bytes, log_bytes = driver.inspect_log(measure)
     driver.snapshots.expire_pins(disk.wal_bytes)
-    driver.snapshots.keep_house(log_bytes, disk.free_bytes, accepts_puts=not driver.replica.reports.low_on_space)
+    driver.snapshots.run_schedule(log_bytes, disk.free_bytes, accepts_puts=not driver.replica.reports.low_on_space)
 
 
-async def _look_after_machine(node: NodeState, driver: Driver) -> None:
+async def _maintain_machine(node: NodeState, driver: Driver) -> None:
     _report_divergence(node.reported, driver)
     _report_upgrade(node.reported, driver)
-    driver.state_transfer.offer()
+    driver.state_repair.offer()
     _propose_housekeeping(node.reported, driver)
-    await _rehearse_migration(node.reported, driver)
+    await _dry_run_migration(node.reported, driver)
     while not node.stopping and node.maintain():  # noqa: ASYNC110
         await asyncio.sleep(0)  # This is not polling. It yields to the event loop between slices of work.
 
 
-async def _rehearse_migration(reported: ReportedProblems, driver: Driver) -> None:
+async def _dry_run_migration(reported: ReportedProblems, driver: Driver) -> None:
     """Runs a trial migration to a new state machine version, before that version is proposed.
 
     If the migration fails, the entry that activates the version must never be written to the log. If that entry were in
     the log, the migration would fail on every member that applies it. After the user fixed the code, the migration
     would succeed on any member that replays the entry. The members would then have different states.
     """
-    replica, due = driver.replica, driver.replica.class_due
-    if not due or not replica.replays_migration or not replica.class_in_force:
+    replica, due = driver.replica, driver.replica.pending_class_version
+    if not due or not replica.replays_migration or not replica.active_class_version:
         return
-    if due in (replica.class_rehearsed, reported.failed_migration):
+    if due in (replica.dry_run_class_version, reported.failed_migration):
         return
     environment = driver.environment
     try:
@@ -192,7 +192,7 @@ async def _rehearse_migration(reported: ReportedProblems, driver: Driver) -> Non
             reported.failed_migration = due
             log.error("migration_failed", version=due, exc_info=error, effect="the previous version stays active")
     else:
-        replica.class_rehearsed = due
+        replica.dry_run_class_version = due
 
 
 async def finish_bootstrap(node: NodeState) -> None:
@@ -203,7 +203,7 @@ async def finish_bootstrap(node: NodeState) -> None:
         log.error("bootstrap_delayed", why=e.message)
 
 
-def _judge_space(driver: Driver, disk_bytes: int, address_bytes: int) -> None:
+def _update_space_flags(driver: Driver, disk_bytes: int, address_bytes: int) -> None:
     """Updates the flags for low disk space and low address space. See safety rule 5 (disk failures and full disks).
 
     If a member has run into a full disk, it counts as low on space regardless of what the file system reports.
@@ -221,9 +221,9 @@ def _judge_space(driver: Driver, disk_bytes: int, address_bytes: int) -> None:
     elif reports.low_on_space and not low:
         log.warning("disk_space_sufficient", free_bytes=disk_bytes, free_in_store_bytes=pages.spare)
     reports.low_on_space = low
-    if address_bytes < bound and not reports.outgrown:
+    if address_bytes < bound and not reports.low_on_address_space:
         log.warning("address_space_low", free_bytes=address_bytes, effect="puts are rejected with 507")
-    reports.outgrown = address_bytes < bound  # This cannot flap, because the state file never shrinks.
+    reports.low_on_address_space = address_bytes < bound  # This cannot flap, because the state file never shrinks.
 
 
 def _set_state_budget(disk: DiskUsage, driver: Driver) -> None:
@@ -235,7 +235,7 @@ def _set_state_budget(disk: DiskUsage, driver: Driver) -> None:
     file_bytes = pages.copy + pages.spare
     on_disk = state_budget(disk.free_bytes, file_bytes + disk.wal_bytes, driver.settings.low_space_bytes)
     in_address_space = (file_bytes + driver.environment.free_bytes) // 2
-    reports.state_budget = 0 if reports.low_on_space or reports.outgrown else min(on_disk, in_address_space)
+    reports.state_budget = 0 if reports.low_on_space or reports.low_on_address_space else min(on_disk, in_address_space)
 
 
 def _report_divergence(reported: ReportedProblems, driver: Driver) -> None:
@@ -245,7 +245,7 @@ def _report_divergence(reported: ReportedProblems, driver: Driver) -> None:
     own. See safety rule 26 (state hash comparison).
     """
     found = driver.replica.reports.finding if driver.core.role is Role.LEADER else DivergenceFinding()
-    alarm = frozenset((peer, peer in found.odd) for peer in (*found.differing, *found.odd))
+    alarm = frozenset((peer, peer in found.outliers) for peer in (*found.differing, *found.outliers))
     if alarm == reported.divergence:
         return
     reported.divergence = alarm
@@ -253,7 +253,7 @@ def _report_divergence(reported: ReportedProblems, driver: Driver) -> None:
         log.error(
             "states_differ",
             differing_at=dict(found.differing),
-            odd_ones_out={member: odd.at for member, odd in found.odd.items()},
+            odd_ones_out={member: odd.at for member, odd in found.outliers.items()},
         )
     else:
         log.warning("states_differ_ended", why="all state hashes match again, or this member lost leadership")
@@ -282,7 +282,7 @@ def _propose_housekeeping(reported: ReportedProblems, driver: Driver) -> None:
     The state machine uses the current cluster time to decide which command is due. It cannot use the time of the last
     entry, because that time stands still while no client writes.
     """
-    if driver.core.role is not Role.LEADER or driver.replica.writes.draining or not driver.chore.done():
+    if driver.core.role is not Role.LEADER or driver.replica.writes.draining or not driver.housekeeping_result.done():
         return
     keep_revisions, state_bytes = driver.settings.keep_revisions, driver.environment.page_usage().copy
     short_of_space = NOBODY if keep_revisions == 0 else driver.replica.reports.first_over_budget(state_bytes)
@@ -300,16 +300,16 @@ def _propose_housekeeping(reported: ReportedProblems, driver: Driver) -> None:
         )
     if payload is not None:
         chore: asyncio.Future[Result] = driver.loop.create_future()
-        chore.add_done_callback(_decided)
+        chore.add_done_callback(_log_command_failure)
         try:
             driver.submit(driver.environment.access.build_command(MEMBER, payload), chore, grows=False)
         except RequestError as e:
             log.debug("housekeeping_delayed", why=e.message)
         else:
-            driver.chore = chore
+            driver.housekeeping_result = chore
 
 
-def _decided(chore: asyncio.Future[Result]) -> None:
+def _log_command_failure(chore: asyncio.Future[Result]) -> None:
     """Logs the error if a housekeeping command failed. The command is proposed again later if it is still due."""
     if not chore.cancelled() and (error := chore.exception()) is not None:
         log.debug("housekeeping_delayed", why=str(error))

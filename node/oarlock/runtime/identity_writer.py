@@ -51,7 +51,7 @@ class IdentityWriter:
         Housekeeping calls this again until the write has succeeded. See safety rule 26 (state hash comparison).
         """
         saved = self._directory.identity.diverged is not None
-        if disabled is not None and disabled.lasting and not saved and _is_idle(self._saving_divergence):
+        if disabled is not None and disabled.survives_restart and not saved and _is_idle(self._saving_divergence):
             self._saving_divergence = asyncio.create_task(self._save_divergence(disabled.why))
 
     def save_states_alike(self, alike: bool | None) -> None:

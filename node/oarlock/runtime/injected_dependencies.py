@@ -26,7 +26,7 @@ def read_wall_ms() -> int:
     return time.time_ns() // 1_000_000
 
 
-def quiet_gc() -> None:
+def tune_gc() -> None:
     """Makes full garbage collections rare and cheap.
 
     A full collection over a large log takes a tenth of a second, during which no heartbeat is sent. See safety rule 11
@@ -47,7 +47,7 @@ class Host:
     log_thread: type[WalThread] = WalThread
     command_thread: Callable[[asyncio.AbstractEventLoop, Callable[[], None]], CommandThread] = CommandThread
     peer_client: Callable[[ClusterTokens], PeerClient] = PeerClient
-    settled: Callable[[], None] = quiet_gc  # called once startup has finished
+    after_startup: Callable[[], None] = tune_gc  # called once startup has finished
     process_id: Callable[[], str] = lambda: secrets.token_hex(8)  # new for each start; rule 39 (duplicate processes)
 
     def nonce(self) -> bytes:

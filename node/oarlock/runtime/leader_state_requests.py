@@ -50,7 +50,7 @@ class LeaderRequestsOwner(Protocol):
     @property
     def environment(self) -> Environment: ...
     def submit(self, command: Command, waiter: ResultWaiter | None, *, grows: bool) -> None: ...
-    def answer(self, pending: PendingWrite, said: Result | RequestError) -> None: ...
+    def respond(self, pending: PendingWrite, said: Result | RequestError) -> None: ...
     def reject(self, asked: PendingWrite | Forward, refused: RequestError) -> None: ...
     def reply(self, message: ForwardReply) -> None: ...
 
@@ -58,37 +58,38 @@ class LeaderRequestsOwner(Protocol):
 class OwnCommandWaiter:
     """Receives the outcome of a command that the `LeaderState` generated, such as a lease expiration."""
 
-    __slots__ = ("_keeper", "_payload")
+    __slots__ = ("_leader_state", "_payload")
 
     def __init__(self, keeper: LeaderState, payload: bytes) -> None:
-        self._keeper, self._payload = keeper, payload
+        self._leader_state, self._payload = keeper, payload
 
     def done(self) -> bool:
         return False
 
     def set_result(self, result: Result) -> None:
-        self._keeper.on_settled(self._payload)
+        self._leader_state.on_settled(self._payload)
 
     def set_exception(self, error: RequestError) -> None:
         log.debug("housekeeping_delayed", why=error.message)
-        self._keeper.on_settled(self._payload)
+        self._leader_state.on_settled(self._payload)
 
 
 class LeaderRequests:
     def __init__(self, driver: LeaderRequestsOwner, keeper: LeaderState | None) -> None:
-        self._driver, self._keeper = driver, keeper
+        self._driver, self._leader_state = driver, keeper
         self._term = 0  # the term that the keeper was initialized for
-        self._shown = 0  # The keeper knows every entry up to this index, from the state or from `_preview`.
-        self._barrier = 0  # The keeper cannot preview the entry at this index, so requests wait until it is applied.
+        self._previewed_index = 0  # The keeper knows every entry up to this index, from the state or from `_preview`.
+        # The keeper cannot preview the entry at this index, so requests wait until it is applied.
+        self._barrier_index = 0
         self._retry_due = False
         # The requests that cannot be served yet, each with the commit index at the end of its read round.
-        self.held: list[tuple[int, PendingWrite]] = []
+        self.deferred: list[tuple[int, PendingWrite]] = []
 
     def tick(self, now: float) -> None:
-        keeper, driver = self._keeper, self._driver
-        if self.held:
+        keeper, driver = self._leader_state, self._driver
+        if self.deferred:
             self.retry()
-        if keeper is None or not self._leads(keeper, now):
+        if keeper is None or not self._check_leadership(keeper, now):
             return
         applied = driver.environment.applied
         keeper.on_applied(applied.index)
@@ -103,24 +104,24 @@ class LeaderRequests:
             except RequestError:
                 keeper.on_settled(payload)
 
-    def _leads(self, keeper: LeaderState, now: float) -> bool:
+    def _check_leadership(self, keeper: LeaderState, now: float) -> bool:
         core = self._driver.core
         leads = core.role is Role.LEADER and core.noop_committed
-        if self.held and (not leads or core.term != self._term):
+        if self.deferred and (not leads or core.term != self._term):
             self.stop(leader_changed())
         if leads and core.term != self._term:
-            self._term, self._shown, self._barrier = core.term, 0, 0
+            self._term, self._previewed_index, self._barrier_index = core.term, 0, 0
             keeper.start_term(core.term, now)
         return leads
 
-    def answer(self, questions: Sequence[PendingWrite | Forward]) -> None:
+    def serve(self, questions: Sequence[PendingWrite | Forward]) -> None:
         """Serves leader-only requests, such as keepalives, after a quorum has confirmed that this member is the leader.
 
         A request is served even if some committed entries are not applied yet, unless it depends on those entries.
         """
-        keeper, driver = self._keeper, self._driver
+        keeper, driver = self._leader_state, self._driver
         now, index = driver.now(), driver.core.commit_index
-        if keeper is None or not self._leads(keeper, now):
+        if keeper is None or not self._check_leadership(keeper, now):
             for asked in questions:
                 driver.reject(asked, leader_changed())
             return
@@ -128,28 +129,28 @@ class LeaderRequests:
         with driver.environment.reader() as trees:
             for asked in questions:
                 if isinstance(asked, PendingWrite):
-                    self._say(asked, index, self._answer(keeper, asked.command, index, trees, now))
+                    self._respond_or_defer(asked, index, self._evaluate(keeper, asked.command, index, trees, now))
                     continue
-                results = [self._answer(keeper, command, index, trees, now) for command in asked.commands]
+                results = [self._evaluate(keeper, command, index, trees, now) for command in asked.commands]
                 if None not in results:
                     said = tuple([ForwardResult(RESULT, r.status, r.revision, r.body) for r in results if r])
                     driver.reply(ForwardReply(asked.to, asked.sender, asked.request, said))
                     continue
                 for pending, result in zip(leader_requests_of(asked), results, strict=True):
-                    self._say(pending, index, result)
+                    self._respond_or_defer(pending, index, result)
 
     def retry(self) -> None:
         """Retries the requests that could not be served yet."""
-        keeper, driver = self._keeper, self._driver
+        keeper, driver = self._leader_state, self._driver
         now = driver.now()
-        if keeper is None or not self.held or not self._leads(keeper, now):
+        if keeper is None or not self.deferred or not self._check_leadership(keeper, now):
             return
         self._preview(keeper)
-        held, self.held = self.held, []
+        held, self.deferred = self.deferred, []
         with driver.environment.reader() as trees:
             for index, pending in held:
                 if isinstance(pending.waiter, ForwardSlot) or not pending.waiter.done():
-                    self._say(pending, index, self._answer(keeper, pending.command, index, trees, now))
+                    self._respond_or_defer(pending, index, self._evaluate(keeper, pending.command, index, trees, now))
 
     def _retry_next_iteration(self) -> None:
         self._retry_due = False
@@ -159,52 +160,52 @@ class LeaderRequests:
         """Passes the entries that are committed but not yet applied to the `LeaderState`. Each entry is passed once."""
         core, applied = self._driver.core, self._driver.environment.applied.index
         keeper.on_applied(applied)
-        self._shown = max(self._shown, applied)
+        self._previewed_index = max(self._previewed_index, applied)
         room = PREVIEW_BYTES
         # While a snapshot waits to be applied, its entries are not in the log and cannot be previewed.
-        while core.first_index <= self._shown + 1 <= core.commit_index:
+        while core.first_index <= self._previewed_index + 1 <= core.commit_index:
             if room <= 0:
                 if not self._retry_due:
                     self._retry_due = True
                     self._driver.loop.call_soon(self._retry_next_iteration)
                 return
-            self._shown += 1
-            (entry,) = core.entries(self._shown, self._shown)
+            self._previewed_index += 1
+            (entry,) = core.entries(self._previewed_index, self._previewed_index)
             room -= len(entry.data) + ENTRY_BYTES
             if entry.kind == EntryKind.COMMANDS:
-                self._show(keeper, entry)
+                self._preview_entry(keeper, entry)
 
-    def _show(self, keeper: LeaderState, entry: Entry) -> None:
+    def _preview_entry(self, keeper: LeaderState, entry: Entry) -> None:
         try:
             commands = decode_batch(entry.data).commands
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):  # The member will stop at this entry.
-            self._barrier = entry.index
+            self._barrier_index = entry.index
             return
         for command in commands:
             if not command.of_access:
                 keeper.on_committed(command.payload, entry.index, entry.term)
             elif entry.term != self._term:  # An earlier leader may have acknowledged this change of permissions.
-                self._barrier = entry.index
+                self._barrier_index = entry.index
 
-    def _answer(
+    def _evaluate(
         self, keeper: LeaderState, asked: Command | ForwardedCommand, index: int, trees: Trees, now: float
     ) -> Result | None:
         driver = self._driver
         access, applied = driver.environment.access, driver.environment.applied.index
         behind = applied < index
-        if behind and (self._shown < index or applied < self._barrier):
+        if behind and (self._previewed_index < index or applied < self._barrier_index):
             return None
         if access.on and access.rejects(asked.by, driver.host.wall_ms()):
             return None if behind else Result(access.rejection(asked.by), 0)
         return keeper.handle_request(asked.payload, trees, now, access.permissions_of(asked.by), behind=behind)
 
-    def _say(self, pending: PendingWrite, index: int, result: Result | None) -> None:
+    def _respond_or_defer(self, pending: PendingWrite, index: int, result: Result | None) -> None:
         if result is None:
-            self.held.append((index, pending))
+            self.deferred.append((index, pending))
         else:
-            self._driver.answer(pending, result)
+            self._driver.respond(pending, result)
 
     def stop(self, refused: RequestError) -> None:
-        held, self.held = self.held, []
+        held, self.deferred = self.deferred, []
         for _, pending in held:
-            self._driver.answer(pending, refused)
+            self._driver.respond(pending, refused)

@@ -28,14 +28,14 @@ from oarlock.raft.types import NOBODY, Member, NodeId, SnapshotMeta
 from oarlock.revision_jump import DEFAULT_JUMP, RevisionJump
 from oarlock.runtime import copy_detection, peer_admission
 from oarlock.runtime.admin import cluster_operations, force_new_cluster
-from oarlock.runtime.admin.freeze import FreezeResult, freeze, frozen_by, start_frozen, unfreeze
+from oarlock.runtime.admin.freeze import FreezeResult, freeze, start_frozen, unfreeze, wait_until_frozen
 from oarlock.runtime.admin.reset import reset
 from oarlock.runtime.admin.restore import RestoreSource, receive_backup, restore_cluster
 from oarlock.runtime.client_gate import ClientGate
 from oarlock.runtime.driver import Driver
 from oarlock.runtime.driver_callbacks import DriverCallbacks
 from oarlock.runtime.errors import OUTDATED, Disabled, RequestError, disabled_by
-from oarlock.runtime.housekeeping import discard_quarantines, finish_bootstrap, housekeep
+from oarlock.runtime.housekeeping import discard_quarantines, finish_bootstrap, run_housekeeping
 from oarlock.runtime.injected_dependencies import Host
 from oarlock.runtime.leadership_handover import finish_writes, transfer_leadership
 from oarlock.runtime.node_state import NodeState
@@ -77,19 +77,19 @@ class Node(NodeState):
             local_id=lambda: self.directory.identity.node_id,
             tokens=self.tokens,
             on_message=self._received,
-            judge=lambda handshake: peer_admission.admit_peer(self, handshake),
+            admit=lambda handshake: peer_admission.admit_peer(self, handshake),
             is_removed=lambda node_id: peer_admission.is_removed(self.driver, node_id),
             on_connected=self._connected,
             on_disconnected=self._disconnected,
-            on_unheard=self._unheard,
-            on_gone=self._gone,
+            on_reply_stream_closed=self._reply_stream_closed,
+            on_gone=self._peer_gone,
             on_handshake=self._received_handshake,
-            on_removed=self._told_removed,
-            on_stale=self._told_stale,
-            on_double=self._found_double,
+            on_removed=self._mark_removed,
+            on_stale=self._mark_stale,
+            on_duplicate=self._log_duplicate,
             snapshot_file=self._snapshot_file,
             on_snapshot_progress=self._snapshot_served,
-            further=[url for url in settings.further_peers if url != settings.peer_url],
+            extra_urls=[url for url in settings.further_peers if url != settings.peer_url],
             options=PeerOptions(
                 heartbeat_seconds=settings.heartbeat_seconds, silence_seconds=settings.election_timeout_seconds
             ),
@@ -97,7 +97,7 @@ class Node(NodeState):
             client=host.peer_client(self.tokens),
         )
         self._running: asyncio.Task[None] | None = None
-        self._unbroken: set[asyncio.Task[Any]] = set()
+        self._shielded_tasks: set[asyncio.Task[Any]] = set()
 
     # -- lifecycle --------------------------------------------------------------------------------------------------
 
@@ -117,10 +117,10 @@ class Node(NodeState):
         directory = await asyncio.to_thread(open_directory, settings.data_dir, settings.name, host.files)
         node = cls(settings, machine, directory, on_fatal, host)
         node.transport.start()
-        node.begin()
+        node.start_driver()
         return node
 
-    def begin(self) -> None:
+    def start_driver(self) -> None:
         self._running = asyncio.create_task(self._run())
 
     async def _run(self) -> None:
@@ -128,17 +128,17 @@ class Node(NodeState):
             await self._recover()
             while not self.stopping:
                 await asyncio.sleep(HOUSEKEEPING_SECONDS)
-                await housekeep(self)
+                await run_housekeeping(self)
         except Exception as e:
             log.exception("member_failed")
             self.fatal(f"the member failed: {e!r}")
 
     async def _recover(self) -> None:
-        copy = await self._with_space(lambda: copy_detection.check_before_opening(self))
+        copy = await self._retry_until_space(lambda: copy_detection.check_before_opening(self))
         if self.settings.pod_uid and copy is None:
-            await self._with_space(lambda: self.identity_writer.write(pod_uid=self.settings.pod_uid))
+            await self._retry_until_space(lambda: self.identity_writer.write(pod_uid=self.settings.pod_uid))
         if self.directory.identity.frozen is not None:
-            await start_frozen(self, self._with_space)
+            await start_frozen(self, self._retry_until_space)
             return
         if self.participation.disabled is not None:  # A reset failed, and the member's divergence is not stored yet.
             return
@@ -146,16 +146,16 @@ class Node(NodeState):
             copy_detection.disable_copy(self, copy)
             return
         if (why := self.directory.identity.diverged) is not None:
-            self._found_out_of_order(Disabled("Corrupt", why))
+            self._disable(Disabled("Corrupt", why))
             return
         if self.machine.hold:
             log.error("start_delayed", why=self.machine.hold)
             await asyncio.sleep(HOLD_SECONDS)
             self.machine.hold = ""
         try:
-            recovered = await self._with_space(self._recovered)
+            recovered = await self._retry_until_space(self._recover_in_thread)
         except (Corrupt, *OUTDATED) as e:
-            self._found_out_of_order(disabled_by(e))
+            self._disable(disabled_by(e))
             return
         if (copy := await self._bind_scope(recovered)) is not None:
             copy_detection.disable_copy(self, copy)
@@ -163,12 +163,12 @@ class Node(NodeState):
         events = DriverCallbacks(
             applied=self.on_applied,
             access=self.auth.refresh,
-            changed=self.announce,
-            out_of_order=self._found_out_of_order,
+            changed=self.notify_changed,
+            disabled=self._disable,
             fatal=self.fatal,
-            removed=lambda: self._told_removed(NOBODY),
+            removed=lambda: self._mark_removed(NOBODY),
         )
-        driver = self.driver = await self._set_to_work(recovered, events)
+        driver = self.driver = await self._create_driver(recovered, events)
         self.auth.refresh()
         log.info(
             "member_recovered",
@@ -181,8 +181,8 @@ class Node(NodeState):
             cut_bytes=recovered.cut_bytes,
         )
         await finish_bootstrap(self)
-        self.host.settled()
-        self.announce()
+        self.host.after_startup()
+        self.notify_changed()
 
     async def _bind_scope(self, recovered: StartupState) -> LogSummary | None:
         """Checks whether the data directory is a copy from another installation (scope).
@@ -197,7 +197,7 @@ class Node(NodeState):
                 self.participation.copied_from is None
                 and (scope := copy_detection.unbound_scope(self, held.configurations)) is not None
             ):
-                await self._with_space(lambda: self.identity_writer.write(scope=scope))
+                await self._retry_until_space(lambda: self.identity_writer.write(scope=scope))
         except (Exception, asyncio.CancelledError):  # GeneratorExit is excluded: it occurs only after the loop stops.
             recovered.close()
             raise
@@ -206,7 +206,7 @@ class Node(NodeState):
         recovered.close()
         return held
 
-    async def _with_space(self, work: Callable[[], Awaitable[T]]) -> T:
+    async def _retry_until_space(self, work: Callable[[], Awaitable[T]]) -> T:
         """Runs `work`, and retries it while the host is out of disk space or other resources.
 
         If this task is canceled, it waits for `work` and closes the files that `work` opened. This ensures that no
@@ -223,7 +223,7 @@ class Node(NodeState):
                 log.error("start_delayed", why=str(e))
                 await asyncio.to_thread(self.directory.ballast.release)
                 if storage_errors.is_full_disk(e):
-                    await self._discard_one()
+                    await self._discard_oldest_quarantine()
                 await asyncio.sleep(NO_SPACE_SECONDS)
             except asyncio.CancelledError:
                 (found,) = await asyncio.gather(begun, return_exceptions=True)
@@ -231,12 +231,12 @@ class Node(NodeState):
                     found.close()
                 raise
 
-    async def _discard_one(self) -> None:
+    async def _discard_oldest_quarantine(self) -> None:
         with contextlib.suppress(OSError):
             self.disk.free_bytes = await asyncio.to_thread(self.directory.free_bytes)
             await discard_quarantines(self, self.disk.free_bytes + 1)
 
-    async def _set_to_work(self, recovered: StartupState, events: DriverCallbacks) -> Driver:
+    async def _create_driver(self, recovered: StartupState, events: DriverCallbacks) -> Driver:
         """Creates the driver. If the operating system cannot start the driver's threads, waits and tries again."""
         with contextlib.ExitStack() as unless_at_work:
             unless_at_work.callback(recovered.close)
@@ -261,14 +261,14 @@ class Node(NodeState):
                     unless_at_work.pop_all()
                     return driver
 
-    async def _recovered(self) -> StartupState:
+    async def _recover_in_thread(self) -> StartupState:
         settings = self.settings
         return await asyncio.to_thread(
             recover, self.directory, self.machine, settings.segment_bytes, self.host.nonce, settings.ballast_bytes
         )
 
-    def announce(self) -> None:
-        super().announce()
+    def notify_changed(self) -> None:
+        super().notify_changed()
         self.clients.refresh()
         if self.drain.has_started and self.driver is not None and self.driver.execution is not None:
             self.driver.execution.tickets.wake_all()  # The waiting commands must move to another member too.
@@ -295,7 +295,7 @@ class Node(NodeState):
                 end = driver.now() + HANDOVER_SECONDS
                 await transfer_leadership(driver, HANDOVER_SECONDS)
                 await finish_writes(driver, end - driver.now())
-            clean = await self.end_work()
+            clean = await self.stop_driver()
             await self.transport.close()
             if self.participation.disabled is None and clean:
                 try:
@@ -305,7 +305,7 @@ class Node(NodeState):
             await asyncio.to_thread(self.directory.close)
         log.info("member_stopped", node_id=self.node_id)
 
-    async def end_work(self) -> bool:
+    async def stop_driver(self) -> bool:
         """Stops the driver, and returns whether the state file is synced and can be reused.
 
         The caller must hold the lock `admin.lifecycle`.
@@ -365,7 +365,7 @@ class Node(NodeState):
 
     def ask_leader_for(self, question: bytes, waiter: ResultWaiter, by: int = MEMBER) -> None:
         """Like `ask`, but `waiter` receives the result. If this raises RequestError, `waiter` is never called."""
-        self.active_driver().ask(question, waiter, by)
+        self.active_driver().submit_leader_request(question, waiter, by)
 
     @property
     def leader_client_url(self) -> str | None:
@@ -429,27 +429,27 @@ class Node(NodeState):
         return await reset(self, self, request_id, node_id, recovered_as)
 
     async def freeze(self, request_id: str, cluster_id: str, survivor: NodeId | None = None) -> FreezeResult:
-        before = await self._to_the_end(freeze(self, self, request_id, cluster_id, survivor))
-        return await frozen_by(self, request_id, before=before)
+        before = await self._run_shielded(freeze(self, self, request_id, cluster_id, survivor))
+        return await wait_until_frozen(self, request_id, before=before)
 
     async def unfreeze(self, request_id: str) -> None:
-        await self._to_the_end(unfreeze(self, self, request_id))
+        await self._run_shielded(unfreeze(self, self, request_id))
 
     async def recover_cluster(
         self, request_id: str, cluster_id: str, min_voters: int, jump: RevisionJump = DEFAULT_JUMP
     ) -> force_new_cluster.NewCluster:
-        return await self._to_the_end(
+        return await self._run_shielded(
             force_new_cluster.recover_cluster(self, self, request_id, cluster_id, min_voters, jump)
         )
 
-    def _to_the_end(self, work: Coroutine[Any, Any, T]) -> asyncio.Future[T]:
+    def _run_shielded(self, work: Coroutine[Any, Any, T]) -> asyncio.Future[T]:
         """Runs `work` to completion, even if the caller is canceled."""
         task = asyncio.create_task(work)
-        self._unbroken.add(task)
-        task.add_done_callback(self._unbroken.discard)
+        self._shielded_tasks.add(task)
+        task.add_done_callback(self._shielded_tasks.discard)
         return asyncio.shield(task)
 
-    async def record_notes(self, pod_uid: str | None, volume_uid: str | None) -> None:
+    async def record_uids(self, pod_uid: str | None, volume_uid: str | None) -> None:
         notes = {"pod_uid": pod_uid, "volume_uid": volume_uid}
         await self.identity_writer.update(**{name: value for name, value in notes.items() if value is not None})
 
@@ -483,42 +483,42 @@ class Node(NodeState):
         if self.driver is not None:
             self.driver.disconnected(peer)
 
-    def _unheard(self, peer: NodeId) -> None:
+    def _reply_stream_closed(self, peer: NodeId) -> None:
         if self.driver is not None:
-            self.driver.unheard(peer)
+            self.driver.reply_stream_closed(peer)
 
-    def _gone(self, peer: NodeId) -> None:
+    def _peer_gone(self, peer: NodeId) -> None:
         if self.driver is not None:
-            self.driver.gone(peer)
+            self.driver.peer_gone(peer)
 
     def _snapshot_file(self, digest: str) -> Path | None:
         return self.driver.snapshots.file_for(digest) if self.driver is not None else None
 
     def _snapshot_served(self, peer: NodeId, digest: str) -> None:
         if self.driver is not None:
-            self.driver.snapshots.served(peer, digest)
+            self.driver.snapshots.record_transfer(peer, digest)
 
     def _received_handshake(self, handshake: Handshake) -> None:
         if self.driver is not None:
             self.driver.note_version(handshake.node_id, handshake.version, handshake.class_version)
-        self.auth.learn_of_switch(handshake.access_at)
+        self.auth.record_switch(handshake.access_at)
         self.participation.stale = None
 
-    def _told_removed(self, by: NodeId) -> None:
+    def _mark_removed(self, by: NodeId) -> None:
         if not self.participation.removed:
             self.participation.removed = True
             log.warning("member_removed", told_by=by or "the log")
-            self.announce()
+            self.notify_changed()
 
-    def _told_stale(self, by: NodeId) -> None:
+    def _mark_stale(self, by: NodeId) -> None:
         if self.participation.stale is None and self.leader == NOBODY:
             self.participation.stale = (
                 f"{by} belongs to a different cluster than this member's data directory ({self.cluster_id})"
             )
             log.warning("member_stale", why=self.participation.stale)
-            self.announce()
+            self.notify_changed()
 
-    def _found_double(self, handshake: Handshake) -> None:
+    def _log_duplicate(self, handshake: Handshake) -> None:
         if self.participation.copied_from is not None:  # This is the copy, so the rejected process is the original.
             return
         log.error(
@@ -535,7 +535,7 @@ class Node(NodeState):
 
     # -- internals --------------------------------------------------------------------------------------------------
 
-    def _found_out_of_order(self, broken: Disabled) -> None:
+    def _disable(self, broken: Disabled) -> None:
         """Disables the member: it stops voting and counting toward a quorum, but keeps running to report the reason.
 
         See safety rules 2 (torn tail or corruption) and 34 (mixed versions).
@@ -544,4 +544,4 @@ class Node(NodeState):
             self.participation.disabled = broken
             log.error("member_disabled", state=broken.state, why=broken.why)
             self.identity_writer.save_divergence(self.participation.disabled)
-            self.announce()
+            self.notify_changed()

@@ -111,7 +111,7 @@ class NodeState:
         self.driver: Driver | None = None
         self.stop_requested = False  # The member is about to stop, but still serves requests.
         self.stopping = False
-        self.drain = ClientDrain(self.loop, self.announce)
+        self.drain = ClientDrain(self.loop, self.notify_changed)
         self.changed = asyncio.Event()  # set and replaced whenever the leader, the configuration or the state changes
         self.on_applied: list[Callable[[], None]] = []  # called after entries have been applied
         self.pins = Pins(lambda: self.environment, host.monotonic)
@@ -142,7 +142,7 @@ class NodeState:
         driver, member = self.driver, self.directory.identity.node_id
         if driver is None:
             return 0, (0, NOBODY), member
-        place = driver.replica.core.place
+        place = driver.replica.core.term_and_leader
         return driver.environment.revision, (place[0], NOBODY) if driver.halted else place, member
 
     def read(self) -> asyncio.Future[int]:
@@ -212,6 +212,6 @@ class NodeState:
         log.critical("fatal", why=why)
         self._on_fatal(why)
 
-    def announce(self) -> None:
+    def notify_changed(self) -> None:
         self.changed.set()
         self.changed = asyncio.Event()

@@ -33,7 +33,7 @@ async def admit_peer(node: NodeState, handshake: Handshake) -> HandshakeResult:
     if node.cluster_id not in (None, handshake.cluster_id):
         return HandshakeResult.WRONG_CLUSTER
     if node.cluster_id is not None:
-        node.auth.learn_of_switch(handshake.access_at)  # This must happen before any entry of that cluster is applied.
+        node.auth.record_switch(handshake.access_at)  # This must happen before any entry of that cluster is applied.
     return HandshakeResult.OK
 
 
@@ -54,12 +54,12 @@ async def _join(node: NodeState, handshake: Handshake) -> None:
         driver = node.driver
         if driver is None or driver.halted:
             raise RequestError("not_ready", "this member is stopping or being reset")
-        await driver.begin_log()
+        await driver.initialize_log()
         joined = {"cluster_id": handshake.cluster_id, "access_at": handshake.access_at}
         with node.auth.joining():
             done = await node.identity_writer.update(identity, **joined)  # False after a concurrent change
             if done:
-                node.auth.learn_of_switch(handshake.access_at)
+                node.auth.record_switch(handshake.access_at)
         if done:
             log.info("cluster_joined", cluster_id=handshake.cluster_id)
-            node.announce()
+            node.notify_changed()

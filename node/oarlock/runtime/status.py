@@ -282,5 +282,5 @@ def contact_age(node: NodeState, now: float) -> float | None:
         return 0.0
     if driver.core.leader_contact_at is not None:
         return now - driver.core.leader_contact_at
-    since_start = now - driver.since
+    since_start = now - driver.started_at
     return None if since_start > 2 * node.settings.election_timeout_seconds else since_start

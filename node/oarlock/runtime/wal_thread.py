@@ -24,13 +24,13 @@ from msgspec import Struct
 
 from oarlock.raft.effects import PersistToken
 from oarlock.raft.log import size_of
-from oarlock.runtime.errors import starting_a_thread
+from oarlock.runtime.errors import thread_failure_as_os_error
 from oarlock.storage.errors import OutOfSpace, WalFailed
 from oarlock.storage.frame import Frame
 from oarlock.storage.wal import Wal
 
 # After this idle time, an empty frame records that the last write is durable. See safety rule 3 (no silent truncation).
-SETTLE_SECONDS = 0.01
+WATERMARK_SECONDS = 0.01
 NO_SPACE_SECONDS = 0.5  # the interval between retries while the disk is full
 # The size limit of one write. A larger frame is written on its own. With this limit, even a slow disk finishes a write
 # at regular intervals, so the member can report progress.
@@ -91,7 +91,7 @@ class WalThread:
 
     def start(self) -> None:
         """Starts the thread. Raises OSError, with nothing started, if the operating system cannot create a thread."""
-        with starting_a_thread():
+        with thread_failure_as_os_error():
             self._thread.start()
 
     def submit(self, submission: Submission) -> None:
@@ -114,13 +114,13 @@ class WalThread:
         self.put(run)
         return future
 
-    def look(self, view: Callable[[Wal], T]) -> T:
+    def inspect(self, view: Callable[[Wal], T]) -> T:
         """Calls `view(wal)` on the caller's thread, and returns the result.
 
         Unlike `call`, this method is not delayed by a write that waits for disk space.
         """
         if not self.waits_for_space:
-            self.put(_nothing)  # see `_idle`
+            self.put(_noop)  # see `_do_idle_work`
         return view(self._wal)
 
     async def close(self) -> None:
@@ -149,7 +149,7 @@ class WalThread:
             self._report(self._on_failure, e)
             return None
 
-    def give_up(self) -> None:
+    def abort(self) -> None:
         """Closes the log while a write is still waiting for disk space."""
         self.ended = True
         self._wal.close()
@@ -164,7 +164,7 @@ class WalThread:
         while not self.ended:
             if self.waits_for_space:
                 if self._closing.wait(due):
-                    self.give_up()
+                    self.abort()
                     return
                 due = self.step(())
                 continue
@@ -185,7 +185,7 @@ class WalThread:
             else:
                 self._calls.append(item)
         if not self._batch and not items:
-            return 0.0 if self._idle() else None
+            return 0.0 if self._do_idle_work() else None
         while self._batch:
             if not self._write():
                 return NO_SPACE_SECONDS
@@ -193,39 +193,40 @@ class WalThread:
         for call in calls:
             call()
         if self._ending:
-            self._idle()
+            self._do_idle_work()
             self._wal.close()
             self.ended = True
-        return SETTLE_SECONDS  # Run `_idle` after a call too. The call may have written data, or come from `look`.
+        # Run `_do_idle_work` after a call too. The call may have written data, or come from `inspect`.
+        return WATERMARK_SECONDS
 
     def _write(self) -> bool:
         """Writes as many queued frames as fit in one write. If the disk is full, keeps them and returns False."""
         began = self._clock()
-        count = _fitting(self._batch)
+        count = _count_fitting(self._batch)
         first, rest = self._batch[:count], self._batch[count:]
         try:
             written = self._wal.append([s.frame for s in first])
         except OutOfSpace:
-            self._space(full=True)
+            self._set_disk_full(full=True)
             return False
         self._batch = rest
         self._report(self._on_durable, Durable(first, self._clock() - began, written))
         self._prepare(max(PREPARE_BYTES, 2 * written))
         return True
 
-    def _idle(self) -> bool:
+    def _do_idle_work(self) -> bool:
         """Uses idle time to record that the log is durable, and to preallocate part of the next segment.
 
         Returns True if there is more to do.
 
         This method also detects that a full disk has space again. Client writes cannot detect that, because they are
-        rejected while the disk is full. This method must therefore run even without writes. Housekeeping calls `look`
-        once a second, and that call wakes the thread.
+        rejected while the disk is full. This method must therefore run even without writes. Housekeeping calls
+        `inspect` once a second, and that call wakes the thread.
         """
         try:
-            self._wal.settle()
+            self._wal.write_watermark()
         except OutOfSpace:  # This happens on copy-on-write file systems. The next write carries the watermark instead.
-            self._space(full=True)
+            self._set_disk_full(full=True)
         return self._prepare(PREPARE_BYTES)
 
     def _prepare(self, most_bytes: int) -> bool:
@@ -238,13 +239,13 @@ class WalThread:
         try:
             whole = self._wal.prepare(most_bytes)
         except OutOfSpace:
-            self._space(full=True)
+            self._set_disk_full(full=True)
             return False
         if whole:
-            self._space(full=False)
+            self._set_disk_full(full=False)
         return not whole
 
-    def _space(self, *, full: bool) -> None:
+    def _set_disk_full(self, *, full: bool) -> None:
         if full != self._full:
             self._full = full
             self._report(self._on_space, full)
@@ -254,7 +255,7 @@ class WalThread:
             self._loop.call_soon_threadsafe(function, *args)
 
 
-def _fitting(batch: Sequence[Submission]) -> int:
+def _count_fitting(batch: Sequence[Submission]) -> int:
     """Returns how many frames from the start of `batch` fit in one write. The result is at least 1."""
     if len(batch) == 1:
         return 1
@@ -262,7 +263,7 @@ def _fitting(batch: Sequence[Submission]) -> int:
     return max(1, sum(size <= WRITE_BYTES for size in sizes))
 
 
-def _nothing() -> None:
+def _noop() -> None:
     pass
 
 

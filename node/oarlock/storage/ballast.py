@@ -22,9 +22,9 @@ class Ballast:
     def __init__(self, path: Path, files: FileSystem) -> None:
         self._path = path
         self._files = files
-        self._one_at_a_time = threading.Lock()
+        self._lock = threading.Lock()
 
-    def held_bytes(self) -> int:
+    def reserved_bytes(self) -> int:
         """Returns the size of the ballast, or 0 if it does not exist. Raises OSError."""
         if not self._files.exists(self._path):
             return 0
@@ -40,11 +40,11 @@ class Ballast:
         Raises OSError for any other failure. The file is not synced. If a power failure shortens the file, the next
         call finds the wrong size and allocates the space again.
         """
-        with self._one_at_a_time:
+        with self._lock:
             return self._reserve(size_bytes)
 
     def _reserve(self, size_bytes: int) -> bool:
-        if self.held_bytes() == size_bytes:
+        if self.reserved_bytes() == size_bytes:
             return True
         self._release()
         handle = self._files.create(self._path)
@@ -61,11 +61,11 @@ class Ballast:
 
     def release(self) -> int:
         """Deletes the ballast and returns the number of bytes freed. Raises OSError."""
-        with self._one_at_a_time:
+        with self._lock:
             return self._release()
 
     def _release(self) -> int:
-        held = self.held_bytes()
+        held = self.reserved_bytes()
         if self._files.exists(self._path):
             self._files.unlink(self._path)
             self._files.sync_directory(self._path.parent)

@@ -30,7 +30,7 @@ STEP_BYTES = 4 << 20  # The number of uncompressed bytes in one zstd frame.
 _OPTIONS: dict[int, int] = {zstd.CompressionParameter.compression_level: 1, zstd.CompressionParameter.checksum_flag: 1}
 
 
-def beside(plain: Path) -> Path:
+def compressed_path(plain: Path) -> Path:
     return plain.with_name(f"{plain.name}.zst")
 
 
@@ -42,7 +42,7 @@ class Compression:
     """
 
     def __init__(self, plain: Path, meta: SnapshotMeta, files: FileSystem) -> None:
-        self._plain, self._path, self._meta, self._files = plain, beside(plain), meta, files
+        self._source, self._path, self._meta, self._files = plain, compressed_path(plain), meta, files
         self._digest = hashlib.sha256()
         self._read = self._written = 0
 
@@ -52,7 +52,7 @@ class Compression:
 
     def step(self) -> bool:
         """Compresses the next part of the file. Returns False when it has reached the end."""
-        with closing(_File(self._plain, self._files)) as plain:
+        with closing(_File(self._source, self._files)) as plain:
             part = self._files.read(plain.handle, STEP_BYTES, self._read)
         frame = zstd.compress(part, options=_OPTIONS)
         self._digest.update(zstd.decompress(frame))  # Hash the bytes that a reader will get.
@@ -66,13 +66,13 @@ class Compression:
     def finish(self) -> None:
         """Deletes the uncompressed file. If that file is damaged, keeps it and raises Corrupt."""
         if (self._digest.hexdigest(), self._read) != (self._meta.digest, self._meta.size_bytes):
-            raise Corrupt(f"{self._plain} does not match its digest")
+            raise Corrupt(f"{self._source} does not match its digest")
         self._files.sync_directory(self._path.parent)
-        self._files.unlink_gradually(self._plain)
+        self._files.unlink_gradually(self._source)
         self._files.sync_directory(self._path.parent)
 
     def abandon(self) -> None:
-        discard_unfinished(self._plain, self._files)
+        discard_unfinished(self._source, self._files)
 
 
 def discard_unfinished(plain: Path, files: FileSystem) -> None:
@@ -80,8 +80,8 @@ def discard_unfinished(plain: Path, files: FileSystem) -> None:
 
     A compression counts as unfinished as long as the uncompressed file exists.
     """
-    if files.exists(beside(plain)) and files.exists(plain):
-        files.unlink(beside(plain))
+    if files.exists(compressed_path(plain)) and files.exists(plain):
+        files.unlink(compressed_path(plain))
 
 
 def decompress(path: Path, files: FileSystem) -> Iterator[bytes]:

@@ -65,7 +65,7 @@ class DataDirectory:
         self.identity = identity  # This mirrors the identity file. Use `save` to change it.
         self._stopped_cleanly = stopped_cleanly
         self._new_incarnation = new_incarnation
-        self._moving = threading.Lock()  # Held while a quarantine is created, measured or deleted.
+        self._quarantine_lock = threading.Lock()  # Held while a quarantine is created, measured or deleted.
 
     @classmethod
     def open(
@@ -118,7 +118,7 @@ class DataDirectory:
     def successor(self) -> Path:
         """The directory in which a quorum recovery prepares the new cluster's log and snapshots.
 
-        Its content is not used until `succeed` is called.
+        Its content is not used until `switch_to_successor` is called.
         """
         return self.path / _SUCCESSOR
 
@@ -154,7 +154,7 @@ class DataDirectory:
         """
         # Clear the flag even if the reset fails, because the caller may have closed LMDB without syncing it.
         self._stopped_cleanly = False
-        with self._moving:
+        with self._quarantine_lock:
             return self._quarantine(request_id, why, detail)
 
     def _quarantine(self, request_id: str, why: QuarantineCause, detail: str) -> Path:
@@ -169,7 +169,7 @@ class DataDirectory:
             reset_requests=(*old.reset_requests, *record)[-_RESETS_KEPT:],
             pending_quarantine=target.name,
         )
-        self._become(fresh)
+        self._switch_identity(fresh)
         return target
 
     def new_node_id(self) -> NodeId:
@@ -188,7 +188,7 @@ class DataDirectory:
         self.files.sync_directory(self.path)
         return target
 
-    def _become(self, fresh: Identity) -> None:
+    def _switch_identity(self, fresh: Identity) -> None:
         """Writes the new identity, and then moves the data.
 
         The change takes effect when the identity is written. After a crash, `open` finishes the move.
@@ -197,7 +197,9 @@ class DataDirectory:
         self.identity = fresh
         self.identity = _finish_quarantine(self.path, self.files, fresh)
 
-    def succeed(self, request_id: str, node_id: NodeId, cluster_id: str, access_at: int, scope: str = "") -> None:
+    def switch_to_successor(
+        self, request_id: str, node_id: NodeId, cluster_id: str, access_at: int, scope: str = ""
+    ) -> None:
         """Quarantines all data, and replaces it with the data in `successor`.
 
         The directory then belongs to `node_id`, which is the first member of a new cluster.
@@ -206,7 +208,7 @@ class DataDirectory:
         the operation is crash-safe. Raises OSError.
         """
         self._stopped_cleanly = False
-        with self._moving:
+        with self._quarantine_lock:
             old = self.identity
             target = self._begin_quarantine(
                 QuarantineCause.RECOVERED, f"its cluster lost its quorum, and was recovered as {cluster_id}"
@@ -225,7 +227,7 @@ class DataDirectory:
                 pending_quarantine=target.name,
                 pending_successor=True,
             )
-            self._become(fresh)
+            self._switch_identity(fresh)
 
     def discard_successor(self) -> None:
         """Deletes the data that was prepared for a quorum recovery that did not complete. Raises OSError."""
@@ -237,13 +239,13 @@ class DataDirectory:
         Quarantines that are already in `known` are not read from disk again, because a quarantine never changes.
         """
         before = {one.name: one for one in known}
-        with self._moving:
+        with self._quarantine_lock:
             found = quarantine.names(self.path, self.files)
-            return tuple(before.get(name) or quarantine.look(self.path, name, self.files) for name in found)
+            return tuple(before.get(name) or quarantine.read_quarantine(self.path, name, self.files) for name in found)
 
     def discard_quarantine(self, name: str) -> None:
         """Deletes a quarantine. Raises OSError, or ValueError if the quarantine may not be deleted automatically."""
-        with self._moving:
+        with self._quarantine_lock:
             quarantine.discard(self.path, name, self.files)
 
     def free_bytes(self) -> int:
@@ -252,7 +254,7 @@ class DataDirectory:
 
     def close(self) -> None:
         """Releases the lock on the directory."""
-        with self._moving:
+        with self._quarantine_lock:
             if self._lock >= 0:
                 self.files.close(self._lock)
                 self._lock = -1

@@ -197,7 +197,7 @@ class RealFiles:
             os.mkdir(path, 0o700)
 
     def listdir(self, path: Path) -> list[str]:
-        return sorted(self._patiently(path, lambda: os.listdir(path)))
+        return sorted(self._retry_open(path, lambda: os.listdir(path)))
 
     def rename(self, old: Path, new: Path) -> None:
         os.rename(old, new)
@@ -215,7 +215,7 @@ class RealFiles:
         try:
             os.unlink(path)
             with contextlib.suppress(OSError):  # Closing the handle frees the remaining blocks.
-                if self.size(handle) > FREE_BYTES and _is_ours_alone(handle):
+                if self.size(handle) > FREE_BYTES and _is_last_reference(handle):
                     self.sync_directory(path.parent)  # Otherwise a power failure could bring back a truncated file.
                     self._shrink(handle)
         finally:
@@ -245,9 +245,9 @@ class RealFiles:
         return stat.f_bavail * stat.f_frsize
 
     def _open(self, path: Path, flags: int) -> int:
-        return self._patiently(path, lambda: os.open(path, flags | os.O_CLOEXEC, 0o600))
+        return self._retry_open(path, lambda: os.open(path, flags | os.O_CLOEXEC, 0o600))
 
-    def _patiently(self, path: Path, opened: Callable[[], T]) -> T:
+    def _retry_open(self, path: Path, opened: Callable[[], T]) -> T:
         told = False
         while True:
             try:
@@ -266,7 +266,7 @@ class RealFiles:
             type(self).pause(_NO_FILE_SECONDS)
 
 
-def _is_ours_alone(handle: int) -> bool:
+def _is_last_reference(handle: int) -> bool:
     """Returns True if the file has been deleted, and nothing but `handle` still has it open or mapped.
 
     Returns False if the operating system cannot tell.

@@ -65,7 +65,7 @@ class Frame(Struct, frozen=True, array_like=True, gc=False):
 
 
 class Header(NamedTuple):
-    place: LogPosition  # The position of the header's first byte.
+    position: LogPosition  # The position of the header's first byte.
     follows: LogPosition  # The end of the previous frame. For a segment's first frame, this is in an earlier segment.
     watermark: LogPosition  # All earlier data was durable when this frame was written (rule 1, durability watermark).
     previous_crc: int  # The header CRC of the previous frame, or 0 for the first frame of a new log.
@@ -77,7 +77,7 @@ class Header(NamedTuple):
 
     @property
     def end(self) -> LogPosition:
-        place = self.place
+        place = self.position
         return LogPosition(place.segment, place.offset + frame_bytes(self.length))
 
 
@@ -133,7 +133,7 @@ def decode_header(data: bytes, offset: int, segment: int, nonce: bytes) -> Heade
 
 def decode_frame(data: bytes, header: Header) -> Frame | None:
     """Decodes the payload that follows a valid header. Returns None if the payload is incomplete or damaged."""
-    start = header.place.offset + HEADER_BYTES
+    start = header.position.offset + HEADER_BYTES
     payload = data[start : start + header.length]
     if len(payload) != header.length or crc32c(payload) != header.payload_crc:
         return None

@@ -127,13 +127,13 @@ def check_name(name: str) -> None:
         )
 
 
-def seal(line: bytes) -> bytes:
+def add_checksum(line: bytes) -> bytes:
     """Returns one line of JSON followed by a second line with its CRC32C in hexadecimal."""
     return line + f"\n{crc32c(line):08x}\n".encode()
 
 
-def unseal(data: bytes, what: str) -> bytes:
-    """Verifies the output of `seal` and returns the JSON line. Raises Corrupt if the checksum does not match."""
+def verify_checksum(data: bytes, what: str) -> bytes:
+    """Verifies the output of `add_checksum` and returns the JSON line. Raises Corrupt on a mismatch."""
     line, _, crc = data.partition(b"\n")
     if crc != f"{crc32c(line):08x}\n".encode():
         raise Corrupt(f"{what} is damaged")
@@ -145,12 +145,12 @@ def encode_identity(identity: Identity) -> bytes:
     restores = begun is not None and begun.restored is not None and not begun.done
     plain = identity.frozen is None and not identity.pending_successor and not restores
     written = FORMAT_VERSION if plain else FROZEN_FORMAT
-    return seal(msgspec.json.encode(msgspec.structs.replace(identity, format=written)))
+    return add_checksum(msgspec.json.encode(msgspec.structs.replace(identity, format=written)))
 
 
 def decode_identity(data: bytes) -> Identity:
     """Decodes an identity file. Raises Corrupt or NewerFormat."""
-    line = unseal(data, "the identity file")
+    line = verify_checksum(data, "the identity file")
     try:
         version = msgspec.json.decode(line, type=_Version).format
         if version > FROZEN_FORMAT:

@@ -32,4 +32,4 @@ def scan(directory: Path, files: FileSystem | None = None) -> Iterator[tuple[int
         for header in headers_after(data, SEGMENT_HEADER_BYTES, sequence, nonce):
             frame = decode_frame(data, header)
             if frame is not None:
-                yield sequence, header.place.offset, frame
+                yield sequence, header.position.offset, frame

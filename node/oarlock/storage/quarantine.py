@@ -22,7 +22,7 @@ from msgspec import Struct
 from oarlock.raft.types import NodeId
 from oarlock.storage.errors import Corrupt
 from oarlock.storage.filesystem import FileSystem, read_file, remove_tree, replace_file
-from oarlock.storage.identity import seal, unseal
+from oarlock.storage.identity import add_checksum, verify_checksum
 
 FORMAT_VERSION = 1
 _PREFIX = "quarantine-"
@@ -85,16 +85,16 @@ def next_name(home: Path, files: FileSystem) -> str:
 
 def write_reason(quarantine: Path, files: FileSystem, reason: QuarantineReason) -> None:
     """Writes the `reason` file durably. Raises OSError."""
-    replace_file(files, quarantine / "reason", seal(msgspec.json.encode(reason)))
+    replace_file(files, quarantine / "reason", add_checksum(msgspec.json.encode(reason)))
 
 
-def look(home: Path, name: str, files: FileSystem) -> Quarantine:
+def read_quarantine(home: Path, name: str, files: FileSystem) -> Quarantine:
     """Reads a quarantine's reason and measures its size. Raises OSError."""
     reason = None
     if files.exists(home / name / "reason"):
         try:
             reason = msgspec.json.decode(
-                unseal(read_file(files, home / name / "reason"), "the reason"), type=QuarantineReason
+                verify_checksum(read_file(files, home / name / "reason"), "the reason"), type=QuarantineReason
             )
         except (Corrupt, msgspec.MsgspecError):
             reason = None
@@ -103,7 +103,7 @@ def look(home: Path, name: str, files: FileSystem) -> Quarantine:
 
 def discard(home: Path, name: str, files: FileSystem) -> None:
     """Deletes a quarantine. Raises OSError, or ValueError if the quarantine may not be deleted automatically."""
-    if not look(home, name, files).expendable:
+    if not read_quarantine(home, name, files).expendable:
         raise ValueError(f"cannot delete {name}, because it may be the only correct copy of its data")
     files.rename(home / name, home / f"{_DISCARDED}{name}")
     files.sync_directory(home)

@@ -80,16 +80,16 @@ class LogScan:
 
 
 @dataclass(slots=True)
-class _Head:
+class _SegmentStart:
     segment: Segment
     first: Header | None
 
 
 def scan(directory: Path, files: FileSystem) -> LogScan:
     """Reads and validates the log in `directory`. Raises Corrupt, NewerFormat or OSError."""
-    heads = {sequence: _read_head(directory, files, sequence) for sequence in list_segments(directory, files)}
+    heads = {sequence: _read_segment_start(directory, files, sequence) for sequence in list_segments(directory, files)}
     chain = _chain(heads)
-    walk = _Walk(files)
+    walk = _LogReader(files)
     end = ORIGIN
     for number, sequence in enumerate(chain, 1):
         head = heads[sequence]
@@ -118,7 +118,7 @@ def scan(directory: Path, files: FileSystem) -> LogScan:
     )
 
 
-def _read_head(directory: Path, files: FileSystem, sequence: int) -> _Head:
+def _read_segment_start(directory: Path, files: FileSystem, sequence: int) -> _SegmentStart:
     path = segment_path(directory, sequence)
     handle = files.open(path)
     try:
@@ -127,10 +127,12 @@ def _read_head(directory: Path, files: FileSystem, sequence: int) -> _Head:
     finally:
         files.close(handle)
     nonce = decode_segment_header(data, sequence)
-    return _Head(Segment(sequence, path, nonce, size), decode_header(data, SEGMENT_HEADER_BYTES, sequence, nonce))
+    return _SegmentStart(
+        Segment(sequence, path, nonce, size), decode_header(data, SEGMENT_HEADER_BYTES, sequence, nonce)
+    )
 
 
-def _chain(heads: dict[int, _Head]) -> list[int]:
+def _chain(heads: dict[int, _SegmentStart]) -> list[int]:
     """Returns the live segments, oldest first. Follows the links backward from the newest segment that has a frame."""
     newest = max((sequence for sequence, head in heads.items() if head.first is not None), default=None)
     chain: list[int] = []
@@ -151,7 +153,7 @@ def _chain(heads: dict[int, _Head]) -> list[int]:
     return chain[::-1]
 
 
-class _Walk:
+class _LogReader:
     """Reads frames in order and adds them to a Replay."""
 
     def __init__(self, files: FileSystem) -> None:
@@ -182,8 +184,8 @@ class _Walk:
             try:
                 self.replay.add(frame, header.keeps_tail)
             except Gap as gap:
-                raise Corrupt(f"the log has a gap at {header.place}: {gap}") from gap
-            self._take(header, end, frame, segment)
+                raise Corrupt(f"the log has a gap at {header.position}: {gap}") from gap
+            self._record_frame(header, end, frame, segment)
             offset = end.offset
         return LogPosition(segment.sequence, offset)
 
@@ -192,7 +194,7 @@ class _Walk:
             return header.follows != ORIGIN or header.previous_crc == 0
         return header.previous_crc == self._crc and header.follows == self._end
 
-    def _take(self, header: Header, end: LogPosition, frame: Frame, segment: Segment) -> None:
+    def _record_frame(self, header: Header, end: LogPosition, frame: Frame, segment: Segment) -> None:
         self._crc, self._end = header.crc, end
         self.watermark = max(self.watermark, header.watermark)
         self.tail.append((end, header, frame))
@@ -205,7 +207,7 @@ class _Walk:
             add_mark(self.marks, frame.entries[0].index, frame.entries[-1].index, self.bytes)
 
 
-def _check_rest(heads: dict[int, _Head], files: FileSystem, end: LogPosition) -> int:
+def _check_rest(heads: dict[int, _SegmentStart], files: FileSystem, end: LogPosition) -> int:
     """Returns how many bytes the segment files contain beyond `end`, which is where the valid log ends.
 
     Raises Corrupt if a later frame shows that the log was durable beyond `end`.
@@ -221,7 +223,7 @@ def _check_rest(heads: dict[int, _Head], files: FileSystem, end: LogPosition) ->
             if header.watermark > end:
                 raise Corrupt(
                     f"the log is damaged at {end}: there is no valid frame at that position, but the frame at "
-                    f"{header.place} shows that the log was durable up to {header.watermark}"
+                    f"{header.position} shows that the log was durable up to {header.watermark}"
                 )
         cut += max(0, len(data) - start)
     return cut

@@ -32,7 +32,7 @@ from oarlock.storage.filesystem import CHUNK_BYTES, FileSystem, read_file, remov
 
 FORMAT_VERSION = 1
 KEPT = 2
-SETTLING_BYTES = 1 << 20  # The size of one IncrementalSync step. A log sync may have to wait behind this much data.
+SYNC_STEP_BYTES = 1 << 20  # The size of one IncrementalSync step. A log sync may have to wait behind this much data.
 STATE_FILE = "state.mdb"
 META_FILE = "meta"
 _MAGIC = b"OarM"
@@ -74,13 +74,13 @@ class IncrementalSync:
         """Processes the next part of the file. Returns False when it has reached the end. Raises OSError."""
         handle = self._files.open(self._path)
         try:
-            part = self._files.read(handle, SETTLING_BYTES, self.size)
+            part = self._files.read(handle, SYNC_STEP_BYTES, self.size)
             self._digest.update(part)
             self._files.write_back(handle, len(part), self.size)
         finally:
             self._files.close(handle)
         self.size += len(part)
-        return len(part) == SETTLING_BYTES
+        return len(part) == SYNC_STEP_BYTES
 
 
 def _crc(data: bytes) -> bytes:
@@ -133,7 +133,8 @@ class SnapshotStore:
         self._directory = directory
         self._files = files
         self._pins: Counter[tuple[int, int]] = Counter()
-        self._guard = threading.Lock()  # Protects the pins and the choice of what to delete. Never held during a sync.
+        # Protects the pins and the choice of what to delete. Never held during a sync.
+        self._pins_lock = threading.Lock()
         if not files.exists(directory):
             files.mkdir(directory)
             files.sync_directory(directory.parent)
@@ -152,7 +153,7 @@ class SnapshotStore:
                     if _order(meta) != (int(match[1]), int(match[2])):
                         raise Corrupt(f"the name {name} does not match the snapshot {meta.term}-{meta.index}")
                 except (Corrupt, FileNotFoundError):
-                    self._set_aside(name)
+                    self._mark_damaged(name)
                     continue
                 found.append(meta)
         return sorted(found, key=_order)
@@ -162,17 +163,19 @@ class SnapshotStore:
 
         The file does not exist if the snapshot has been compressed.
         """
-        return self._home(meta) / STATE_FILE
+        return self._directory_of(meta) / STATE_FILE
 
     def compression(self, meta: SnapshotMeta) -> compressed.Compression:
         """Returns an object that can compress the snapshot in steps. The caller must start it with `begin`."""
         return compressed.Compression(self.path(meta), meta, self._files)
 
     def is_compressed(self, meta: SnapshotMeta) -> bool:
-        return self._files.exists(compressed.beside(self.path(meta))) and not self._files.exists(self.path(meta))
+        return self._files.exists(compressed.compressed_path(self.path(meta))) and not self._files.exists(
+            self.path(meta)
+        )
 
     def compressed_bytes(self, meta: SnapshotMeta) -> int:
-        handle = self._files.open(compressed.beside(self.path(meta)))
+        handle = self._files.open(compressed.compressed_path(self.path(meta)))
         try:
             return self._files.size(handle)
         finally:
@@ -180,7 +183,7 @@ class SnapshotStore:
 
     def decompress(self, meta: SnapshotMeta) -> Iterator[bytes]:
         """Yields the state file of a compressed snapshot in chunks. Raises Corrupt."""
-        return compressed.decompress(compressed.beside(self.path(meta)), self._files)
+        return compressed.decompress(compressed.compressed_path(self.path(meta)), self._files)
 
     def staging(self, meta: SnapshotMeta) -> Path:
         """Returns the path at which to write a snapshot before it is published.
@@ -200,7 +203,7 @@ class SnapshotStore:
         valid, it is returned and the staged file is deleted. Raises WalFailed, or OutOfSpace if the caller should retry
         later.
         """
-        home = self._home(meta)
+        home = self._directory_of(meta)
         staged = path.parent
         try:
             present = next((have for have in self.metas() if _order(have) == _order(meta)), None)
@@ -208,7 +211,7 @@ class SnapshotStore:
                 if self.verify(present):
                     remove_tree(self._files, staged)
                     return present
-                self._set_aside(home.name)
+                self._mark_damaged(home.name)
             if self._files.exists(staged / META_FILE):  # An earlier attempt ran out of space.
                 self._files.unlink(staged / META_FILE)
             write_file(self._files, staged / META_FILE, encode_meta(meta))
@@ -228,15 +231,15 @@ class SnapshotStore:
     def verify(self, meta: SnapshotMeta) -> bool:
         """Reads the whole published file, and returns whether it has the digest and size in `meta`."""
         if self.is_compressed(meta):
-            return compressed.matches(compressed.beside(self.path(meta)), meta, self._files)
+            return compressed.matches(compressed.compressed_path(self.path(meta)), meta, self._files)
         try:
             return digest_file(self.path(meta), self._files) == (meta.digest, meta.size_bytes)
         except FileNotFoundError:
             return False
 
-    def set_aside(self, meta: SnapshotMeta) -> None:
+    def mark_damaged(self, meta: SnapshotMeta) -> None:
         """Marks a snapshot that failed verification as damaged, so that it is not used or counted toward retention."""
-        self._set_aside(self._home(meta).name)
+        self._mark_damaged(self._directory_of(meta).name)
 
     def damaged(self) -> list[str]:
         """Returns the names of the damaged snapshots. They are kept for inspection until `prune` deletes them."""
@@ -244,12 +247,12 @@ class SnapshotStore:
 
     def pin(self, meta: SnapshotMeta) -> None:
         """Protects a snapshot from deletion until `unpin` has been called as many times as `pin`."""
-        with self._guard:
+        with self._pins_lock:
             self._pins[_order(meta)] += 1
 
     def unpin(self, meta: SnapshotMeta) -> None:
         """Undoes one call to `pin`. The snapshot is not deleted until the next `prune`."""
-        with self._guard:
+        with self._pins_lock:
             self._pins[_order(meta)] -= 1
 
     def prune(self, kept: int = KEPT) -> list[SnapshotMeta]:
@@ -261,9 +264,9 @@ class SnapshotStore:
         """
         assert kept > 0
         metas = self.metas()
-        with self._guard:
+        with self._pins_lock:
             gone = [meta for meta in metas[:-kept] if self._pins[_order(meta)] <= 0]
-            names = [self._home(meta).name for meta in gone]
+            names = [self._directory_of(meta).name for meta in gone]
             if len(metas) >= kept:
                 names += self.damaged()
             # Rename first, so that a crash during the deletion cannot leave a published snapshot without its file.
@@ -286,10 +289,10 @@ class SnapshotStore:
             elif _NAME.fullmatch(name):
                 compressed.discard_unfinished(self._directory / name / STATE_FILE, self._files)
 
-    def _home(self, meta: SnapshotMeta) -> Path:
+    def _directory_of(self, meta: SnapshotMeta) -> Path:
         return self._directory / f"{meta.term}-{meta.index}"
 
-    def _set_aside(self, name: str) -> None:
+    def _mark_damaged(self, name: str) -> None:
         target = self._directory / f"{_DAMAGED}{name}"
         if self._files.exists(target):
             remove_tree(self._files, target)

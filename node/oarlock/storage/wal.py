@@ -41,7 +41,8 @@ from oarlock.storage.replay import Outline
 from oarlock.storage.segment import SEGMENT_HEADER_BYTES, Preparation, Segment, remove_unfinished, segment_path
 
 SEGMENT_BYTES = 64 * 1024 * 1024
-_SETTLE_BYTES = 1024  # Reserved at the end of each segment, so that `settle` never has to wait for a new segment.
+# Reserved at the end of each segment, so that `write_watermark` never has to wait for a new segment.
+_WATERMARK_BYTES = 1024
 
 _Bytes: TypeAlias = bytes  # Inside Wal, the name `bytes` refers to a method.
 _Flagged: TypeAlias = tuple[Frame, bool]  # A frame and its `keeps_tail` flag.
@@ -68,7 +69,7 @@ class Wal:
         self._crc = 0  # The header CRC of the last frame.
         self._hard_state = HardState()
         self._outline = Outline()
-        self._settled = True
+        self._watermark_is_current = True
         self._written_bytes = 0  # The total size of all frames, starting with the oldest frame that recovery read.
         self._marks: list[tuple[int, int]] = []
         self._failure: str | None = None
@@ -115,7 +116,7 @@ class Wal:
         frames. Raises WalFailed, which is fatal, if the disk fails. If the frames do not continue the log, the caller
         has a bug, and this method raises ValueError without changing anything.
         """
-        self._refuse_if_failed()
+        self._raise_if_failed()
         if not frames:
             return 0
         outline = self._outline.copy()
@@ -124,30 +125,30 @@ class Wal:
             if frame.hard_state.term < term:
                 raise ValueError(f"a frame with term {frame.hard_state.term} cannot follow a frame with term {term}")
             term = frame.hard_state.term
-        written = self._write([(frame, outline.add(frame)) for frame in frames], spare=_SETTLE_BYTES)
+        written = self._write([(frame, outline.add(frame)) for frame in frames], spare=_WATERMARK_BYTES)
         self._outline = outline
-        self._settled = False
+        self._watermark_is_current = False
         return written
 
-    def begin(self) -> None:
+    def initialize(self) -> None:
         """Durably appends an empty frame if the log has no frames yet. Raises OutOfSpace or WalFailed.
 
         A member calls this method before it joins or bootstraps a cluster. If a member that belongs to a cluster later
         finds a log without frames, it knows that its log was lost.
         """
-        if not self.begun:
+        if not self.is_initialized:
             self.append([Frame(self._hard_state)])
 
-    def settle(self) -> None:
+    def write_watermark(self) -> None:
         """Writes an empty frame to record that the last append is durable (safety rule 3, no silent truncation).
 
         Does nothing if a later frame already records this. Raises WalFailed if the disk fails. On a copy-on-write file
         system, even preallocated space can run out, so this method can also raise OutOfSpace.
         """
-        self._refuse_if_failed()
-        if not self._settled:
+        self._raise_if_failed()
+        if not self._watermark_is_current:
             self._write([(Frame(self._hard_state), False)], spare=0)
-            self._settled = True
+            self._watermark_is_current = True
 
     def prepare(self, max_bytes: int | None = None) -> bool:
         """Writes up to about `max_bytes` of the next segment in advance. Returns True once that segment is complete.
@@ -156,7 +157,7 @@ class Wal:
         needs it, and the append does not have to fill it with zeros first (safety rule 5, disk failures and full
         disks). Raises WalFailed, or OutOfSpace if the caller should retry later.
         """
-        self._refuse_if_failed()
+        self._raise_if_failed()
         if self._next is not None:
             return True
         if self._preparation is None:
@@ -177,7 +178,7 @@ class Wal:
         snapshot marker (`Segment.anchored`; safety rule 6, segment deletion). If the snapshot is lost later, recovery
         can then tell that the entries before that index are missing.
         """
-        self._refuse_if_failed()
+        self._raise_if_failed()
         freed = 0
         for oldest in self._releasable(index):
             with self._fatal(f"cannot delete {oldest.path}"):
@@ -194,7 +195,7 @@ class Wal:
     def close(self) -> None:
         """Closes the files without syncing them.
 
-        To record that the last append is durable, call `settle` first.
+        To record that the last append is durable, call `write_watermark` first.
         """
         if self._preparation is not None:
             self._preparation.abandon()
@@ -206,7 +207,7 @@ class Wal:
     # --- read-only views, which any thread may call
 
     @property
-    def begun(self) -> bool:
+    def is_initialized(self) -> bool:
         """Whether the log contains a frame. Once this is true, it stays true."""
         return bool(self._segments)
 
@@ -241,7 +242,7 @@ class Wal:
             if len(payload) > MAX_PAYLOAD_BYTES:
                 raise ValueError(f"a frame of {len(payload)} bytes is too large")
             total += frame_bytes(len(payload))
-        segment = self._room_for(total + spare)
+        segment = self._segment_with_space(total + spare)
         sequence = segment.sequence
         offset, follows, crc = segment.end, self._end, self._crc
         watermark = self._end
@@ -262,7 +263,7 @@ class Wal:
             # harmless, because it is beyond the end of the log. The next attempt writes all of the data again.
             if space := out_of_space(error, segment.path):
                 raise space from error
-            raise self._poisoned(f"cannot write {segment.path}: {error}") from error
+            raise self._mark_failed(f"cannot write {segment.path}: {error}") from error
         self._written_bytes += total
         for frame, keeps_tail in frames:
             segment.note(frame, keeps_tail)
@@ -279,7 +280,7 @@ class Wal:
             self._segments.append(segment)
         return total
 
-    def _room_for(self, need: int) -> Segment:
+    def _segment_with_space(self, need: int) -> Segment:
         """Returns a segment with `need` free bytes.
 
         If the last segment is too full, the result is a new segment, which this method also assigns to `_next`.
@@ -323,7 +324,7 @@ class Wal:
             self._preparation = None
             raise
         except WalFailed as failure:
-            raise self._poisoned(str(failure)) from failure
+            raise self._mark_failed(str(failure)) from failure
         if segment is not None:
             self._preparation = None
         return segment
@@ -334,8 +335,8 @@ class Wal:
         The log may end with frames that no watermark confirms as durable. This method writes those frames (the tail)
         again, into one new segment, and then drops the old copies.
 
-        The new segment ends with an empty frame that confirms the tail (see `settle`). The segment is complete and
-        durable before it gets its final name. A crash therefore leaves either the old tail or the entire new tail.
+        The new segment ends with an empty frame that confirms the tail (see `write_watermark`). The segment is complete
+        and durable before it gets its final name. A crash therefore leaves either the old tail or the entire new tail.
         Because the new tail is confirmed, recovery treats any damage to it as corruption, and not as a torn write.
         """
         files, watermark = self._files, found.watermark
@@ -345,7 +346,7 @@ class Wal:
         self._outline = found.outline
         self._written_bytes, self._marks = found.frame_bytes, found.marks
         if found.tail:
-            self._publish(found)
+            self._rewrite_tail(found)
         live = [segment for segment in found.segments if segment.sequence <= watermark.segment]
         self._segments[:0] = live
         for segment in live:
@@ -365,7 +366,7 @@ class Wal:
                 files.unlink(segment_path(self._directory, sequence))
         files.sync_directory(self._directory)
 
-    def _publish(self, found: LogScan) -> None:
+    def _rewrite_tail(self, found: LogScan) -> None:
         nonce, sequence = self._new_nonce(), self._next_sequence
         offset, follows, crc = SEGMENT_HEADER_BYTES, found.watermark, found.tail_follows_crc
         watermark = found.watermark
@@ -394,7 +395,7 @@ class Wal:
 
     def _open_handle(self, segment: Segment) -> int:
         if segment.handle is None:
-            raise self._poisoned(f"{segment.path} is not open")
+            raise self._mark_failed(f"{segment.path} is not open")
         return segment.handle
 
     def _close(self, segment: Segment) -> None:
@@ -406,11 +407,11 @@ class Wal:
     def _fatal(self, what: str) -> contextlib.AbstractContextManager[None]:
         return _Fatal(self, what)
 
-    def _poisoned(self, why: str) -> WalFailed:
+    def _mark_failed(self, why: str) -> WalFailed:
         self._failure = self._failure or why
         return WalFailed(why)
 
-    def _refuse_if_failed(self) -> None:
+    def _raise_if_failed(self) -> None:
         if self._failure is not None:
             raise WalFailed(self._failure)
 
@@ -424,4 +425,4 @@ class _Fatal(contextlib.AbstractContextManager[None]):
 
     def __exit__(self, kind: object, error: BaseException | None, trace: object) -> None:
         if isinstance(error, OSError):
-            raise self._wal._poisoned(f"{self._what}: {error}") from error
+            raise self._wal._mark_failed(f"{self._what}: {error}") from error

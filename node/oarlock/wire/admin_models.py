@@ -57,7 +57,7 @@ class _Request(BaseModel):
     model_config = ConfigDict(extra="forbid", frozen=True, strict=True)
 
 
-class _Answer(BaseModel):
+class _Response(BaseModel):
     model_config = ConfigDict(extra="ignore", frozen=True)
 
 
@@ -75,7 +75,7 @@ class MemberModel(_Request):
     promote: bool = False
 
 
-class BackupResponse(_Answer):
+class BackupResponse(_Response):
     """The response to `PUT /admin/backups/DIGEST`. The uploaded backup can be used for one restore."""
 
     digest: str
@@ -128,7 +128,7 @@ class BootstrapRequest(_Request):
     restore: RestoreModel | None = None
 
 
-class RestoredModel(_Answer):
+class RestoredModel(_Response):
     """The revision, the number of keys and the content hash with which a restored cluster started.
 
     `content_hash` equals the hash that `oarlock snapshot inspect` shows when given the same backup and prefix.
@@ -139,7 +139,7 @@ class RestoredModel(_Answer):
     content_hash: str
 
 
-class BootstrapResponse(_Answer):
+class BootstrapResponse(_Response):
     cluster_id: str  # The effective cluster ID: the requested ID, a plus sign, and a nonce that the member generated.
     node_id: str
     restored: RestoredModel | None = None
@@ -153,7 +153,7 @@ class ConfigurationRequest(_Request):
     if_config: Annotated[str, Field(max_length=64)]
 
 
-class ConfigurationResponse(_Answer):
+class ConfigurationResponse(_Response):
     id: str  # The ID of the final configuration, which is committed.
 
 
@@ -163,7 +163,7 @@ class DrainRequest(_Request):
     ttl_seconds: Annotated[float, Field(ge=0, le=3600)] = 60  # The drain ends unless it is renewed within this time.
 
 
-class DrainResponse(_Answer):
+class DrainResponse(_Response):
     drain: Drain
 
 
@@ -171,17 +171,17 @@ class TransferRequest(_Request):
     target: NodeId
 
 
-class TransferResponse(_Answer):
+class TransferResponse(_Response):
     leader: str
     term: int
 
 
-class BarrierResponse(_Answer):
+class BarrierResponse(_Response):
     index: int
     term: int
 
 
-class SnapshotResponse(_Answer):
+class SnapshotResponse(_Response):
     index: int
     term: int
     size_bytes: int
@@ -203,7 +203,7 @@ class RecoverResponse(BootstrapResponse):
     quarantine: str  # The directory that keeps the data of the old cluster.
 
 
-class ResetResponse(_Answer):
+class ResetResponse(_Response):
     node_id: str  # The new node ID.
     quarantine: str
 
@@ -237,7 +237,7 @@ class NotesRequest(_Request):
     volume_uid: str | None = None
 
 
-class ConfigurationModel(_Answer):
+class ConfigurationModel(_Response):
     id: str
     committed: bool
     voters: list[MemberModel] = []
@@ -247,7 +247,7 @@ class ConfigurationModel(_Answer):
     min_voters: int = 0
 
 
-class FrozenResponse(_Answer):
+class FrozenResponse(_Response):
     """A summary of a frozen member's log. A quorum recovery compares the summaries to choose whose data to use."""
 
     node_id: str
@@ -262,7 +262,7 @@ class FrozenResponse(_Answer):
     revision_options: bool = False  # Whether the member accepts `bump_revision` and `min_revision`.
 
 
-class PeerModel(_Answer):
+class PeerModel(_Response):
     """The leader's view of a peer."""
 
     match_index: int
@@ -271,7 +271,7 @@ class PeerModel(_Answer):
     diverged: bool = False  # Whether the peer's state differs from the leader's after applying the same log.
 
 
-class QuarantineModel(_Answer):
+class QuarantineModel(_Response):
     """Old data that a reset or a quorum recovery moved into quarantine in the member's data directory."""
 
     name: str
@@ -283,7 +283,7 @@ class QuarantineModel(_Answer):
     expendable: bool = False
 
 
-class StorageModel(_Answer):
+class StorageModel(_Response):
     healthy: bool
     free_bytes: int
     wal_bytes: int
@@ -294,7 +294,7 @@ class StorageModel(_Answer):
     quarantines_known: bool = False  # Whether the member has scanned for quarantines. Older versions never set this.
 
 
-class SnapshotModel(_Answer):
+class SnapshotModel(_Response):
     """The latest local snapshot. `index` is 0 if there is none yet. `failure` is set if the last attempt failed."""
 
     index: int
@@ -304,12 +304,12 @@ class SnapshotModel(_Answer):
     failure: str | None = None
 
 
-class ReplayModel(_Answer):
+class ReplayModel(_Response):
     applied_index: int
     target_index: int
 
 
-class CertificateModel(_Answer):
+class CertificateModel(_Response):
     """The certificate that the member currently presents, and the CAs that it trusts.
 
     Each ID is the first 16 hexadecimal digits of a certificate's SHA-256.
@@ -321,7 +321,7 @@ class CertificateModel(_Answer):
     problems: list[str] = []  # The reasons why clients or other members may reject the certificate.
 
 
-class ActivityModel(_Answer):
+class ActivityModel(_Response):
     """The member's counters since its start, from which the cluster overview computes rates."""
 
     commands_committed: int  # The number of commands that this member proposed as the leader and then committed.
@@ -330,7 +330,7 @@ class ActivityModel(_Answer):
     leaderless_seconds: float | None = None  # None if the member has a leader, or has had none since its start.
 
 
-class EventModel(_Answer):
+class EventModel(_Response):
     """An event that a member has recorded: an election, a membership change, a snapshot or its own start."""
 
     id: str
@@ -344,11 +344,11 @@ class EventModel(_Answer):
     removed: list[str] = []
 
 
-class EventsResponse(_Answer):
+class EventsResponse(_Response):
     events: list[EventModel]  # Oldest first.
 
 
-class StatusResponse(_Answer):
+class StatusResponse(_Response):
     state: State
     reason: str = ""  # An explanation if the state is not Participating.
     cluster_id: str | None  # The effective cluster ID, or None while the member is Idle.

@@ -35,7 +35,7 @@ class RecoveryDecision(NamedTuple):
     survivor: FrozenResponse | None  # The member whose data will be used, or None if no member's data is readable.
 
     @property
-    def may_go_on(self) -> bool:
+    def can_proceed(self) -> bool:
         obstacles = (self.missing, self.returned, self.contested, self.silent, self.chosen)
         return self.survivor is not None and not any(obstacles) and not self.outdated
 
@@ -62,7 +62,7 @@ def decide_recovery(
     if len({one.cluster_id for one in frozen}) > 1:
         raise ValueError("the frozen members belong to different clusters")
     here = {one.node_id for one in frozen}
-    everybody = {m.id: m for configuration in in_force(frozen) for m in members_of(configuration)}
+    everybody = {m.id: m for configuration in possibly_active(frozen) for m in members_of(configuration)}
     readable = [one for one in frozen if one.failure is None and one.last_index > 0]
     addresses = {m.peer_url for m in everybody.values()}
     return RecoveryDecision(
@@ -72,11 +72,11 @@ def decide_recovery(
         silent=tuple(url for url in silent if url not in addresses),
         chosen=() if start_over else tuple(sorted({one.survivor for one in frozen if one.survivor} - here)),
         unreadable=tuple(one for one in frozen if one.failure is not None),
-        survivor=max(readable, key=_up_to_date, default=None),
+        survivor=max(readable, key=_log_recency, default=None),
     )
 
 
-def in_force(frozen: Iterable[FrozenResponse]) -> list[ConfigurationModel]:
+def possibly_active(frozen: Iterable[FrozenResponse]) -> list[ConfigurationModel]:
     """Returns the configurations that may be active.
 
     The result includes the latest configuration that any member knows to be committed. It also includes all later
@@ -86,8 +86,8 @@ def in_force(frozen: Iterable[FrozenResponse]) -> list[ConfigurationModel]:
     configuration that replaced it.
     """
     found = [configuration for one in frozen for configuration in one.configurations]
-    settled = max((_place(c) for c in found if c.committed), default=(0, 0))
-    return [c for c in found if _place(c) >= settled]
+    settled = max((_log_position(c) for c in found if c.committed), default=(0, 0))
+    return [c for c in found if _log_position(c) >= settled]
 
 
 class Clusters(NamedTuple):
@@ -113,7 +113,7 @@ def members_of(configuration: ConfigurationModel) -> tuple[MemberModel, ...]:
     return (*configuration.voters, *configuration.learners, *configuration.outgoing)
 
 
-def _up_to_date(one: FrozenResponse) -> tuple[int, int, str]:
+def _log_recency(one: FrozenResponse) -> tuple[int, int, str]:
     """Returns a sort key that orders logs by how up to date they are, as in section 5.4.1 of the Raft paper.
 
     The commit index is not used, because the leader can acknowledge a write before the followers learn that it is
@@ -122,6 +122,6 @@ def _up_to_date(one: FrozenResponse) -> tuple[int, int, str]:
     return one.last_term, one.last_index, one.node_id
 
 
-def _place(configuration: ConfigurationModel) -> tuple[int, int]:
+def _log_position(configuration: ConfigurationModel) -> tuple[int, int]:
     term, _, index = configuration.id.partition(".")
     return int(term), int(index)

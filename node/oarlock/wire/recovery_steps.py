@@ -47,7 +47,7 @@ class AdminCall(NamedTuple):
     url: str  # The member's peer URL.
     path: str
     body: BaseModel | None  # None for a GET request.
-    answer: type[BaseModel] | None  # The response model, or None if the response has no body.
+    response_type: type[BaseModel] | None  # The response model, or None if the response has no body.
 
 
 class AdminFailure(NamedTuple):
@@ -63,15 +63,15 @@ class StepResults(NamedTuple):
     """The results of one step, keyed by peer URL."""
 
     frozen: dict[str, FrozenResponse]
-    refused: dict[str, AdminFailure]
+    failures: dict[str, AdminFailure]
 
-    def judge(self, gone: Collection[str], *, start_over: bool = False) -> RecoveryDecision:
+    def decide(self, gone: Collection[str], *, start_over: bool = False) -> RecoveryDecision:
         """Calls `decide_recovery` with the results of the `freeze` step, and returns its decision."""
-        silent = [url for url, one in self.refused.items() if not one.code]
+        silent = [url for url, one in self.failures.items() if not one.code]
         return decide_recovery(list(self.frozen.values()), gone, silent, start_over=start_over)
 
 
-def survey(urls: Iterable[str]) -> RecoverySteps[dict[str, StatusResponse | AdminFailure]]:
+def collect_statuses(urls: Iterable[str]) -> RecoverySteps[dict[str, StatusResponse | AdminFailure]]:
     """Returns the status of the members at `urls`, and of all other members in their configurations."""
     found: dict[str, StatusResponse | AdminFailure] = {}
     queue = list(urls)
@@ -84,7 +84,7 @@ def survey(urls: Iterable[str]) -> RecoverySteps[dict[str, StatusResponse | Admi
             found[url] = said
             queue += [named for _, named in said.peer_urls()]
         else:
-            found[url] = _refusal(said)
+            found[url] = _as_failure(said)
     return found
 
 
@@ -111,7 +111,7 @@ def freeze(request_id: str, cluster_id: str, urls: Iterable[str]) -> RecoverySte
                     queue += [one for one in named if may_follow(url, one)]
             else:
                 frozen.pop(url, None)
-                refused[url] = _refusal(said)
+                refused[url] = _as_failure(said)
         queue = list(frozen)
     return StepResults(frozen, refused)
 
@@ -146,7 +146,7 @@ def recover(
     `jump` holds the user's options, and `known_revision` is the highest revision that the caller has observed. A member
     of release 0.3.0 or earlier accepts neither, but its fixed jump exceeds every revision of its own cluster.
     """
-    survivor = everybody.judge(()).survivor
+    survivor = everybody.decide(()).survivor
     assert survivor is not None, "the recovery decision must have chosen a survivor"
     if survivor.revision_options:
         jump = jump._replace(minimum=max(jump.minimum, known_revision))
@@ -157,7 +157,7 @@ def recover(
     for url in everybody.frozen:
         said = yield AdminCall(url, "/admin/freeze", body, FrozenResponse)
         if not isinstance(said, FrozenResponse):
-            return AdminFailure("interrupted", f"{url}: {_refusal(said).why}")
+            return AdminFailure("interrupted", f"{url}: {_as_failure(said).why}")
         if not said.before:
             return AdminFailure("contested", f"{url}: another recovery has frozen this member in the meantime")
     url = next(url for url, one in everybody.frozen.items() if one is survivor)
@@ -170,7 +170,7 @@ def recover(
         min_revision=jump.minimum or None,
     )
     said = yield AdminCall(url, "/admin/recover", recovery, RecoverResponse)
-    return said if isinstance(said, RecoverResponse) else _refusal(said)
+    return said if isinstance(said, RecoverResponse) else _as_failure(said)
 
 
 def reset(frozen: Mapping[str, str], cluster_id: str) -> RecoverySteps[dict[str, ResetResponse | AdminFailure]]:
@@ -182,7 +182,7 @@ def reset(frozen: Mapping[str, str], cluster_id: str) -> RecoverySteps[dict[str,
     for url, node_id in frozen.items():
         body = ResetRequest(request_id=f"recovered.{node_id}", node_id=node_id, recovered_as=cluster_id)
         said = yield AdminCall(url, "/admin/reset", body, ResetResponse)
-        done[url] = said if isinstance(said, ResetResponse) else _refusal(said)
+        done[url] = said if isinstance(said, ResetResponse) else _as_failure(said)
     return done
 
 
@@ -196,7 +196,7 @@ def cancel(
     that runs alongside the unfrozen members. To prevent this, the step first freezes every member again with this
     call's `request_id`, which invalidates the `request_id` of the other recovery.
     """
-    found = yield from survey(urls)
+    found = yield from collect_statuses(urls)
     statuses = {url: one for url, one in found.items() if isinstance(one, StatusResponse)}
     asleep = {url: one.frozen_by for url, one in statuses.items() if one.frozen_by and one.cluster_id == cluster_id}
     if not asleep:
@@ -205,7 +205,7 @@ def cancel(
     refused: dict[str, AdminFailure] = {}
     if (yield from confirmed_leader(here)) is None:
         everybody = yield from freeze(request_id, cluster_id, found)
-        judgement = everybody.judge(gone, start_over=start_over)
+        judgement = everybody.decide(gone, start_over=start_over)
         if judgement.missing or judgement.contested or judgement.chosen:
             missing = {
                 m.peer_url: AdminFailure("missing", f"{m.id} is neither frozen nor confirmed to be gone")
@@ -217,14 +217,14 @@ def cancel(
                 " created a new cluster",
             )
             return missing | {u: other for u, one in everybody.frozen.items() if one.survivor or not one.before}
-        refused = {url: one for url, one in everybody.refused.items() if url in asleep}
+        refused = {url: one for url, one in everybody.failures.items() if url in asleep}
         asleep = dict.fromkeys(everybody.frozen, request_id)
     for url, holder in asleep.items():
         said = yield AdminCall(url, "/admin/unfreeze", UnfreezeRequest(request_id=holder), None)
         if said is not None:
-            refused[url] = _refusal(said)
+            refused[url] = _as_failure(said)
     return refused
 
 
-def _refusal(said: AdminReply) -> AdminFailure:
+def _as_failure(said: AdminReply) -> AdminFailure:
     return said if isinstance(said, AdminFailure) else AdminFailure("", "the member did not respond")

@@ -82,13 +82,13 @@ async def recover_cluster(action: Recover, world: ObservedState, kube: Kube, mem
     # The members' logs also list members that left long ago. In a copied cluster, they also list the members of the
     # original cluster. Such members have no Pod here, so a failure to freeze them is ignored. If the recovery still
     # needs one of them, `judge` reports that member as missing.
-    asked = {url: one for url, one in everybody.refused.items() if _pod_at(url, world) is not None}
-    everybody = everybody._replace(refused=asked)
+    asked = {url: one for url, one in everybody.failures.items() if _pod_at(url, world) is not None}
+    everybody = everybody._replace(failures=asked)
     told = [configuration for one in everybody.frozen.values() for configuration in one.configurations]
     ids = {member.id for configuration in told for member in members_of(configuration)}
-    judgement = everybody.judge(frozenset(id_ for id_ in ids if permanently_gone(world, id_)))
-    refused = {url: one for url, one in everybody.refused.items() if url in urls and one.code not in HARMLESS}
-    if refused or not judgement.may_go_on:
+    judgement = everybody.decide(frozenset(id_ for id_ in ids if permanently_gone(world, id_)))
+    refused = {url: one for url, one in everybody.failures.items() if url in urls and one.code not in HARMLESS}
+    if refused or not judgement.can_proceed:
         why = _obstacle(everybody, judgement, refused)
         raise ActionDeferred(
             Wait(

@@ -21,7 +21,7 @@ ROUTES = {
 
 
 def hears(member: TestMember, other: TestMember) -> bool:
-    return any(one.node_id == other.id and len(one.hears) == 2 for one in member.transport.statuses())
+    return any(one.node_id == other.id and len(one.incoming) == 2 for one in member.transport.statuses())
 
 
 async def connect(*members: TestMember) -> None:
@@ -97,7 +97,7 @@ async def test_a_second_process_is_reported_once_and_stays_rejected_while_the_fi
                 second.transport.set_peers([a.member])
                 await until(lambda: a.transport.duplicates.recent == (b.id,), "the duplicate is reported")
                 handshake = second.hello_to(a, HandshakeKind.DATA)
-        await until(lambda: not a.transport.statuses()[0].hears, "the first process has gone")
+        await until(lambda: not a.transport.statuses()[0].incoming, "the first process has gone")
         assert (await ask(a, ROUTES[HandshakeKind.DATA], handshake)).json()["code"] == "duplicate"
         restarted = TestMember("b", port=b.port, process_id="third")
         async with running(restarted):
@@ -114,7 +114,7 @@ async def test_a_half_open_stream_does_not_delay_a_restarted_member() -> None:
         a.transport.set_peers([b.member])
         _, old = await open_raw(a, ROUTES[HandshakeKind.DATA], before)
         _, new = await open_raw(a, ROUTES[HandshakeKind.CONTROL], replace(before, kind="control", process_id="after"))
-        await until(lambda: a.transport.statuses()[0].heard == ("control",), "the old process has no stream left")
+        await until(lambda: a.transport.statuses()[0].outgoing == ("control",), "the old process has no stream left")
         assert a.transport.duplicates.recent == ()
         old.close()
         new.close()

@@ -43,8 +43,8 @@ async def test_three_members_exchange_messages_in_both_directions() -> None:
             await until(lambda m=member: len(m.got) == 4, f"{member.name} hears all")
             assert {message.sender for message in member.got} == {m.id for m in members} - {member.id}
             statuses = member.transport.statuses()
-            assert [set(status.hears) for status in statuses] == [set(StreamKind)] * 2
-            assert [set(status.heard) for status in statuses] == [set(StreamKind)] * 2
+            assert [set(status.incoming) for status in statuses] == [set(StreamKind)] * 2
+            assert [set(status.outgoing) for status in statuses] == [set(StreamKind)] * 2
         assert a.events == [("connected", peer) for _, peer in a.events]
         assert b.handshakes[a.id].peer_url == a.url
 
@@ -203,7 +203,7 @@ async def test_idle_member_accepts_an_unknown_leader_and_connects_back() -> None
 
 async def test_number_of_peers_outside_the_configuration_is_limited() -> None:
     """Rule 33: openers that no configuration names."""
-    host = TestMember("h", options=PeerOptions(heartbeat_seconds=0.02, silence_seconds=0.4, max_guests=2))
+    host = TestMember("h", options=PeerOptions(heartbeat_seconds=0.02, silence_seconds=0.4, max_unconfigured_peers=2))
     guests = [TestMember(f"g{n}") for n in range(3)]
     async with running(host, *guests):
         for guest in guests:
@@ -359,8 +359,8 @@ async def test_member_with_a_wrong_configured_address_is_reached_at_its_last_add
         a.transport.set_peers([Member(b.id, f"http://127.0.0.1:{free_ports(1)[0]}", "")])
         streams = a.transport.counters.streams_opened
         for link in a.transport._peers[b.id].links.values():
-            if link._silence is not None:  # else it has broken of itself, on a slow machine
-                link._silence.reschedule(0)
+            if link._silence_timeout is not None:  # else it has broken of itself, on a slow machine
+                link._silence_timeout.reschedule(0)
         await until(lambda: a.transport.counters.streams_opened >= streams + 2, "a hears b again")
 
 

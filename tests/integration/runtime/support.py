@@ -15,7 +15,7 @@ from oarlock.kv import KvMachine, encode_put
 from oarlock.kv.metadata import REVISIONS
 from oarlock.peers.handshake import Handshake, HandshakeKind
 from oarlock.runtime.errors import RequestError
-from oarlock.runtime.housekeeping import housekeep
+from oarlock.runtime.housekeeping import run_housekeeping
 from oarlock.runtime.injected_dependencies import Host
 from oarlock.runtime.node import HOUSEKEEPING_SECONDS, Node
 from oarlock.runtime.settings import NodeSettings
@@ -121,15 +121,15 @@ class Store:
         driver = self.node.driver
         assert driver is not None
         async with asyncio.timeout(PATIENCE):  # a write that is under way would look like a disk that hangs
-            while driver.core._state.durability.owed_since is not None:  # noqa: ASYNC110
+            while driver.core._state.durability.pending_since is not None:  # noqa: ASYNC110
                 await asyncio.sleep(0.001)
         self.clock.ahead += seconds
         driver.replica.tick(self.clock())
-        await housekeep(self.node)
+        await run_housekeeping(self.node)
         assert self.node.reported.failures == {}
         async with asyncio.timeout(PATIENCE):
             while (  # noqa: ASYNC110
-                not driver.chore.done()
+                not driver.housekeeping_result.done()
                 or driver.environment.applied.index < self.last_index
                 or driver.snapshots._taking is not None
                 or driver.snapshots._checking is not None

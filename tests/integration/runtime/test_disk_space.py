@@ -25,7 +25,7 @@ from tests.integration.runtime.support import (
 from oarlock.kv import compaction, encode_put
 from oarlock.kv.retention import RETAIN_MS
 from oarlock.machine.errors import StateOutOfSpace
-from oarlock.runtime.housekeeping import housekeep
+from oarlock.runtime.housekeeping import run_housekeeping
 from oarlock.storage.filesystem import RealFiles
 
 
@@ -65,17 +65,17 @@ async def test_ballast_exists_before_the_first_write(tmp_path: Path, monkeypatch
     monkeypatch.setattr("oarlock.runtime.node.HOUSEKEEPING_SECONDS", 3600)
     async with running(tmp_path, dataclasses.replace(settings(tmp_path), ballast_bytes=4096)) as node:
         await until(node, "Idle")
-        assert node.directory.ballast.held_bytes() == 4096
+        assert node.directory.ballast.reserved_bytes() == 4096
 
 
 async def test_member_that_is_low_on_space_reserves_its_ballast_as_soon_as_it_fits(tmp_path: Path) -> None:
     disk = SmallDisk(tmp_path, 10 * MB)
     async with store(tmp_path, files=disk) as m:
         await m.keep_house()
-        assert (m.low, m.node.directory.ballast.held_bytes()) == (True, 0)
+        assert (m.low, m.node.directory.ballast.reserved_bytes()) == (True, 0)
         disk.capacity_bytes = 20 * MB
         await m.keep_house()
-        assert (m.low, m.node.directory.ballast.held_bytes()) == (True, m.node.settings.ballast_bytes)
+        assert (m.low, m.node.directory.ballast.reserved_bytes()) == (True, m.node.settings.ballast_bytes)
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux has fallocate")
@@ -97,11 +97,11 @@ async def test_ballast_is_released_for_a_sweep_that_runs_out_of_space(
         await m.put(b"hot", b"2")
         await m.keep_house()
         ballast = m.node.directory.ballast
-        assert ballast.held_bytes() == 4096
+        assert ballast.reserved_bytes() == 4096
         sweep_all = compaction.sweep
 
         def needs_room(*args: object) -> None:
-            if ballast.held_bytes():
+            if ballast.reserved_bytes():
                 raise StateOutOfSpace("no room")
             sweep_all(*args)  # type: ignore[arg-type]
 
@@ -115,7 +115,7 @@ async def test_ballast_is_released_for_a_sweep_that_runs_out_of_space(
         await m.keep_house()
         assert not m.low
         await m.keep_house()
-        assert ballast.held_bytes() == 4096
+        assert ballast.reserved_bytes() == 4096
 
 
 async def test_older_snapshot_is_deleted_for_a_sweep_if_the_ballast_is_too_small(
@@ -192,7 +192,7 @@ async def test_quarantines_of_removed_members_are_deleted_before_puts_are_reject
             assert node.identity_writer._saving_alike is not None
             await node.identity_writer._saving_alike
             if removed:
-                node._told_removed("somebody")
+                node._mark_removed("somebody")
             else:
                 node.participation.stale = "it is of another cluster"
             await node.reset(f"reset {life}", node.node_id)
@@ -233,7 +233,7 @@ async def test_startup_on_a_full_disk_deletes_the_quarantine_of_a_removed_member
         assert m.node.driver is not None
         m.node.driver.replica.reports.states_alike = True
         await m.keep_house()
-        m.node._told_removed("somebody")
+        m.node._mark_removed("somebody")
         await m.node.reset("reset", m.node.node_id)
         await until(m.node, "Idle")
     (tmp_path / "m/snapshots").rmdir()
@@ -263,7 +263,7 @@ async def test_housekeeping_continues_while_a_write_waits_for_space(tmp_path: Pa
         async with asyncio.timeout(PATIENCE):
             while not m.node.driver.disk_full:  # noqa: ASYNC110
                 await asyncio.sleep(0.001)
-            await housekeep(m.node)
+            await run_housekeeping(m.node)
             assert not write.done()
             files.full = False
             await write

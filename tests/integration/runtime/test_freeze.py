@@ -47,9 +47,9 @@ async def test_member_stays_frozen_until_the_same_request_unfreezes_it(tmp_path:
         with pytest.raises(RequestError, match="belongs to the cluster"):
             await node.freeze("f1", "main+0")
         frozen = await freeze(node, "f1")
-        assert not frozen.before
-        assert (await freeze(node, "f1")).before
-        held = frozen.held
+        assert not frozen.was_frozen
+        assert (await freeze(node, "f1")).was_frozen
+        held = frozen.log_summary
         assert (held.last_term, held.failure) == (node.status().term, None)
         assert held.last_index >= acknowledged
         assert [m.id for m in held.configurations[-1].configuration.voters] == [node.node_id]
@@ -65,7 +65,7 @@ async def test_member_stays_frozen_until_the_same_request_unfreezes_it(tmp_path:
 
     async with running(tmp_path) as node:
         await until(node, "Frozen")
-        assert (await freeze(node, "f2")).held == held
+        assert (await freeze(node, "f2")).log_summary == held
         with pytest.raises(RequestError, match="frozen by the request f2"):
             await node.unfreeze("f1")
         await node.unfreeze("f2")
@@ -146,7 +146,7 @@ async def test_frozen_member_reports_whether_its_log_needs_a_newer_version(
     async with running(tmp_path) as node:
         await founded(node)
         monkeypatch.setattr(freezing, "read_log_summary", unreadable)
-        held = (await freeze(node, "f1")).held
+        held = (await freeze(node, "f1")).log_summary
         assert held.failure is not None
         assert held.outdated is outdated
 
@@ -165,7 +165,7 @@ async def test_recovery_from_a_log_that_cannot_be_applied_leaves_the_member_froz
             older.setattr(KvMachine, "version", 1)
             with pytest.raises(RequestError, match="run a newer version"):
                 await node.recover_cluster("f1", "main", 1)
-        assert (await freeze(node, "f1")).before
+        assert (await freeze(node, "f1")).was_frozen
         assert not node.directory.successor.exists()
         await node.unfreeze("f1")
         await until(node, "Participating")
@@ -187,7 +187,7 @@ async def test_disk_error_during_recovery_is_fatal_unless_the_disk_is_only_full(
         await founded(node)
         await freeze(node, "f1")
         await freeze(node, "f1", node.node_id)
-        monkeypatch.setattr(DataDirectory, "succeed", broken)
+        monkeypatch.setattr(DataDirectory, "switch_to_successor", broken)
         with pytest.raises(RequestError, match="could not be switched to the new cluster"):
             await node.recover_cluster("f1", "main", 1)
         assert len(ended) == (error == errno.EIO)
@@ -203,14 +203,14 @@ async def test_recovery_keeps_entries_beyond_the_known_commit_index(tmp_path: Pa
     """A leader that is lost may have told its client, and not yet the others."""
     async with storing(tmp_path) as node:
         await founded(node)
-        last = (await freeze(node, "f1")).held
+        last = (await freeze(node, "f1")).log_summary
         await freeze(node, "f1", node.node_id)
     wal, found = Wal.open(tmp_path / "m" / "wal", RealFiles(), segment_bytes=1 << 20)
     batch = encode_batch(Batch(0, (Command(encode_put(b"late", b"1")),)))
     wal.append([Frame(found.hard_state, (Entry(last.last_index + 1, last.last_term, EntryKind.COMMANDS, 0, batch),))])
     wal.close()
     async with storing(tmp_path) as node:
-        assert (await freeze(node, "f1")).held.commit_index <= last.last_index
+        assert (await freeze(node, "f1")).log_summary.commit_index <= last.last_index
         await node.recover_cluster("f1", "main", 1)
         await until(node, "Participating")
         assert await value_of(node, b"late") == b"1"

@@ -22,7 +22,7 @@ from oarlock.peers.messages import Diverged
 from oarlock.raft.types import EntryKind
 from oarlock.runtime import peer_admission
 from oarlock.runtime.errors import RequestError
-from oarlock.runtime.housekeeping import housekeep
+from oarlock.runtime.housekeeping import run_housekeeping
 from oarlock.runtime.injected_dependencies import Host
 from oarlock.runtime.node import HOUSEKEEPING_SECONDS, Node
 from oarlock.runtime.startup import crash_recovery
@@ -172,7 +172,7 @@ async def test_interrupted_bootstrap_is_finished_by_the_next_start(tmp_path: Pat
         raise asyncio.CancelledError
 
     assert node.driver is not None
-    node.driver.begin_from = ended  # type: ignore[method-assign,assignment]
+    node.driver.bootstrap_log = ended  # type: ignore[method-assign,assignment]
     with pytest.raises(asyncio.CancelledError):
         await node.bootstrap("r1", "main", 1)
     cluster_id = node.cluster_id
@@ -190,8 +190,8 @@ async def test_reset_is_rejected_for_a_current_member_and_is_idempotent(tmp_path
         old = node.node_id
         assert (await rejection(node.reset("q", "m-0000000000000000"))).code == "wrong_node"
         assert (await rejection(node.reset("q", old))).code == "still_a_member"
-        node._told_removed("somebody")
-        answers = await asyncio.gather(node.reset("q1", old), node.reset("q1", old), node.record_notes("pod", "volume"))
+        node._mark_removed("somebody")
+        answers = await asyncio.gather(node.reset("q1", old), node.reset("q1", old), node.record_uids("pod", "volume"))
         assert answers[0] == answers[1] == (node.node_id, "quarantine-1")
         assert node.node_id != old
         await until(node, "Idle")
@@ -259,14 +259,14 @@ async def test_housekeeping_that_fails_is_tried_again(
         with monkeypatch.context() as out_of_files:
             out_of_files.setattr(DataDirectory if what == "free_bytes" else Ballast, what, refusing)
             node.disk.wal_bytes = 0
-            await housekeep(node)
+            await run_housekeeping(node)
             assert list(node.reported.failures.values()) == ["OSError(24, 'too many open files')"]
             assert node.disk.wal_bytes > 0
         node.disk.free_bytes = 0
-        await housekeep(node)
+        await run_housekeeping(node)
         assert node.reported.failures == {}
         assert node.disk.free_bytes > 0
-        assert node.directory.ballast.held_bytes() == 4096
+        assert node.directory.ballast.reserved_bytes() == 4096
 
 
 async def test_reset_during_log_replay_is_rejected(tmp_path: Path) -> None:
@@ -471,9 +471,9 @@ async def test_identity_file_is_not_rewritten_if_its_notes_are_unchanged(tmp_pat
     files = FullUntilReleased(tmp_path, "create", "identity.tmp")
     async with running(tmp_path, same_pod, Host(files=files)) as node:
         await until(node, "Participating")
-        await node.record_notes("pod-1", None)
+        await node.record_uids("pod-1", None)
         assert files.done == 0
-        await node.record_notes("pod-1", "volume-1")
+        await node.record_uids("pod-1", "volume-1")
         assert files.done == 1
 
 
@@ -598,7 +598,7 @@ async def test_interrupted_join_leaves_the_member_idle_and_able_to_join(
     await until(node, "Idle")
     with monkeypatch.context() as patch:
         if at == "log":
-            patch.setattr(Wal, "begin", failing(OutOfSpace("no space")))
+            patch.setattr(Wal, "initialize", failing(OutOfSpace("no space")))
         else:
             patch.setattr(node.directory, "save", failing(OSError(errno.ENOSPC, "no space")))
         assert await peer_admission.admit_peer(node, handshake(node, "theirs+1")) is HandshakeResult.NOT_READY

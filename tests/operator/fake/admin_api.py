@@ -175,7 +175,7 @@ class FakeMembers(AccessCalls):
     async def step(self, endpoint: Endpoint, call: AdminCall) -> BaseModel | None:
         """For the recovery of a lost quorum."""
         match call.body:
-            case None if call.answer is admin_models.StatusResponse:
+            case None if call.response_type is admin_models.StatusResponse:
                 return await self.status(endpoint)
             case None:
                 return await self.barrier(endpoint)

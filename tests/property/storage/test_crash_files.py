@@ -130,7 +130,7 @@ def member_life(disk: SimulatedFiles, promise: Promise) -> None:
     behind it let go; promises a stage."""
     found = start(disk)
     wal, store = found.wal, found.store
-    wal.begin()
+    wal.initialize()
     wal.append([frame(1, entries(1, 6, 1), commit=5)])
     promise(1)
     publish(store, disk, history(4, (1, 1)), 1)
@@ -146,7 +146,7 @@ def member_life(disk: SimulatedFiles, promise: Promise) -> None:
     wal.release(4)
     wal.append([frame(2, entries(13, 14, 2, b"y" * 600), commit=14)])
     promise(4)
-    wal.settle()
+    wal.write_watermark()
     publish(store, disk, STAGES[4], 1)
     wal.release(12)
     found.close()
@@ -266,7 +266,7 @@ def succession_life(disk: SimulatedFiles, promise: Promise) -> None:
     disk.mkdir(directory.successor)
     disk.sync_directory(HOME)
     write_parts(disk, directory.successor, PARTS[:2], b"new")
-    directory.succeed("r", directory.new_node_id(), "c-2", 0)
+    directory.switch_to_successor("r", directory.new_node_id(), "c-2", 0)
     promise(2)
     directory.close()
 
@@ -298,14 +298,14 @@ RESTORED = history(5, (1, 2))
 def restore_life(disk: SimulatedFiles, promise: Promise) -> None:
     """Promises the new cluster."""
     found = start(disk)
-    found.wal.begin()
+    found.wal.initialize()
     found.close()
     disk.kill()
     directory = open_directory(disk)
-    handle = restore_staging.begin(directory)
+    handle = restore_staging.start_upload(directory)
     disk.write(handle, (contents(RESTORED),), 0)
     disk.close(handle)
-    restore_staging.keep(directory)
+    restore_staging.finish_upload(directory)
     restore_staging.prepare(directory, None, Configuration(), wall_seconds=0, keep_tokens=False, prefix=b"")  # type: ignore[arg-type]
     plan = BootstrapRecord("r", "c", 1, restored=RestoreRecord(("0", "", False), 1, 1, "0"))
     directory.save(msgspec.structs.replace(directory.identity, cluster_id="c-1", bootstrap=plan))
@@ -347,7 +347,7 @@ def damage_life(disk: SimulatedFiles, promise: Promise) -> None:
     publish(store, disk, FIRST, 1)
     disk.flip(store.path(one), 5, 0)
     promise(1)
-    store.set_aside(one)
+    store.mark_damaged(one)
     promise(2)
     publish(store, disk, FIRST, 1)
     disk.flip(store.path(one), 5, 0)
@@ -369,7 +369,7 @@ def check_damage(left: Left[int]) -> int:
     where = f"a stop before operation {left.operation}, subset {left.subset}"
     assert found in DAMAGED_LATER[left.promised], f"{where}: {found}, which is not what was promised"
     for one in bad:
-        store.set_aside(one)
+        store.mark_damaged(one)
     disk.power_loss(0)
     store = SnapshotStore(HOME / "snapshots", disk)
     assert store.metas() == sound, f"{where}: found, and lost by the next power loss"
@@ -400,11 +400,11 @@ def check_ballast(left: Left[int]) -> int:
     disk.capacity_bytes = None
     where = f"a stop before operation {left.operation}, subset {left.subset}"
     ballast = Ballast(HOME / "ballast", disk)
-    held = ballast.held_bytes()
+    held = ballast.reserved_bytes()
     assert held == disk.used_bytes() <= 5000, f"{where}: {held} bytes held"
     assert not (left.promised and held), f"{where}: {held} bytes are held again that were given back"
     assert ballast.reserve(3000), where
-    assert ballast.held_bytes() == disk.used_bytes() == 3000, where
+    assert ballast.reserved_bytes() == disk.used_bytes() == 3000, where
     assert ballast.release() == 3000
     disk.power_loss(0)
     assert disk.used_bytes() == 0, f"{where}: given back, and held again after the next power loss"

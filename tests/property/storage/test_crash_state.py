@@ -65,9 +65,9 @@ def started(disk: Disk) -> Iterator[Process]:
 
 def life(disk: Disk) -> None:
     with started(disk) as (_, found):
-        found.wal.begin()
+        found.wal.initialize()
         found.wal.append([Frame(HardState(1, NOBODY, LAST), ENTRIES)])
-        found.wal.settle()
+        found.wal.write_watermark()
         replay(found.environment, ENTRIES[:FIRST_STOP])
     with started(disk) as (directory, found):
         assert found.reused_state

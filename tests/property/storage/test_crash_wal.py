@@ -65,7 +65,7 @@ def life(disk: SimulatedFiles, promise: Callable[[int], None]) -> None:
         done += len(group)
         promise(done)
         if number in (1, 4, 6):
-            wal.settle()
+            wal.write_watermark()
         if number in (0, 4):
             wal.prepare(1500)
         if number == 2:

@@ -2,8 +2,9 @@
 start then takes for its base has exactly the bytes that were published, or the start says Corrupt; and what else is in
 the directory stays as it was (rule 18).
 
-Rules of this module: the snapshots are real states of the store we ship; the choice is recovery's own (`_base`), not a
-copy of it; a damage is undone before the next, and one that changes nothing is no damage.
+Rules of this module: the snapshots are real states of the store we ship; the choice is recovery's own
+(`_find_base_snapshot`), not a copy of it; a damage is undone before the next, and one that changes nothing is no
+damage.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ from tests.support.state_machine_driver import Driver
 
 from oarlock.kv import KvMachine, encode_put
 from oarlock.raft.types import SnapshotMeta
-from oarlock.runtime.startup.crash_recovery import _base
+from oarlock.runtime.startup.crash_recovery import _find_base_snapshot
 from oarlock.storage import snapshots
 from oarlock.storage.errors import Corrupt, NewerFormat
 from oarlock.storage.filesystem import FileSystem, read_file, write_file
@@ -80,7 +81,7 @@ class Published:
         """What a start makes of the directory; the directory is then as it was before."""
         self.disk.operations.clear()
         try:
-            base = _base(self.store, None, self.log)
+            base = _find_base_snapshot(self.store, None, self.log)
             assert base in self.metas, f"{base} was never published"
             place = self.store.path(base)
             assert self.disk.contents(place) == self.whole[place], f"{place} is not what was published"

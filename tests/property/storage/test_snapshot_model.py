@@ -223,7 +223,7 @@ class StoreOnBadDisk(RuleBasedStateMachine):
         for one in self.store.metas():
             if not self.store.verify(one):
                 assert place_of(one) in self.damaged, f"{place_of(one)} was published, and is not whole"
-                self.store.set_aside(one)
+                self.store.mark_damaged(one)
                 del self.known[place_of(one)]
                 self.damaged.remove(place_of(one))
                 self.seen["set aside"] += 1

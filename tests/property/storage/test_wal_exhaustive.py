@@ -42,7 +42,7 @@ def small_log(*, settled: bool) -> SimulatedFiles:
     wal.append(FRAMES[2:4])
     wal.append(FRAMES[4:])
     if settled:
-        wal.settle()
+        wal.write_watermark()
     wal.close()
     return disk
 
@@ -146,7 +146,7 @@ def test_oracle_detects_a_missing_checksum(monkeypatch: pytest.MonkeyPatch) -> N
     real = recovery.decode_frame
 
     def unchecked(data: bytes, header: Header) -> Frame | None:
-        start = header.place.offset + HEADER_BYTES
+        start = header.position.offset + HEADER_BYTES
         try:
             return msgspec.msgpack.decode(data[start : start + header.length], type=Frame)
         except (msgspec.MsgspecError, UnicodeDecodeError):
@@ -191,14 +191,14 @@ def life(disk: FileSystem) -> None:
     """Everything that a log does, on a disk that may stop at any operation."""
     wal, _ = open_wal(disk, SEGMENT)
     wal.append(FRAMES[:2])
-    wal.settle()
+    wal.write_watermark()
     wal.prepare(300)
     wal.append(FRAMES[2:4])
     wal.prepare()
     wal.close()
     wal, _ = open_wal(disk, SEGMENT)
     wal.append(FRAMES[4:])
-    wal.settle()
+    wal.write_watermark()
     wal.release(4)
     wal.release(7)
     wal.close()

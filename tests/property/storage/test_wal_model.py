@@ -113,7 +113,7 @@ class LogOnBadDisk(RuleBasedStateMachine):
 
     @rule()
     def settle(self) -> None:
-        self.wal.settle()
+        self.wal.write_watermark()
 
     @rule(slice_bytes=st.sampled_from((1000, None)))
     def prepare(self, slice_bytes: int | None) -> None:
@@ -162,7 +162,7 @@ class LogOnBadDisk(RuleBasedStateMachine):
         try:
             if sizes and not self.refused:
                 self.append(sizes, 2)
-            self.wal.settle()
+            self.wal.write_watermark()
             self.wal.prepare()
         except (Crash, OutOfSpace):
             pass

@@ -223,5 +223,5 @@ def count_up(world: World, node: Node) -> None:
             world.reach("execution: a conflict was requeued")
         for error in node.driver.core.remote_errors:
             world.reach(f"raft: remote error, {error}")
-        for why in node.driver.replica.outputs.refused:
+        for why in node.driver.replica.outputs.rejection_counts:
             world.reach(f"runtime: refused, {why}")

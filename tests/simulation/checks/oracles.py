@@ -177,7 +177,7 @@ class Oracles:
         """Nothing is kept of a peer that no configuration names and that listens no more (rule 33)."""
         for process in processes:
             if process.up and process.node is not None and not process.node.stopping:
-                kept = [p.node_id for p in process.node.transport.statuses() if not p.configured and not p.heard]
+                kept = [p.node_id for p in process.node.transport.statuses() if not p.configured and not p.outgoing]
                 if kept:
                     raise violated("guests", f"{process.name} keeps {kept}")
 
@@ -186,7 +186,7 @@ class Oracles:
         between two of whom one had another state."""
         astray, strayed = self.world.astray, self.world.strayed
         for node in [p.node for p in processes if p.up and p.node is not None]:
-            judged = node.participation.disabled is not None and node.participation.disabled.lasting
+            judged = node.participation.disabled is not None and node.participation.disabled.survives_restart
             alarms = (
                 [] if node.node_id in strayed else [peer for peer, _ in node.reported.divergence if peer not in strayed]
             )

@@ -21,7 +21,7 @@ from tests.simulation.infrastructure.scheduler import THREAD_SECONDS, Loop
 from tests.support.disk.fake_filesystem import Crash, SimulatedFiles, _File, healthy
 
 from oarlock.runtime.wal_thread import Durable, Item, Submission, WalThread
-from oarlock.storage.compressed import beside, decompress
+from oarlock.storage.compressed import compressed_path, decompress
 from oarlock.storage.snapshots import STATE_FILE
 from oarlock.storage.wal import Wal
 
@@ -209,7 +209,7 @@ class Disk(SimulatedFiles):
     def snapshot_files(self) -> list[Path]:
         """Of what is published. A compressed one is on the simulated disk alone."""
         plain = [home / STATE_FILE for home in sorted((self.root / "snapshots").glob("[0-9]*"))]
-        return [path if path.exists() else beside(path) for path in plain]
+        return [path if path.exists() else compressed_path(path) for path in plain]
 
     def snapshot_states(self) -> list[bytes]:
         return [p.read_bytes() if p.exists() else b"".join(decompress(p, self)) for p in self.snapshot_files()]
@@ -286,14 +286,14 @@ class LogThread(WalThread):
     async def close(self) -> None:
         self.put(None)
         if self.waits_for_space:
-            self.give_up()
+            self.abort()
             self._end()
         await self._joined
 
     @property
     def idle(self) -> bool:
         """Everything it was given is written, and vouched for."""
-        return not self._busy and not self._queued and self._wal._settled
+        return not self._busy and not self._queued and self._wal._watermark_is_current
 
     def crash(self, rng: random.Random) -> None:
         """The machine stops while a write is under way: some of it may be on the disk."""

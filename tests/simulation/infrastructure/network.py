@@ -128,7 +128,7 @@ class Pipe:
 
 
 class Connection:
-    """One request and its response. The opener's loop runs `head`, `read` and the iterator; the server's the app."""
+    """One request and its response. The client's loop reads the response, and the server's loop runs the app."""
 
     def __init__(self, network: Network, opener: Process, server: Process, scope: dict[str, Any]) -> None:
         self.opener, self.server = opener.name, server.name
@@ -252,7 +252,7 @@ class Connection:
                 frames.append(frame)
         return b"".join([*frames, late])
 
-    async def head(self) -> None:
+    async def read_headers(self) -> None:
         await self._head
 
     async def read(self, on_chunk: Callable[[bytes], None]) -> None:
@@ -385,7 +385,7 @@ class Client(PeerClient):
         connection = Connection(network, here, there, scope)
         try:
             try:
-                await connection.head()
+                await connection.read_headers()
             except StreamBroken as error:
                 raise PeerUnreachable(f"{address.base_url}: {error}") from error
             answer = _answer(connection.headers.get(HEADER_NAME.encode(), b""))

@@ -192,7 +192,7 @@ class Process:
             log_thread=log_thread_of(self.disk),
             command_thread=command_thread,  # type: ignore[arg-type]
             peer_client=lambda tokens: Client(self.network, self, tokens),
-            settled=lambda: None,
+            after_startup=lambda: None,
             process_id=lambda: f"{self.name}.{next(self._starts)}",
         )
         settings = NodeSettings(

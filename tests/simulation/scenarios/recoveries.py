@@ -32,11 +32,11 @@ from oarlock.wire.recovery_steps import (
     AdminReply,
     RecoverySteps,
     cancel,
+    collect_statuses,
     confirmed_leader,
     freeze,
     recover,
     reset,
-    survey,
 )
 
 if TYPE_CHECKING:
@@ -271,7 +271,7 @@ class Recoveries:
                 said = await self._ask(call, here)
 
         try:
-            found = await drive(survey(urls))
+            found = await drive(collect_statuses(urls))
             lost, successors = clusters_of([one for one in found.values() if isinstance(one, StatusResponse)])
             if len(lost) != 1:
                 self._give_up_frozen(found)
@@ -288,8 +288,8 @@ class Recoveries:
                         await drive(cancel(request_id, lost[0], urls, self._gone(here)))
                     return
                 everybody = await drive(freeze(request_id, lost[0], urls))
-                judgement = everybody.judge(self._gone(here), start_over=self._may_start_over(lost[0]))
-                if not judgement.may_go_on:
+                judgement = everybody.decide(self._gone(here), start_over=self._may_start_over(lost[0]))
+                if not judgement.can_proceed:
                     self.world.reach("a recovery was not allowed")
                     return
                 done = await drive(recover(request_id, lost[0], everybody))

@@ -98,8 +98,12 @@ def _check_role(core: Core, state: RaftState) -> None:
                 )
                 _require((peer.offer is not None) == (peer.state is ProgressState.SNAPSHOT), "an offer is out", core)
     if core.role is not Role.LEADER:
-        _require(not core.peers and not state.forming and state.flight is None, "only a leader has followers", core)
-    _require(not state.asked or core.leader not in (NOBODY, core.node_id), "only a follower asks its leader", core)
+        _require(
+            not core.peers and not state.queued_reads and state.read_round is None, "only a leader has followers", core
+        )
+    _require(
+        not state.forwarded_reads or core.leader not in (NOBODY, core.node_id), "only a follower asks its leader", core
+    )
 
 
 class CoreSummary(Struct, frozen=True):

@@ -288,7 +288,7 @@ async def test_member_returns_503_until_it_applies_a_known_authentication_switch
     """It has heard of a switch that it has not applied: a newcomer, or one that reads its log."""
     node, root = member.node, tokens["root"]
     before = node.auth.switched_at
-    node.auth.learn_of_switch(node.status().applied_index + 3)
+    node.auth.record_switch(node.status().applied_index + 3)
     try:
         for path in ("/v1/kv/a/x?consistency=stale", "/v1/status"):
             answer = await member.client.get(path, headers=root)

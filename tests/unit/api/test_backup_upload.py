@@ -87,7 +87,7 @@ async def test_housekeeping_does_not_bootstrap_a_second_cluster_during_a_restore
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """It finishes bootstraps that were broken off, and finds one here before the member begins anew."""
-    end_work = Node.end_work
+    end_work = Node.stop_driver
 
     async def late(node: Node) -> bool:
         await finish_bootstrap(node)
@@ -96,7 +96,7 @@ async def test_housekeeping_does_not_bootstrap_a_second_cluster_during_a_restore
     async with running_member(tmp_path / "data", bootstrap=False) as member:
         assert (await send(member)).status_code == 200
         with monkeypatch.context() as patched:
-            patched.setattr(Node, "end_work", late)
+            patched.setattr(Node, "stop_driver", late)
             assert (await member.peer.post("/admin/bootstrap", json=REQUEST)).status_code == 200
         await until(member.node, lambda: member.node.leader == member.node.node_id)
         assert (await member.client.get("/v1/kv/app/a")).text == "one"

@@ -12,21 +12,21 @@ from tests.unit.cli.support import FOUR, ONE, THREE, TWO, _status, member, now, 
 
 from oarlock.admin import client as admin_client
 from oarlock.admin.client import AdminClient, after_change
-from oarlock.admin.membership_edits import adding, promoting, removing, swapping
+from oarlock.admin.membership_edits import add_learners, promote_learner, remove_member, swap_member
 from oarlock.cli.output import UNKNOWN, CommandError, exit_code
 from oarlock.client import diagnostics
 from oarlock.errors import CallError
 
 
 def test_new_member_is_added_as_a_learner_once() -> None:
-    edit = adding([FOUR])
+    edit = add_learners([FOUR])
     assert edit(now([ONE])) == ([ONE], [FOUR])
     assert edit(now([ONE], [FOUR])) is None
     assert edit(now([ONE, FOUR])) is None
 
 
 def test_promotion_sets_the_promote_flag_on_the_learner() -> None:
-    edit = promoting(FOUR.id)
+    edit = promote_learner(FOUR.id)
     assert edit(now([ONE], [FOUR])) == ([ONE], [member(4, promote=True)])
     assert edit(now([ONE], [member(4, promote=True)])) is None
     assert edit(now([ONE, FOUR])) is None
@@ -35,26 +35,26 @@ def test_promotion_sets_the_promote_flag_on_the_learner() -> None:
 
 
 def test_voters_and_learners_can_be_removed_except_the_last_voter() -> None:
-    assert removing(TWO.id)(now([ONE, TWO], [THREE])) == ([ONE], [THREE])
-    assert removing(THREE.id)(now([ONE, TWO], [THREE])) == ([ONE, TWO], [])
-    assert removing(TWO.id)(now([ONE], tombstones=[TWO.id])) is None
+    assert remove_member(TWO.id)(now([ONE, TWO], [THREE])) == ([ONE], [THREE])
+    assert remove_member(THREE.id)(now([ONE, TWO], [THREE])) == ([ONE, TWO], [])
+    assert remove_member(TWO.id)(now([ONE], tombstones=[TWO.id])) is None
     with pytest.raises(CallError, match="is not a member"):
-        removing(FOUR.id)(now([ONE]))
+        remove_member(FOUR.id)(now([ONE]))
     with pytest.raises(CallError, match="last voter"):
-        removing(ONE.id)(now([ONE], [TWO]))
+        remove_member(ONE.id)(now([ONE], [TWO]))
 
 
 @pytest.mark.parametrize("given", ["m2", "http://m2", "http://c2/"])
 def test_error_for_a_name_or_url_instead_of_a_node_id_shows_the_id(given: str) -> None:
-    for edit in (removing(given), promoting(given)):
+    for edit in (remove_member(given), promote_learner(given)):
         with pytest.raises(CallError, match=f"{given} is not a node ID: that member's node ID is {TWO.id}"):
             edit(now([ONE], [TWO]))
 
 
 def test_replacement_is_one_change_and_keeps_the_number_of_voters() -> None:
-    desired = swapping(TWO.id, FOUR)(now([ONE, TWO, THREE], [FOUR]))
+    desired = swap_member(TWO.id, FOUR)(now([ONE, TWO, THREE], [FOUR]))
     assert desired == ([ONE, THREE, FOUR], [])
-    assert swapping(TWO.id, FOUR)(now([ONE, THREE, FOUR])) is None
+    assert swap_member(TWO.id, FOUR)(now([ONE, THREE, FOUR])) is None
 
 
 def asking(answers: dict[str, httpx.Response | type[Exception]], **options: Any) -> AdminClient:
@@ -165,29 +165,29 @@ def no_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_change_is_conditional_on_the_configuration_it_was_based_on() -> None:
     """Rule 12, from outside."""
     cluster = MockLeader((200, {"id": "2.8"}))
-    assert cluster.admin.change(adding([FOUR]))
+    assert cluster.admin.change(add_learners([FOUR]))
     assert cluster.requests[0]["if_config"] == "2.7"
     assert [m["id"] for m in cluster.requests[0]["learners"]] == [FOUR.id]
 
 
 def test_change_is_retried_after_a_failed_precondition_or_leader_change() -> None:
     cluster = MockLeader((412, refusal("precondition_failed")), (421, refusal("not_leader")), (200, {"id": "2.9"}))
-    assert cluster.admin.change(adding([FOUR]))
+    assert cluster.admin.change(add_learners([FOUR]))
     assert len(cluster.requests) == 3
 
 
 def test_other_rejections_are_not_retried() -> None:
     cluster = MockLeader((409, refusal("would_lose_quorum")))
     with pytest.raises(CallError, match="would_lose_quorum"):
-        cluster.admin.change(adding([FOUR]))
+        cluster.admin.change(add_learners([FOUR]))
     assert len(cluster.requests) == 1
 
 
 def test_not_caught_up_is_retried_only_if_requested() -> None:
     answers = [(425, refusal("not_caught_up")), (200, {"id": "2.9"})]
-    assert MockLeader(*answers).admin.change(adding([FOUR]), wait_on=("not_caught_up",))
+    assert MockLeader(*answers).admin.change(add_learners([FOUR]), wait_on=("not_caught_up",))
     with pytest.raises(CallError, match="not_caught_up"):
-        MockLeader(*answers).admin.change(adding([FOUR]))
+        MockLeader(*answers).admin.change(add_learners([FOUR]))
 
 
 def test_change_with_an_unknown_outcome_is_never_retried() -> None:
@@ -195,6 +195,6 @@ def test_change_with_an_unknown_outcome_is_never_retried() -> None:
     for answer in ((504, refusal("timeout", "unknown")), (0, {})):
         cluster = MockLeader(answer)
         with pytest.raises(CallError) as error:
-            cluster.admin.change(adding([FOUR]))
+            cluster.admin.change(add_learners([FOUR]))
         assert exit_code(error.value) == UNKNOWN
         assert len(cluster.requests) == 1

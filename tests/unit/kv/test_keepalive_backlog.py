@@ -60,8 +60,10 @@ class Heavy:
         await until(self._node, lambda: core.term > term and core.noop_committed)
 
     async def assert_waits(self, asked: asyncio.Future[Result]) -> None:
-        keeping, core = self._node.active_driver()._keeping, self._node.active_driver().core
-        await until(self._node, lambda: asked.done() or (keeping.held and keeping._shown == core.commit_index))
+        keeping, core = self._node.active_driver()._leader_requests, self._node.active_driver().core
+        await until(
+            self._node, lambda: asked.done() or (keeping.deferred and keeping._previewed_index == core.commit_index)
+        )
         assert not asked.done()
 
     def finish(self) -> None:
@@ -130,7 +132,7 @@ async def test_waiting_reads_and_writes_do_not_crowd_out_keepalives(member: Runn
     node, lease = member.node, await grant(member)
     await heavy.start()
     replica = node.active_driver().replica
-    replica._reads._most = 0
+    replica._reads._limit = 0
     replica.writes.in_flight_bytes = replica.limits.in_flight_bytes
     for rejected in (node.read(), node.propose(encode_put(b"k", b""))):
         with pytest.raises(RequestError, match="retry at a lower rate"):

@@ -5,10 +5,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from oarlock.peers.client import HandshakeRejected, addresses, removed_by, stale_by
+from oarlock.peers.client import HandshakeRejected, addresses, is_cluster_mismatch, removed_by
 from oarlock.peers.handshake import (
     FORMAT_VERSION,
-    MAX_HELLO_BYTES,
+    MAX_HANDSHAKE_BYTES,
     STATUS,
     BadHandshake,
     Handshake,
@@ -85,7 +85,7 @@ def test_unknown_format_version_is_rejected_as_unknown_format(version: int) -> N
         changed(ip="not an ip"),
         changed(kind="gossip"),
         changed(version="1"),
-        changed(colour="x" * MAX_HELLO_BYTES),
+        changed(colour="x" * MAX_HANDSHAKE_BYTES),
     ],
 )
 def test_malformed_handshake_is_rejected(value: bytes) -> None:
@@ -148,10 +148,11 @@ def test_removal_is_accepted_only_from_a_member_of_the_same_cluster() -> None:
 
 
 def test_only_the_intended_peer_can_report_this_member_as_stale() -> None:
-    assert stale_by(HELLO, rejection(409, "wrong_cluster", cluster_id="cluster.other"))
-    assert not stale_by(HELLO, rejection(409, "wrong_cluster", node_id="b-03", cluster_id="cluster.other"))
-    assert not stale_by(HELLO, rejection(409, "wrong_cluster"))  # it says our own cluster's name: it contradicts itself
-    assert not stale_by(HELLO, rejection(409, "wrong_target", cluster_id="cluster.other"))
+    assert is_cluster_mismatch(HELLO, rejection(409, "wrong_cluster", cluster_id="cluster.other"))
+    assert not is_cluster_mismatch(HELLO, rejection(409, "wrong_cluster", node_id="b-03", cluster_id="cluster.other"))
+    # it says our own cluster's name: it contradicts itself
+    assert not is_cluster_mismatch(HELLO, rejection(409, "wrong_cluster"))
+    assert not is_cluster_mismatch(HELLO, rejection(409, "wrong_target", cluster_id="cluster.other"))
 
 
 def test_ip_from_the_handshake_is_tried_before_the_hostname() -> None:

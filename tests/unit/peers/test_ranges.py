@@ -2,7 +2,7 @@
 
 import pytest
 
-from oarlock.peers.snapshot_serve import RangeResponse, answer_range
+from oarlock.peers.snapshot_serve import RangeResponse, evaluate_range
 
 DIGEST = "ab" * 32
 OTHER = "cd" * 32
@@ -29,16 +29,16 @@ OTHER = "cd" * 32
     ],
 )
 def test_range_header_selects_the_expected_bytes(range_header: str | None, answer: RangeResponse) -> None:
-    assert answer_range(100, DIGEST, None, range_header) == answer
-    assert answer_range(100, DIGEST, f'"{DIGEST}"', range_header) == answer
+    assert evaluate_range(100, DIGEST, None, range_header) == answer
+    assert evaluate_range(100, DIGEST, f'"{DIGEST}"', range_header) == answer
 
 
 @pytest.mark.parametrize("if_match", [f'"{OTHER}"', DIGEST, "", f'W/"{DIGEST}"'])
 def test_mismatched_if_match_digest_is_rejected_with_412(if_match: str) -> None:
     """Rule 19: ranges name the digest; a range of another file is worse than none."""
-    assert answer_range(100, DIGEST, if_match, "bytes=0-9").status == 412
+    assert evaluate_range(100, DIGEST, if_match, "bytes=0-9").status == 412
 
 
 def test_an_empty_file_has_no_ranges() -> None:
-    assert answer_range(0, DIGEST, None, "bytes=0-") == RangeResponse(416)
-    assert answer_range(0, DIGEST, None, None) == RangeResponse(200, 0, 0)
+    assert evaluate_range(0, DIGEST, None, "bytes=0-") == RangeResponse(416)
+    assert evaluate_range(0, DIGEST, None, None) == RangeResponse(200, 0, 0)

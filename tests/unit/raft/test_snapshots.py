@@ -272,8 +272,8 @@ def test_rejected_snapshot_is_rechecked_and_its_replacement_offered_promptly() -
     rejection = SnapshotRefusal(node_id("c"), node_id("a"), 2, 6)
     solo.core.step(rejection, solo.now)
     assert solo.core.has_ready()
-    assert solo.core.ready(solo.now).doubted == offered
-    assert solo.core.ready(solo.now).doubted is None
+    assert solo.core.ready(solo.now).suspect_snapshot == offered
+    assert solo.core.ready(solo.now).suspect_snapshot is None
     successor = msgspec.structs.replace(snapshot_meta(6, 2, ABC), digest="b" * 64)
     solo.core.snapshot_taken(successor)
     assert [m.meta for m in only(solo.beat("b", "c"), SnapshotOffer)] == [successor]

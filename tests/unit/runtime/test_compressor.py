@@ -10,7 +10,7 @@ from tests.unit.runtime.support import rot
 
 from oarlock.kv import KvMachine
 from oarlock.runtime import node as node_module
-from oarlock.runtime.housekeeping import housekeep
+from oarlock.runtime.housekeeping import run_housekeeping
 from oarlock.runtime.snapshots import paced_sync, snapshotter
 from oarlock.storage.filesystem import RealFiles
 from oarlock.storage.wal import Wal
@@ -34,7 +34,7 @@ async def two_snapshots(member):
 
 
 async def keep_house(member):
-    await housekeep(member.node)
+    await run_housekeeping(member.node)
     snapshots = member.node.driver.snapshots
     await until(member.node, lambda: not (snapshots.compressor.task or snapshots.is_taking or snapshots._checking))
 
@@ -62,9 +62,9 @@ async def test_compression_is_skipped_for_old_versions_transfers_or_low_space(tm
         if why == "no room":
             monkeypatch.setattr(RealFiles, "free_bytes", lambda *_: newest.size_bytes + older.size_bytes // 2)
         if why.endswith("meanwhile"):
-            member.node.driver.snapshots.compressor.begin(older)
+            member.node.driver.snapshots.compressor.start(older)
         if why.startswith("a transfer"):
-            member.node.driver.snapshots.served("peer", older.digest)
+            member.node.driver.snapshots.record_transfer("peer", older.digest)
         await keep_house(member)
         assert files(tmp_path) == ["state.mdb", "state.mdb"]
 

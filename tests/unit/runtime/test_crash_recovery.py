@@ -52,7 +52,7 @@ class Home:
         wal, _ = Wal.open(self.path / "wal", RealFiles(), segment_bytes=SEGMENT)
         for frame in frames:
             wal.append([frame])
-        wal.settle()
+        wal.write_watermark()
         wal.close()
 
     def state(self, upto: tuple[Entry, ...]) -> Path:

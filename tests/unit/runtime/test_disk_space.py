@@ -45,14 +45,14 @@ def test_with_low_space_a_snapshot_is_taken_only_if_it_frees_enough() -> None:
 
 def test_older_snapshot_is_deleted_only_if_the_next_one_then_fits() -> None:
     assert SLACK_BYTES == MB
-    assert step(60, 100, 300, 41) is SpaceAction.LET_GO_AND_TAKE
+    assert step(60, 100, 300, 41) is SpaceAction.PRUNE_AND_TAKE
     assert step(60, 100, 300, 40) is SpaceAction.NOTHING, "it stays, for when the history has expired"
     assert step(90, 100, 300, 41, accepts_puts=True) is SpaceAction.NOTHING, "puts would fill that room"
-    assert step(90, 100, 300, 75, accepts_puts=True) is SpaceAction.LET_GO_AND_TAKE
+    assert step(90, 100, 300, 75, accepts_puts=True) is SpaceAction.PRUNE_AND_TAKE
 
 
 def test_older_snapshot_is_deleted_to_allow_puts_if_a_later_snapshot_fits() -> None:
-    assert step(60, 10, 10, 47) is SpaceAction.LET_GO
+    assert step(60, 10, 10, 47) is SpaceAction.PRUNE
     assert step(60, 10, 10, 46) is SpaceAction.NOTHING
     assert step(60, 1, 1, 15) is SpaceAction.NOTHING
 

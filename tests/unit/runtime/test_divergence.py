@@ -13,17 +13,17 @@ from oarlock.runtime.errors import StateDiverged
 from oarlock.runtime.replica.state_hash_comparison import (
     CHECKPOINT_ENTRIES,
     CHECKPOINTS_KEPT,
-    CHECKPOINTS_TOLD,
+    CHECKPOINTS_REPORTED,
+    MAX_HASHES_ACCEPTED,
     RECENT_KEPT,
-    RECENT_TOLD,
-    STATES_TAKEN,
-    WITNESS_SECONDS,
+    RECENT_REPORTED,
+    REPORT_VALID_SECONDS,
     DivergenceFinding,
     Outlier,
     StateHashes,
     compare,
-    heard,
     job_length,
+    merge_reported,
 )
 
 A, B, C, D, E = map(node_id, "abcde")
@@ -66,7 +66,7 @@ def test_jobs_end_at_checkpoints() -> None:
 def test_stored_and_reported_state_hashes_are_bounded() -> None:
     """Rule 33."""
     own = StateHashes()
-    assert own.told() == ()
+    assert own.latest() == ()
     last = 500 * CHECKPOINT_ENTRIES
     for index in range(1, last + 8):
         own.note(index, f"h{index}")
@@ -75,17 +75,21 @@ def test_stored_and_reported_state_hashes_are_bounded() -> None:
     assert own.at(last) == f"h{last}"
     assert own.at(last - CHECKPOINT_ENTRIES + 1) is None  # neither a checkpoint nor one of the last
     assert len(own.known) == CHECKPOINTS_KEPT + RECENT_KEPT
-    assert len(own.told()) == CHECKPOINTS_TOLD + RECENT_TOLD <= STATES_TAKEN
-    assert own.told()[-1] == (last + 7, f"h{last + 7}")
-    assert len(heard(None, 0, [(i, "x") for i in range(100_000)]).known) == STATES_TAKEN
+    assert len(own.latest()) == CHECKPOINTS_REPORTED + RECENT_REPORTED <= MAX_HASHES_ACCEPTED
+    assert own.latest()[-1] == (last + 7, f"h{last + 7}")
+    assert len(merge_reported(None, 0, [(i, "x") for i in range(100_000)]).known) == MAX_HASHES_ACCEPTED
 
 
 def test_peer_hashes_are_discarded_when_the_peer_replaces_its_state() -> None:
-    first = heard(None, 0, [(256, "x"), (300, "y")])
-    more = heard(first, 0, [(256, "x"), (301, "z")])
+    first = merge_reported(None, 0, [(256, "x"), (300, "y")])
+    more = merge_reported(first, 0, [(256, "x"), (301, "z")])
     assert more.known == {256: "x", 300: "y", 301: "z"}
-    assert heard(more, 0, [(301, "another")]).known == {301: "another"}  # another life, that began at the same place
-    assert heard(more, 302, [(302, "w")]).known == {302: "w"}  # a snapshot took the place of the state that told this
+    assert merge_reported(more, 0, [(301, "another")]).known == {
+        301: "another"
+    }  # another life, that began at the same place
+    assert merge_reported(more, 302, [(302, "w")]).known == {
+        302: "w"
+    }  # a snapshot took the place of the state that told this
 
 
 def test_equal_or_incomparable_states_produce_no_finding() -> None:
@@ -106,15 +110,18 @@ def test_member_that_a_majority_contradicts_is_the_outlier() -> None:
     assert found(own, {B: z, C: z}, three) == DivergenceFinding(
         {B: 256, C: 256}, {A: Outlier(256, "z")}
     )  # the leader itself
-    assert found(own, {B: x, C: x, D: z}, configuration("abc", "d")).odd == {D: Outlier(256, "x")}  # a learner
+    assert found(own, {B: x, C: x, D: z}, configuration("abc", "d")).outliers == {D: Outlier(256, "x")}  # a learner
     five = configuration("abcde")
-    assert found(own, {B: x, C: x, D: z, E: states(i256="w")}, five).odd == {D: Outlier(256, "x"), E: Outlier(256, "x")}
+    assert found(own, {B: x, C: x, D: z, E: states(i256="w")}, five).outliers == {
+        D: Outlier(256, "x"),
+        E: Outlier(256, "x"),
+    }
 
 
 def test_outlier_is_reported_at_a_checkpoint_index_if_possible() -> None:
     own, x = states(i256="x", i300="x"), states(i256="x", i300="x")
-    assert found(own, {B: x, C: states(i256="z", i300="z")}, configuration("abc")).odd == {C: Outlier(256, "x")}
-    assert found(own, {B: x, C: states(i256="x", i300="z")}, configuration("abc")).odd == {C: Outlier(300, "x")}
+    assert found(own, {B: x, C: states(i256="z", i300="z")}, configuration("abc")).outliers == {C: Outlier(256, "x")}
+    assert found(own, {B: x, C: states(i256="x", i300="z")}, configuration("abc")).outliers == {C: Outlier(300, "x")}
 
 
 def test_alarm_clears_when_the_latest_known_hashes_match() -> None:
@@ -152,7 +159,7 @@ def test_mismatch_without_a_majority_raises_an_alarm_but_names_no_outlier(
 ) -> None:
     finding = found(states(i256="x"), reports, configuration(voters, learners, outgoing))
     assert finding.differing
-    assert finding.odd == {}
+    assert finding.outliers == {}
 
 
 @pytest.mark.parametrize("copied_from_leader", [True, False])
@@ -172,9 +179,9 @@ def test_copied_state_counts_as_evidence_if_it_once_matched_the_outlier() -> Non
     """The same after a snapshot that was right: it has a state of its own again once both have told the same."""
     copied = states(since=500, i500="x", i512="x", i768="x")
     own, astray = states(i512="x", i768="x"), states(i512="x", i768="z")
-    assert found(own, {B: copied, C: astray}, configuration("abc")).odd == {C: Outlier(768, "x")}
+    assert found(own, {B: copied, C: astray}, configuration("abc")).outliers == {C: Outlier(768, "x")}
     later = states(since=600, i600="x", i768="x")  # no index where it was alike: c may have been wrong before
-    assert found(own, {B: later, C: astray}, configuration("abc")).odd == {}
+    assert found(own, {B: later, C: astray}, configuration("abc")).outliers == {}
     assert found(own, {B: later, C: astray}, configuration("abc")).differing == {C: 768}
 
 
@@ -182,7 +189,7 @@ def test_outlier_is_named_only_if_the_agreeing_members_are_a_live_quorum() -> No
     """Without the odd one those who judge it must be a quorum."""
     own, x, z = states(i256="x"), states(i256="x"), states(i256="z")
     assert found(own, {B: x, C: z}, configuration("abc"), present="c") == DivergenceFinding({C: 256}, {})
-    assert found(own, {B: x, C: z}, configuration("abc"), present="b").odd.keys() == {C}
+    assert found(own, {B: x, C: z}, configuration("abc"), present="b").outliers.keys() == {C}
 
 
 # -- the member ----------------------------------------------------------------------------------------------------
@@ -200,7 +207,7 @@ def test_member_that_a_majority_contradicts_is_notified_and_stops() -> None:
     with pytest.raises(StateDiverged, match="majority of the voters") as caught:
         cluster.run(3.0)
     assert "hash is z, the majority's is x" in str(caught.value)
-    assert cluster[leader].reports.finding.odd.keys() == {node_id(odd)}
+    assert cluster[leader].reports.finding.outliers.keys() == {node_id(odd)}
     told = [m for m in cluster.sent if isinstance(m, Diverged)]
     assert {m.to for m in told} == {node_id(odd)}
 
@@ -239,10 +246,10 @@ def test_hash_of_a_long_silent_voter_does_not_count() -> None:
         member.receive(Report(node_id(name), node_id(leader), False, ((index, state_hash),), 0), at)
 
     tell(silent, "x", now)
-    tell(odd, "z", now + WITNESS_SECONDS + 1)
+    tell(odd, "z", now + REPORT_VALID_SECONDS + 1)
     assert member.reports.finding == DivergenceFinding({node_id(odd): index}, {})
-    tell(silent, "x", now + WITNESS_SECONDS + 1)
-    assert member.reports.finding.odd.keys() == {node_id(odd)}
+    tell(silent, "x", now + REPORT_VALID_SECONDS + 1)
+    assert member.reports.finding.outliers.keys() == {node_id(odd)}
 
 
 @pytest.mark.parametrize(
@@ -259,7 +266,7 @@ def test_member_with_a_different_origin_state_is_offered_the_leaders_state(
     reports.origin = (2, "x")
     report = Report(node_id(one), node_id(leader), False, ((cluster[leader].applied_index, "q"),), 0, origin=origin)
     cluster[leader].receive(report, cluster.now)
-    assert reports.of_other_origin == [node_id(one)] * offered
+    assert reports.peers_with_other_origin == [node_id(one)] * offered
 
 
 def test_finding_is_discarded_when_the_term_changes() -> None:
@@ -269,7 +276,7 @@ def test_finding_is_discarded_when_the_term_changes() -> None:
     report = Report(node_id(one), node_id(leader), False, ((member.applied_index, "z"),), 0)
     member.receive(report, cluster.now)
     assert member.reports.finding.differing.keys() == {node_id(one)}
-    member.reports._found = (member.core.term - 1, member.reports._found[1])  # of when it led before
+    member.reports._finding = (member.core.term - 1, member.reports._finding[1])  # of when it led before
     assert member.reports.finding == DivergenceFinding()
 
 
@@ -318,13 +325,13 @@ def test_alarm_status_is_unknown_if_the_leader_does_not_report_it() -> None:
         note(cluster, name, "x")
     cluster.run(2.5)
     assert cluster[one].reports.states_alike is True
-    cluster[leader].reports._tell_compared = lambda *_: None  # type: ignore[method-assign]
-    cluster.run(WITNESS_SECONDS + 2)
+    cluster[leader].reports._send_comparison = lambda *_: None  # type: ignore[method-assign]
+    cluster.run(REPORT_VALID_SECONDS + 2)
     assert cluster[one].reports.states_alike is None
     report = next(m for m in reversed(cluster.sent) if isinstance(m, Report) and m.sender == node_id(one))
     assert report.asks
     leading = cluster[leader]
-    del leading.reports._tell_compared
+    del leading.reports._send_comparison
     leading.receive(Report(node_id(one), node_id(leader), False, report.states, report.since), cluster.now)
     assert not any(isinstance(m, Compared) for m in leading.outputs.outbox), (
         "an older member does not know such a message"

@@ -50,12 +50,12 @@ class Owner:
         return asyncio.get_running_loop().create_future()
 
     def snapshot_published(self, _: SnapshotMeta) -> None:
-        self.snapshots.let_go()
+        self.snapshots.release_log()
 
     async def settled(self) -> list[int]:
         """Runs three rounds of housekeeping, and returns the indices of the snapshots."""
         for _ in range(3):
-            self.snapshots.keep_house(LogBytes(0, 0, 0), 1 << 40, accepts_puts=True)
+            self.snapshots.run_schedule(LogBytes(0, 0, 0), 1 << 40, accepts_puts=True)
             await asyncio.gather(*filter(None, (self.snapshots._taking, self.snapshots._checking)))
         return [meta.index for meta in self.store.metas()]
 
@@ -72,7 +72,7 @@ async def test_snapshots_transfers_and_log_before_the_activation_are_dropped(own
     driver = owner.driver
     driver.version(2)
     driver.apply([driver.entry(EntryKind.MACHINE, driver.machine.declaration(1))])
-    owner.snapshots.served("peer", (await owner.snapshots.take()).digest)
+    owner.snapshots.record_transfer("peer", (await owner.snapshots.take()).digest)
     driver.noop()
     assert (await owner.settled(), owner.first_index) == ([2], 1)
     driver.version(3)

@@ -174,7 +174,7 @@ def test_full_read_queue_in_the_core_causes_no_busy_loop() -> None:
     member = cluster[name]
     for number in range(5000):
         member.read(b"%d" % number, cluster.now)
-        member.turn(cluster.now, 0)
+        member.iterate(cluster.now, 0)
     assert not member.has_work()
     cluster.heal()
     cluster.run(3.0)

@@ -16,7 +16,7 @@ from oarlock.raft.types import EntryKind
 from oarlock.runtime.errors import RequestError, leader_changed
 from oarlock.runtime.replica.forwarding import to_wire, unpack
 from oarlock.runtime.replica.reads import PendingLeaderRequest
-from oarlock.runtime.replica.state_hash_comparison import WITNESS_SECONDS
+from oarlock.runtime.replica.state_hash_comparison import REPORT_VALID_SECONDS
 from oarlock.runtime.replica.types import ReplicaLimits
 
 UNDECIDED = ReplicaLimits().undecided_seconds
@@ -34,7 +34,7 @@ def lone_leader(cluster: ReplicaCluster) -> tuple[str, str]:
     cluster.split(old, rest)
     cluster.submit(old, b"lost-1")
     cluster.submit(old, b"lost-2")
-    cluster.run(2 * cluster[old].limits.gather_seconds)  # the second gathers behind the first for so long
+    cluster.run(2 * cluster[old].limits.batch_delay_seconds)  # the second gathers behind the first for so long
     return old, rest
 
 
@@ -269,7 +269,7 @@ def test_forward_fails_immediately_as_unknown_if_the_return_stream_breaks() -> N
     cluster.eat = lambda m: isinstance(m, ForwardReply)
     cluster.submit(name, b"once")
     cluster.run(0.2)
-    cluster[name].writes.unheard(node_id(leader))
+    cluster[name].writes.fail_forwarded(node_id(leader))
     cluster._turns()
     assert refused(cluster, b"once") == ("forward_broken", "unknown", 504)
     assert cluster[name].writes.in_flight_bytes == 0
@@ -282,12 +282,12 @@ def test_unsent_forward_is_retried_as_soon_as_the_leader_handshakes() -> None:
     leader = cluster.elect()
     member = cluster[cluster.follower(leader)]
     member.writes.submit(Command(b"x"), b"x", cluster.now)
-    (forward,) = [m for m in member.turn(cluster.now, lambda: 0).messages if isinstance(m, Forward)]
+    (forward,) = [m for m in member.iterate(cluster.now, lambda: 0).messages if isinstance(m, Forward)]
     member.not_sent(forward)
     assert not member.has_work()
     member.note_version(node_id(leader), 1)
     assert member.has_work()
-    assert [m.commands for m in member.turn(cluster.now, lambda: 0).messages if isinstance(m, Forward)] == [
+    assert [m.commands for m in member.iterate(cluster.now, lambda: 0).messages if isinstance(m, Forward)] == [
         forward.commands
     ]
 
@@ -302,15 +302,18 @@ def test_leader_only_requests_are_forwarded_in_batches() -> None:
         for _ in range(asked):
             member.writes.submit(Command(b"?"), b"x", at, grows=False, asks=True)
         return sum(
-            len(message.commands) for message in member.turn(at, lambda: 0).messages if isinstance(message, Forward)
+            len(message.commands) for message in member.iterate(at, lambda: 0).messages if isinstance(message, Forward)
         )
 
     assert forwarded(1, now) == 1
     assert forwarded(2, now + 0.001) == 0
     assert not member.has_work(), "the loop would spin"
-    assert member.deadline <= now + limits.question_seconds
-    assert forwarded(1, now + limits.question_seconds) == 3
-    assert forwarded(limits.gather_questions, now + limits.question_seconds + 0.001) == limits.gather_questions
+    assert member.deadline <= now + limits.leader_request_delay_seconds
+    assert forwarded(1, now + limits.leader_request_delay_seconds) == 3
+    assert (
+        forwarded(limits.leader_request_batch, now + limits.leader_request_delay_seconds + 0.001)
+        == limits.leader_request_batch
+    )
 
 
 def test_forward_without_a_reply_times_out_with_unknown_outcome() -> None:
@@ -631,7 +634,7 @@ def test_uncommitted_bound_without_quorum() -> None:
     cluster.split(*"abc")
     for number in range(5):
         cluster.submit(leader, b"%d" % number * 400)
-        cluster.run(2 * cluster[leader].limits.gather_seconds)  # an entry each
+        cluster.run(2 * cluster[leader].limits.batch_delay_seconds)  # an entry each
     assert cluster.rejections
     assert {(r.code, to_problem(r).status, r.outcome) for r in cluster.rejections.values()} == {
         ("overloaded", 429, "not_applied")
@@ -649,7 +652,7 @@ def test_the_table_of_peers_is_bounded() -> None:
         member.note_version(f"x-{number:016x}", 1)
         member.receive(Report(f"x-{number:016x}", member.core.node_id, True), cluster.now)
     assert len(member.peer_versions) <= 256
-    assert len(member.reports._space) <= 256
+    assert len(member.reports._peers_low_on_space) <= 256
 
 
 # -- disk space ----------------------------------------------------------------------------------------------------
@@ -694,7 +697,7 @@ def test_puts_are_rejected_while_a_live_member_has_outgrown_its_map() -> None:
     cluster = ReplicaCluster("abc")
     leader = cluster.elect()
     small = next(n for n in "abc" if n != leader)
-    cluster[small].reports.outgrown = True
+    cluster[small].reports.low_on_address_space = True
     cluster.run(3.0)
     assert not cluster[leader].reports.cluster_low_on_space()
     cluster.submit(leader, b"put")
@@ -704,7 +707,7 @@ def test_puts_are_rejected_while_a_live_member_has_outgrown_its_map() -> None:
     assert b"delete" in cluster.results
 
     cluster.split("".join(n for n in "abc" if n != small), small)  # who takes no part holds nobody up
-    cluster.run(WITNESS_SECONDS + 3.0)
+    cluster.run(REPORT_VALID_SECONDS + 3.0)
     cluster.submit(leader, b"without it")
     cluster.run(0.5)
     assert b"without it" in cluster.results
@@ -769,7 +772,7 @@ def test_cluster_version_is_raised_only_when_every_member_supports_it() -> None:
     """Rule 34: by the leader, to the lowest of its members, learners too; and again in the same term."""
     cluster = ReplicaCluster("abc", "d")
     for name in "abcd":
-        cluster[name].speaks_version = 3
+        cluster[name].supported_version = 3
     leader = cluster.elect("abc")
     member = cluster[leader]
     cluster.run(2.0)
@@ -808,12 +811,12 @@ def test_a_class_version_is_raised_once_every_member_runs_it() -> None:
     leader.note_version(second, 1, 2)
     cluster.run(1.0)
     assert raised() == [2]
-    leader.class_in_force, leader.class_version = 2, 3
+    leader.active_class_version, leader.class_version = 2, 3
     leader.note_version(first, 1, 3)
     leader.note_version(second, 1, 3)
     cluster.run(1.0)
-    assert (raised(), leader.class_due) == ([2], 3)  # its migration has not been tried yet
-    leader.class_rehearsed = 3
+    assert (raised(), leader.pending_class_version) == ([2], 3)  # its migration has not been tried yet
+    leader.dry_run_class_version = 3
     cluster.run(1.0)
     assert raised() == [2, 3]
 
@@ -871,13 +874,13 @@ def test_first_batch_of_a_burst_is_proposed_early() -> None:
     member = cluster[leader]
     for n in range(15):
         member.writes.submit(Command(b"%d" % n), n, cluster.now)
-        assert not member.writes.could_begin
+        assert not member.writes.has_first_batch
     member.writes.submit(Command(b"15"), 15, cluster.now)
-    assert member.writes.could_begin
-    member.turn(cluster.now, lambda: 0)
+    assert member.writes.has_first_batch
+    member.iterate(cluster.now, lambda: 0)
     for n in range(40):
         member.writes.submit(Command(b"more"), n, cluster.now)
-        assert not member.writes.could_begin
+        assert not member.writes.has_first_batch
 
 
 def test_commands_are_batched_while_an_entry_is_in_flight() -> None:
@@ -892,16 +895,16 @@ def test_commands_are_batched_while_an_entry_is_in_flight() -> None:
         """`count` more commands and, `seconds` later, a turn; how many entries were proposed since the election."""
         for _ in range(count):
             member.writes.submit(Command(b"x"), None, cluster.now)
-        member.turn(cluster.now + seconds, lambda: 0)
+        member.iterate(cluster.now + seconds, lambda: 0)
         return core.last_index - last
 
-    gather = member.limits.gather_seconds
+    gather = member.limits.batch_delay_seconds
     assert send(1) == 1  # nothing was under way
     assert send(2) == 1  # gathers behind it
     assert not member.has_work()
     assert member.deadline == cluster.now + gather  # the driver must come back
     assert send(0, gather) == 2  # patience is over
-    assert send(member.limits.gather_commands - 1) == 2
+    assert send(member.limits.small_batch_commands - 1) == 2
     assert send(1) == 3  # enough have come
 
 
@@ -916,7 +919,7 @@ def test_pending_batch_is_proposed_when_the_previous_entry_is_applied() -> None:
     began = cluster.now
     while member.core.last_index < last + 2:
         cluster.run(0.0002)
-    assert cluster.now - began < member.limits.gather_seconds + 0.001
+    assert cluster.now - began < member.limits.batch_delay_seconds + 0.001
 
 
 def test_leader_only_request_waits_for_a_read_round() -> None:
@@ -943,7 +946,7 @@ def test_leader_only_request_is_forwarded_and_its_result_returned() -> None:
     cluster[follower].writes.submit(Command(b"?"), b"w", cluster.now, asks=True)
     cluster.run(0.5)
     (question,) = [one for one in cluster.readable if isinstance(one, PendingLeaderRequest)]
-    ((waiter, *_),) = unpack(question.asked)
+    ((waiter, *_),) = unpack(question.request)
     cluster[leader].outputs.resolve(waiter, Result(0, 0, b"!"))
     cluster.run(0.5)
     assert cluster.results[b"w"] == Result(0, 0, b"!")

@@ -22,7 +22,7 @@ from oarlock.runtime.event_history import EventHistory
 from oarlock.runtime.injected_dependencies import Host
 from oarlock.runtime.metrics import Counters
 from oarlock.runtime.snapshots import snapshotter
-from oarlock.runtime.snapshots.snapshotter import MAX_READERS, PIN_CAP_BYTES, PIN_SECONDS, Snapshotter, due
+from oarlock.runtime.snapshots.snapshotter import MAX_READERS, PIN_CAP_BYTES, PIN_SECONDS, Snapshotter, is_snapshot_due
 from oarlock.storage.filesystem import RealFiles
 from oarlock.storage.snapshots import SnapshotStore
 
@@ -95,12 +95,12 @@ async def bench(tmp_path: Path) -> Any:
 def test_snapshot_is_due_by_log_size_or_entry_count() -> None:
     """Rule 20: the log since the last exceeds max(bound, a quarter of the last), or there are so many entries."""
     last = SnapshotMeta(1, 1, 0, None, 0, 4000, "")  # type: ignore[arg-type]
-    assert not due(501, 0, None, 500, 10)
-    assert due(501, 1, None, 500, 10)
-    assert not due(500, 9, None, 500, 10)
-    assert due(0, 10, None, 500, 10)
-    assert not due(1000, 1, last, 500, 10)
-    assert due(1001, 1, last, 500, 10)
+    assert not is_snapshot_due(501, 0, None, 500, 10)
+    assert is_snapshot_due(501, 1, None, 500, 10)
+    assert not is_snapshot_due(500, 9, None, 500, 10)
+    assert is_snapshot_due(0, 10, None, 500, 10)
+    assert not is_snapshot_due(1000, 1, last, 500, 10)
+    assert is_snapshot_due(1001, 1, last, 500, 10)
 
 
 async def test_download_gets_a_retryable_429_when_file_descriptors_run_out(
@@ -179,7 +179,7 @@ async def test_two_snapshots_and_the_log_since_the_older_one_are_kept(bench: Ben
         newest = await bench.take(index)
     assert [m.index for m in bench.store.metas()] == [5, 8]
     assert bench.snapshots.keep_from() == 5
-    bench.snapshots.served("peer", newest.digest)
+    bench.snapshots.record_transfer("peer", newest.digest)
     assert bench.snapshots.keep_from() == 5
     assert bench.snapshots.oldest_pin(7) == 7
 
@@ -190,14 +190,14 @@ async def test_compaction_waits_for_inflight_snapshot(bench: Bench) -> None:
     now = 1000.0
     bench.driver.host = Host(monotonic=lambda: now)
     first = await bench.take(3)
-    bench.snapshots.served("peer", first.digest)
+    bench.snapshots.record_transfer("peer", first.digest)
     for index in (5, 8, 9):
         await bench.take(index)
     assert bench.snapshots.file_for(first.digest) is not None
     assert bench.store.verify(first)
     assert bench.snapshots.keep_from() == bench.snapshots.oldest_pin(9) == 3
     now += PIN_SECONDS - 1
-    bench.snapshots.served("peer", first.digest)  # progress
+    bench.snapshots.record_transfer("peer", first.digest)  # progress
     now += PIN_SECONDS - 1
     bench.snapshots.expire_pins(0)
     assert bench.snapshots.oldest_pin(9) == 3
@@ -208,7 +208,7 @@ async def test_compaction_waits_for_inflight_snapshot(bench: Bench) -> None:
     assert bench.snapshots.file_for(first.digest) is None
 
     held = bench.store.metas()[0]
-    bench.snapshots.served("peer", held.digest)
+    bench.snapshots.record_transfer("peer", held.digest)
     bench.snapshots.expire_pins(PIN_CAP_BYTES + 1)
     assert bench.snapshots.oldest_pin(99) == 99
 
@@ -260,7 +260,7 @@ async def until_checked(bench: Bench) -> None:
 
 async def test_intact_snapshot_is_kept_after_a_peer_rejects_it(bench: Bench) -> None:
     meta = await bench.take(3)
-    bench.snapshots.doubt(meta)
+    bench.snapshots.reverify(meta)
     await until_checked(bench)
     assert (bench.snapshots.newest, bench.snapshots.damaged, bench.driver.published) == (meta, 0, [3])
 
@@ -269,8 +269,8 @@ async def test_corrupt_snapshot_is_replaced_even_without_new_entries(bench: Benc
     """Or every member that needs it would be offered it until the next one is due."""
     older, meta = await bench.take(3), await bench.take(4)
     rot(bench.store.path(meta))
-    bench.snapshots.doubt(meta)
-    bench.snapshots.doubt(meta)  # a second peer: one look is enough
+    bench.snapshots.reverify(meta)
+    bench.snapshots.reverify(meta)  # a second peer: one look is enough
     await until_checked(bench)
     assert bench.driver.published == [3, 4, 4]
     newest = bench.snapshots.newest
@@ -286,7 +286,7 @@ async def test_older_snapshot_is_kept_if_the_newest_is_corrupt(bench: Bench) -> 
     """Rule 21: a full disk is no reason to be left with a damaged snapshot alone."""
     older, meta = await bench.take(3), await bench.take(4)
     rot(bench.store.path(meta))
-    await bench.snapshots._keep_newest_alone(and_take=False)
+    await bench.snapshots._delete_older_snapshots(and_take=False)
     assert bench.store.metas() == [older]
     assert (bench.snapshots.newest, bench.snapshots.damaged) == (older, 1)
 
@@ -312,15 +312,15 @@ async def test_corrupt_snapshot_is_quarantined_even_if_its_replacement_fails(
 
     with monkeypatch.context() as patch:
         patch.setattr(Environment, "copy_to", full)
-        bench.snapshots.doubt(meta)
+        bench.snapshots.reverify(meta)
         await until_checked(bench)
     assert (bench.snapshots.newest, bench.snapshots.damaged) == (older, 1)
     assert bench.snapshots.file_for(meta.digest) is None
-    bench.snapshots.doubt(meta)
+    bench.snapshots.reverify(meta)
     await until_checked(bench)
     assert bench.snapshots.newest == older, "not in a loop"
     monkeypatch.setattr(bench.snapshots, "_check_not_before", 0.0)
-    bench.snapshots.doubt(meta)
+    bench.snapshots.reverify(meta)
     await until_checked(bench)
     assert bench.snapshots.newest is not None
     assert bench.snapshots.newest.index == 4

@@ -210,13 +210,13 @@ async def test_the_last_group_commit_gets_its_watermark_when_idle() -> None:
     """Rule 3: damage to it is then known as corruption, and not taken for a torn tail."""
     bench = Bench()
     settled = threading.Event()
-    settle = bench.wal.settle
+    settle = bench.wal.write_watermark
 
     def seen() -> None:
         settle()
         settled.set()
 
-    bench.wal.settle = seen  # type: ignore[method-assign]
+    bench.wal.write_watermark = seen  # type: ignore[method-assign]
     bench.thread.start()
     bench.thread.submit(submission(1))
     assert await asyncio.to_thread(settled.wait, PATIENCE)

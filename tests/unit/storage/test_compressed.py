@@ -45,7 +45,7 @@ def test_bit_flip_or_truncation_is_detected_or_harmless():
     disk = published()
     store = SnapshotStore(DIRECTORY, disk)
     compress(store, META)
-    path, size = compressed.beside(store.path(META)), store.compressed_bytes(META)
+    path, size = compressed.compressed_path(store.path(META)), store.compressed_bytes(META)
     assert size < META.size_bytes / 4
 
     def check():

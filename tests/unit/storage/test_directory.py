@@ -21,10 +21,10 @@ from oarlock.storage.identity import (
     BootstrapRecord,
     Identity,
     RestoreRecord,
+    add_checksum,
     check_name,
     decode_identity,
     encode_identity,
-    seal,
 )
 
 
@@ -49,7 +49,7 @@ def test_new_directory_is_created_and_reopened_on_the_real_file_system(tmp_path:
     assert os.stat(directory.path / "ballast").st_blocks * 512 >= 1 << 20
     assert directory.ballast.reserve(1 << 20)
     assert directory.ballast.release() == 1 << 20
-    assert directory.ballast.held_bytes() == 0
+    assert directory.ballast.reserved_bytes() == 0
     directory.mark_clean_stop()
     directory.close()
     again = DataDirectory.open(tmp_path / "new" / "data", "oarlock-0")
@@ -157,7 +157,7 @@ def test_newer_identity_format_is_rejected(disk: SimulatedFiles) -> None:
     """Rule 34: clearly, and whatever else the newer file holds."""
     open_directory(disk).close()
     disk.unlink(PATH / "identity")
-    write_file(disk, PATH / "identity", seal(b'{"format":3,"who":["somebody"]}'))
+    write_file(disk, PATH / "identity", add_checksum(b'{"format":3,"who":["somebody"]}'))
     with pytest.raises(NewerFormat, match="format version 3, but this version of Oarlock reads only formats up to 2"):
         open_directory(disk)
 
@@ -294,7 +294,7 @@ def test_ballast_is_reserved_only_if_it_fits(disk: SimulatedFiles) -> None:
     disk.capacity_bytes = disk.used_bytes() + 5000
     assert directory.free_bytes() == 5000
     assert not directory.ballast.reserve(6000)
-    assert directory.ballast.held_bytes() == 0
+    assert directory.ballast.reserved_bytes() == 0
     assert directory.ballast.reserve(4000)
     assert directory.free_bytes() == 1000
     assert directory.ballast.release() == 4000

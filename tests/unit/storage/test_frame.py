@@ -66,7 +66,7 @@ def test_frame_is_valid_only_at_its_own_segment_offset_and_nonce() -> None:
     shifted = bytes(72) + encoded(frame(1), 72)
     assert decode_header(shifted, 72, 3, NONCE)
     assert headers_after(shifted, 0, 3, NONCE) == []  # valid, but no frame begins beside the alignment
-    assert [header.place.offset for header in headers_after(data, 0, 3, NONCE)] == [64]
+    assert [header.position.offset for header in headers_after(data, 0, 3, NONCE)] == [64]
     assert headers_after(data, 65, 3, NONCE) == []
 
 

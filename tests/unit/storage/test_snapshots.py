@@ -15,7 +15,7 @@ from oarlock.raft.types import Configuration, Member, PlacedConfiguration, Snaps
 from oarlock.storage.errors import Corrupt, NewerFormat, OutOfSpace, WalFailed
 from oarlock.storage.filesystem import RealFiles
 from oarlock.storage.snapshots import (
-    SETTLING_BYTES,
+    SYNC_STEP_BYTES,
     IncrementalSync,
     SnapshotStore,
     decode_meta,
@@ -44,7 +44,7 @@ def test_publish_on_the_real_file_system(tmp_path: Path) -> None:
     assert store.verify(one)
 
 
-@pytest.mark.parametrize("size", [5, SETTLING_BYTES, SETTLING_BYTES + 5])
+@pytest.mark.parametrize("size", [5, SYNC_STEP_BYTES, SYNC_STEP_BYTES + 5])
 def test_incremental_digest_equals_the_digest_of_the_whole_file(tmp_path: Path, size: int) -> None:
     files, path = RealFiles(), tmp_path / "copy"
     path.write_bytes(b"0123456789abcdef" * (size // 16) + b"x" * (size % 16))
@@ -52,7 +52,7 @@ def test_incremental_digest_equals_the_digest_of_the_whole_file(tmp_path: Path, 
     while settling.step():
         steps += 1
     assert (settling.digest, settling.size) == digest_file(path, files)
-    assert steps == size // SETTLING_BYTES + 1
+    assert steps == size // SYNC_STEP_BYTES + 1
 
 
 def test_latest_snapshot_numeric_order(disk: SimulatedFiles) -> None:
@@ -147,7 +147,7 @@ def test_corrupt_snapshot_not_installed(disk: SimulatedFiles) -> None:
     disk.flip(store.path(newer), 55, 3)
     assert not store.verify(newer)
     assert store.verify(older)
-    store.set_aside(newer)
+    store.mark_damaged(newer)
     assert (store.metas(), store.damaged()) == ([older], ["damaged-1-20"])
     publish(store, disk, 30)
     assert places(store) == [(1, 10), (1, 30)]

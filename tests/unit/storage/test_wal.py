@@ -34,7 +34,7 @@ def frames_in(disk: SimulatedFiles, path: Path) -> list[int]:
     data = disk.contents(path)
     sequence = int(path.stem, 16)
     nonce = decode_segment_header(data, sequence)
-    return [header.place.offset for header in headers_after(data, SEGMENT_HEADER_BYTES, sequence, nonce)]
+    return [header.position.offset for header in headers_after(data, SEGMENT_HEADER_BYTES, sequence, nonce)]
 
 
 def test_an_empty_directory_is_an_empty_log(disk: SimulatedFiles) -> None:
@@ -42,7 +42,7 @@ def test_an_empty_directory_is_an_empty_log(disk: SimulatedFiles) -> None:
     assert (recovered.hard_state, recovered.marker, recovered.entries) == (HardState(), None, ())
     assert recovered.cut_bytes == 0
     assert wal.bytes() == 0
-    wal.settle()
+    wal.write_watermark()
     wal.close()
     assert disk.open_handles() == 0
 
@@ -53,19 +53,19 @@ def test_initialized_log_is_distinguishable_from_a_missing_log(disk: SimulatedFi
     wal.prepare()
     disk.power_loss(0)
     wal, _ = open_wal(disk)
-    assert not wal.begun
-    wal.begin()
+    assert not wal.is_initialized
+    wal.initialize()
     size = wal.bytes()
-    wal.begin()
-    assert (wal.begun, wal.bytes()) == (True, size)
+    wal.initialize()
+    assert (wal.is_initialized, wal.bytes()) == (True, size)
     for _ in range(3):
         disk.power_loss(0)
         wal, recovered = open_wal(disk)
-        assert wal.begun
+        assert wal.is_initialized
         assert (recovered.hard_state, recovered.entries, recovered.cut_bytes) == (HardState(), (), 0)
     frames = [frame(3, vote="a"), frame(3, entries(1, 5, 3), vote="a")]
     wal.append(frames)
-    wal.begin()
+    wal.initialize()
     disk.power_loss(0)
     assert state_of(open_wal(disk)[1]) == state_after(frames)
 
@@ -85,7 +85,7 @@ def test_log_round_trips_on_the_real_file_system(tmp_path: Path) -> None:
     for one in frames:
         wal.append([one])
         wal.prepare(4096)
-    wal.settle()
+    wal.write_watermark()
     assert wal.bytes() == sum(path.stat().st_size for path in (tmp_path / "wal").glob("*.wal"))
     wal.close()
     wal, recovered = Wal.open(tmp_path / "wal", RealFiles(), segment_bytes=8192)
@@ -101,7 +101,7 @@ def test_torn_overwrite_after_a_truncation_is_not_corruption(disk: SimulatedFile
     """Rule 1: durable to 110, truncated to 104, frame 105' torn. An index as watermark would call this corrupt."""
     wal, _ = open_wal(disk, 1 << 16)
     wal.append([frame(1, entries(1, 110, 1))])
-    wal.settle()
+    wal.write_watermark()
     disk.fail = crash_at(0)
     with pytest.raises(Crash):
         wal.append([frame(2, entries(105, 105, 2, b"n" * 2000))])
@@ -124,7 +124,7 @@ def test_damaged_vote_is_truncated_only_if_no_watermark_covers_it(disk: Simulate
     assert open_wal(disk)[1].hard_state == HardState(1, "", 0)
     wal, _ = open_wal(disk)
     wal.append([frame(3, vote="me")])
-    wal.settle()
+    wal.write_watermark()
     path = files_of(disk)[-1]
     disk.flip(path, frames_in(disk, path)[0] + 100, 0)
     with pytest.raises(Corrupt, match="was durable up to"):
@@ -136,7 +136,7 @@ def test_mid_log_corruption_refuses_start(disk: SimulatedFiles) -> None:
     wal, _ = open_wal(disk)
     for index in range(1, 8):
         wal.append([frame(1, [entry(index, 1, bytes(1000))])])
-    wal.settle()
+    wal.write_watermark()
     first, *_, last = files_of(disk)
     assert first != last
     for path, number in ((first, 1), (last, 0)):
@@ -174,13 +174,13 @@ def test_client_bytes_cannot_imitate_a_frame(disk: SimulatedFiles) -> None:
     other = SimulatedFiles(random.Random(9))
     wal, _ = open_wal(other)
     wal.append([frame(1, entries(1, 9, 1))])
-    wal.settle()
+    wal.write_watermark()
     [path] = files_of(other)
     foreign = other.contents(path).rstrip(b"\0")
 
     wal, _ = open_wal(disk, 1 << 16)
     wal.append([frame(1, entries(1, 2, 1))])
-    wal.settle()
+    wal.write_watermark()
     [path] = files_of(disk)
     own = disk.contents(path).rstrip(b"\0")
     padded = b"".join(bytes(shift) + part for part in (foreign, own) for shift in range(64))
@@ -237,10 +237,10 @@ def test_settle_writes_a_watermark_for_the_last_group_commit_once(disk: Simulate
     """Rule 3: without it a damaged last frame is cut, with it the member knows."""
     wal, _ = open_wal(disk)
     wal.append([frame(1, entries(1, 3, 1), vote="a")])
-    wal.settle()
+    wal.write_watermark()
     [path] = files_of(disk)
     written = disk.contents(path)
-    wal.settle()
+    wal.write_watermark()
     assert disk.contents(path) == written
     last = frames_in(disk, path)[0]
     disk.flip(path, last + 120, 1)
@@ -256,7 +256,7 @@ def test_settling_never_needs_a_new_segment(disk: SimulatedFiles) -> None:
     for size in range(2800, 4000, 16):
         wal.append([frame(1, [entry(1, 1, bytes(size))])])
         disk.capacity_bytes = disk.used_bytes()
-        wal.settle()
+        wal.write_watermark()
         disk.capacity_bytes = None
 
 
@@ -305,7 +305,7 @@ def test_fsync_error_poisons_wal(disk: SimulatedFiles) -> None:
     seen = len(disk.operations)
     for call in (
         lambda: wal.append([frame(1, entries(2, 2, 1))]),
-        wal.settle,
+        wal.write_watermark,
         wal.prepare,
         lambda: wal.release(1),
     ):
@@ -367,7 +367,7 @@ def test_enospc_is_not_permanent(disk: SimulatedFiles) -> None:
         with pytest.raises(OutOfSpace):
             wal.prepare()
     assert not [path for path in files_of(disk) if path.suffix == ".tmp"]
-    wal.settle()
+    wal.write_watermark()
     disk.capacity_bytes = None
     for one in frames[written:]:
         wal.append([one])
@@ -473,7 +473,7 @@ def test_release_deletes_only_fully_covered_segments(disk: SimulatedFiles) -> No
     wal, _ = open_wal(disk)
     for index in range(1, 13):
         wal.append([frame(1, [entry(index, 1, bytes(1000))], commit=index)])
-    wal.settle()
+    wal.write_watermark()
     before, used = wal.bytes(), len(files_of(disk))
     assert wal.release(1) == 0
     freed = wal.release(6)
@@ -503,7 +503,7 @@ def test_release_keeps_the_last_segment_that_contains_entries(disk: SimulatedFil
     """Rule 6: if the snapshot is lost too, the member must see that something is missing, and not start empty."""
     wal, _ = open_wal(disk)
     wal.append([frame(1, entries(1, 9, 1), commit=9)])
-    wal.settle()
+    wal.write_watermark()
     for _ in range(3):
         wal.close()
         wal, recovered = open_wal(disk)  # each leaves a segment without entries behind
@@ -707,7 +707,7 @@ def test_bytes_since_overestimates_by_a_bounded_amount(disk: SimulatedFiles) -> 
     for index in range(1, 41):
         total += wal.append([frame(1, [entry(index, 1, bytes(50_000))])])
         written[index] = total
-    wal.settle()
+    wal.write_watermark()
     for _ in range(2):
         for index in (0, 1, 7, 20, 33, 40):
             over = wal.bytes_since(index) - (total - written[index])

@@ -254,7 +254,7 @@ def admin_app(node: Node, limits: Limits) -> FastAPI:
     )
     async def notes(request: NotesRequest) -> Response:
         """Stores the UIDs of the member's Pod and volume, which `GET /admin/status` then reports to the operator."""
-        await node.record_notes(request.pod_uid, request.volume_uid)
+        await node.record_uids(request.pod_uid, request.volume_uid)
         return Response(status_code=204)
 
     @app.post(

@@ -225,11 +225,11 @@ def _certificate(credentials: Credentials | None) -> CertificateModel | None:
 
 
 def frozen_response(node_id: NodeId, cluster_id: str | None, frozen: FreezeResult) -> FrozenResponse:
-    held = frozen.held
+    held = frozen.log_summary
     return FrozenResponse(
         node_id=node_id,
         cluster_id=cluster_id or "",
-        before=frozen.before,
+        before=frozen.was_frozen,
         survivor=frozen.survivor or None,
         last_term=held.last_term,
         last_index=held.last_index,

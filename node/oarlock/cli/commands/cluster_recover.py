@@ -15,7 +15,7 @@ import typer
 from pydantic import ValidationError
 
 from oarlock.admin.client import AdminClient, after_change
-from oarlock.admin.membership_edits import adding, member_of
+from oarlock.admin.membership_edits import add_learners, member_of
 from oarlock.cli.connections import connect_admin
 from oarlock.cli.inputs import stdin_is_terminal
 from oarlock.cli.options import DEFAULT_PEERS, OutputOption, TokenFileOption
@@ -26,7 +26,7 @@ from oarlock.client.diagnostics import connect_failed, foreign_server, no_respon
 from oarlock.errors import CallError
 from oarlock.revision_jump import DEFAULT_JUMP, RevisionJump
 from oarlock.wire.admin_models import MemberModel, RecoverResponse, State, StatusResponse
-from oarlock.wire.recovery_decision import RecoveryDecision, clusters_of, in_force, members_of
+from oarlock.wire.recovery_decision import RecoveryDecision, clusters_of, members_of, possibly_active
 from oarlock.wire.recovery_steps import (
     AdminCall,
     AdminFailure,
@@ -34,11 +34,11 @@ from oarlock.wire.recovery_steps import (
     RecoverySteps,
     StepResults,
     cancel,
+    collect_statuses,
     confirmed_leader,
     freeze,
     recover,
     reset,
-    survey,
 )
 
 T = TypeVar("T")
@@ -111,7 +111,7 @@ def recover_cluster(
     if cancelling and jump != DEFAULT_JUMP:
         raise CommandError("--bump-revision and --min-revision cannot be combined with --cancel", USAGE)
     admin = connect_admin(peer, token_file, timeout)
-    found = drive(admin, survey(admin.urls))
+    found = drive(admin, collect_statuses(admin.urls))
     lost, successor = _clusters(found)
     if cancelling:
         _cancel(admin, lost, successor, gone, start_over, output)
@@ -187,7 +187,7 @@ def _call(admin: AdminClient, call: AdminCall) -> AdminReply:
     if problem:
         return AdminFailure(problem["code"], str(problem.get("detail")))
     try:
-        return None if call.answer is None else call.answer.model_validate_json(response.content)
+        return None if call.response_type is None else call.response_type.model_validate_json(response.content)
     except ValidationError:
         raise foreign_server(call.url, response, write=changes) from None
 
@@ -269,11 +269,11 @@ def _recover(
     request_id = str(uuid.uuid4())
     everybody = drive(admin, freeze(request_id, lost, admin.urls))
     if not everybody.frozen:
-        raise CommandError("; ".join(f"{url}: {one.why}" for url, one in everybody.refused.items()))
-    judgement = everybody.judge(gone, start_over=start_over)
+        raise CommandError("; ".join(f"{url}: {one.why}" for url, one in everybody.failures.items()))
+    judgement = everybody.decide(gone, start_over=start_over)
     _show(everybody, judgement, gone)
     cancelling = "To unfreeze the members, run the command with --cancel"
-    if not judgement.may_go_on:
+    if not judgement.can_proceed:
         why = f"{_obstacle(everybody, judgement)}. {cancelling}"
         raise CommandError(why, reason="not_fenced", problem={"retryable": bool(judgement.contested)})
     assert judgement.survivor is not None, "a recovery that may proceed has a survivor"
@@ -296,7 +296,7 @@ def _show(everybody: StepResults, judgement: RecoveryDecision, gone: Collection[
     for url, one in everybody.frozen.items():
         last = f"{one.last_term}.{one.last_index}" if one.failure is None else "unreadable"
         rows.append((one.node_id, "frozen", last, url))
-    known = {m.id: m for c in in_force(everybody.frozen.values()) for m in members_of(c)}
+    known = {m.id: m for c in possibly_active(everybody.frozen.values()) for m in members_of(c)}
     here = {one.node_id for one in everybody.frozen.values()}
     for member in known.values():
         if member.id not in here:
@@ -317,7 +317,7 @@ def _obstacle(everybody: StepResults, judgement: RecoveryDecision) -> str:
     if judgement.outdated:
         return "; ".join(f"the data of {one.node_id} is intact, but {one.failure}" for one in judgement.outdated)
     if judgement.missing:
-        refused = {url: one.why for url, one in everybody.refused.items()}
+        refused = {url: one.why for url, one in everybody.failures.items()}
         return "; ".join(_missing(member, refused.get(member.peer_url)) for member in judgement.missing)
     if judgement.silent:
         return f"no member responds at {', '.join(judgement.silent)}: start that member, or omit its URL from --peer"
@@ -373,7 +373,7 @@ def _missing(member: MemberModel, why: str | None) -> str:
 
 def _grow_back(admin: AdminClient, lost: str, successor: str) -> list[str]:
     """Resets the frozen members, adds all Idle members to the new cluster, and returns the node IDs of its voters."""
-    found = drive(admin, survey(admin.urls))
+    found = drive(admin, collect_statuses(admin.urls))
     statuses = {url: one for url, one in found.items() if isinstance(one, StatusResponse)}
     frozen = {url: one.node_id for url, one in statuses.items() if one.cluster_id == lost and one.state is State.FROZEN}
     learners = {m.peer_url for one in statuses.values() if one.configuration for m in one.configuration.learners}
@@ -390,7 +390,7 @@ def _grow_back(admin: AdminClient, lost: str, successor: str) -> list[str]:
     if newcomers := list(idle.values()):
         print_note(f"adding {', '.join(m.id for m in newcomers)}")
         # A member is briefly busy after its reset, so `member_unreachable` is retried.
-        admin.change(adding(newcomers), wait_on=("member_unreachable",))
+        admin.change(add_learners(newcomers), wait_on=("member_unreachable",))
         voters = {m.id for m in newcomers if m.promote}
         admin.wait_until(lambda now: voters <= {m.id for m in now.voters}, "the promotion of the other members")
     return [m.id for m in admin.configuration().voters]

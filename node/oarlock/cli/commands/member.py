@@ -16,7 +16,15 @@ import typer
 
 from oarlock.admin.client import AdminClient, after_change
 from oarlock.admin.draining import drained, wait_for_catch_up
-from oarlock.admin.membership_edits import adding, check_id, member_of, moving, promoting, removing, swapping
+from oarlock.admin.membership_edits import (
+    add_learners,
+    check_id,
+    member_of,
+    promote_learner,
+    remove_member,
+    swap_member,
+    update_urls,
+)
 from oarlock.cli.command_base import OutputCommand
 from oarlock.cli.connections import connect_admin, single_endpoint
 from oarlock.cli.options import DEFAULT_PEERS, OutputOption, PeerOption, TimeoutOption, TokenFileOption
@@ -208,11 +216,11 @@ def add(
     admin = connect_admin(peer, token_file, timeout)
     newcomer = _newcomer(admin, url)
     member = member_of(newcomer, promote=not learner)
-    admin.change(adding([member]))
+    admin.change(add_learners([member]))
     print_note(f"added {member.id} as a learner")
     if not learner:
         with after_change(f"{member.id} became a learner: run `oarlock member promote {member.id}` to continue"):
-            admin.change(promoting(member.id))
+            admin.change(promote_learner(member.id))
             admin.wait_until(lambda now: any(m.id == member.id for m in now.voters), f"the promotion of {member.id}")
         print_note(f"{member.id} is a voter")
     print_change(member.id, {"node_id": member.id}, output)
@@ -257,7 +265,7 @@ def promote(
       oarlock member promote m4-0123456789abcdef --token-file token
     """
     admin = connect_admin(peer, token_file, timeout)
-    admin.change(promoting(node_id))
+    admin.change(promote_learner(node_id))
     admin.wait_until(lambda now: any(m.id == node_id for m in now.voters), f"the promotion of {node_id}")
     print_note(f"{node_id} is a voter")
     print_change("", {"node_id": node_id}, output)
@@ -280,7 +288,7 @@ def remove(
 
       oarlock member remove m4-0123456789abcdef --token-file token
     """
-    admin, removal = connect_admin(peer, token_file, timeout), removing(node_id)
+    admin, removal = connect_admin(peer, token_file, timeout), remove_member(node_id)
     removal(admin.configuration())  # An impossible removal must fail before it disturbs any client.
     with drained(admin, node_id):
         changed = admin.change(removal)
@@ -312,12 +320,12 @@ def replace(
     check_id(now, node_id)
     if {node_id, new.id} <= {m.id for m in now.voters}:  # The swap would only remove a voter.
         raise CommandError(f"{new.id} at {url} is already a voter: give the peer URL of a new, Idle member")
-    admin.change(adding([new]))
+    admin.change(add_learners([new]))
     print_note(f"added {new.id} as a learner; waiting for it to catch up")
     with after_change(f"{new.id} became a learner: run the same command again to continue"):
         wait_for_catch_up(admin, new.id)
         with drained(admin, node_id):
-            admin.change(swapping(node_id, new), wait_on=("not_caught_up",))
+            admin.change(swap_member(node_id, new), wait_on=("not_caught_up",))
     print_note(f"{new.id} is a voter and has replaced {node_id}")
     print_change(new.id, {"node_id": new.id}, output)
 
@@ -339,7 +347,7 @@ def move(
     there = single_endpoint(url)
     admin = connect_admin([*peer, there], token_file, timeout)
     member = member_of(admin.status(there), promote=False)
-    changed = admin.change(moving(member))
+    changed = admin.change(update_urls(member))
     print_note(f"{member.id} is at {member.peer_url}" if changed else f"{member.id} was already at {member.peer_url}")
     print_change("", {"node_id": member.id, "peer_url": member.peer_url, "client_url": member.client_url}, output)
 

@@ -479,7 +479,7 @@ async def _run(
 
         def changed(found: Credentials) -> None:
             node.credentials = found
-            node.transport.client.show(found.peer_client)
+            node.transport.client.set_tls_context(found.peer_client)
 
         def has_peers() -> bool:
             if (driver := node.driver) is None:

@@ -7,7 +7,7 @@ import time
 from functools import partial
 
 from oarlock.admin.client import AdminClient, http_client
-from oarlock.admin.membership_edits import adding, member_of, moving
+from oarlock.admin.membership_edits import add_learners, member_of, update_urls
 from oarlock.cli.dev.members import LOOK_SECONDS, START_SECONDS, MemberProcess, Members
 from oarlock.cli.output import CommandError, print_note
 from oarlock.cli.process.token_reload import read_token
@@ -59,11 +59,11 @@ def _join(admin: AdminClient, first_url: str, statuses: list[StatusResponse]) ->
         admin.post(first_url, "/admin/bootstrap", body, BootstrapResponse, what="the bootstrap")
         newcomers = newcomers[1:]
     if newcomers:
-        admin.change(adding([member_of(s, promote=True) for s in newcomers]))
+        admin.change(add_learners([member_of(s, promote=True) for s in newcomers]))
     wanted = {s.node_id for s in statuses}
     admin.wait_until(lambda now: wanted <= {m.id for m in now.voters}, "the promotion of all members")
     for status in statuses:  # The members' URLs may have changed since the previous run.
-        admin.change(moving(member_of(status, promote=True)))
+        admin.change(update_urls(member_of(status, promote=True)))
 
 
 def _wait_for(members: Members, admin: AdminClient, process: MemberProcess) -> StatusResponse:

@@ -52,7 +52,7 @@ async def bootstrap(node: NodeState, request_id: str, cluster_id: str, min_voter
     if node.driver is None or node.driver.halted:
         raise RequestError("replaying", "this member is still starting; try again shortly")
     try:
-        await node.driver.begin_log()
+        await node.driver.initialize_log()
     except OutOfSpace:
         raise RequestError("out_of_space", "the log cannot be created because the disk is full") from None
     effective = f"{cluster_id}+{node.host.token()}"
@@ -92,7 +92,7 @@ async def _finish_bootstrap(node: NodeState) -> None:
         configuration = Configuration(voters=(me,), min_voters=latch)
         entry = Entry(1, 1, EntryKind.CONFIGURATION, 0, msgspec.msgpack.encode(configuration))
         hard_state = HardState(1, identity.node_id, 1)
-        await driver.begin_from(hard_state, (entry,))
+        await driver.bootstrap_log(hard_state, (entry,))
         log.info("cluster_bootstrapped", cluster_id=identity.cluster_id, min_voters=plan.min_voters)
     await node.identity_writer.update(bootstrap=msgspec.structs.replace(plan, done=True))
 
@@ -105,11 +105,11 @@ async def change_configuration(
     Raises RequestError if the change fails. If the timeout expires before the change is committed, the error has the
     outcome `unknown`. See safety rule 14 (joint consensus).
     """
-    core = _leading(node)
+    core = _require_leader(node)
     known = {m.id for group in _groups(core.placed.configuration) for m in group}
     for newcomer in [m for m in [*voters, *learners] if m.id not in known]:
         await _dial(node, newcomer)
-    core = _leading(node)
+    core = _require_leader(node)
     try:
         index, term = core.change_configuration(voters, learners, if_config, node.host.monotonic())
     except NotLeader as e:
@@ -118,13 +118,13 @@ async def change_configuration(
         raise overloaded(str(e)) from None
     except ConfigurationRefused as e:
         raise RequestError(e.code, str(e), retryable=e.code in ("precondition_failed", "not_caught_up")) from None
-    _driver(node).wake()
+    _require_driver(node).wake()
 
     def final() -> bool:
         committed = core.committed_placed
         return committed.index >= index and not committed.configuration.outgoing
 
-    if not await _until(node, final, timeout_seconds):
+    if not await _wait_until(node, final, timeout_seconds):
         raise unknown_outcome(
             "timeout",
             "the membership change was not committed in time, but it may be committed later; check the configuration",
@@ -143,7 +143,7 @@ async def change_configuration(
 
 async def transfer(node: NodeState, target: NodeId, timeout_seconds: float) -> tuple[NodeId, int]:
     """Transfers leadership, and returns the new leader and its term once they are known. Raises RequestError."""
-    core = _leading(node)
+    core = _require_leader(node)
     if target == core.node_id:
         return core.node_id, core.term
     try:
@@ -152,13 +152,13 @@ async def transfer(node: NodeState, target: NodeId, timeout_seconds: float) -> t
         raise not_leader(e.leader) from None
     except TransferRefused as e:
         raise RequestError("bad_target", str(e), retryable=False) from None
-    _driver(node).wake()
+    _require_driver(node).wake()
     term = core.term
 
     def moved() -> bool:
         return core.term > term and core.leader != ""
 
-    if not await _until(node, moved, timeout_seconds, poll_seconds=0.02):
+    if not await _wait_until(node, moved, timeout_seconds, poll_seconds=0.02):
         why = f"the leadership transfer to {target} did not finish in time, but it may still succeed"
         raise RequestError("transfer_timeout", why, outcome="unknown")
     return core.leader, core.term
@@ -178,7 +178,7 @@ async def barrier(node: NodeState, timeout_seconds: float) -> tuple[int, int]:
     return applied.index, applied.term
 
 
-def _driver(node: NodeState) -> Driver:
+def _require_driver(node: NodeState) -> Driver:
     if node.driver is None or node.participation.disabled is not None:
         why = (
             node.participation.disabled.why
@@ -189,8 +189,8 @@ def _driver(node: NodeState) -> Driver:
     return node.driver
 
 
-def _leading(node: NodeState) -> Core:
-    core = _driver(node).core
+def _require_leader(node: NodeState) -> Core:
+    core = _require_driver(node).core
     if core.role is not Role.LEADER:
         raise not_leader(core.leader)
     return core
@@ -230,7 +230,9 @@ def _certificate_hint(node: NodeState, newcomer: Member, error: PeerUnreachable)
     )
 
 
-async def _until(node: NodeState, true: Callable[[], bool], timeout_seconds: float, poll_seconds: float = 0.25) -> bool:
+async def _wait_until(
+    node: NodeState, true: Callable[[], bool], timeout_seconds: float, poll_seconds: float = 0.25
+) -> bool:
     """Waits for the predicate `true` to hold, checking whenever `node.changed` is set and every `poll_seconds`."""
     end = node.host.monotonic() + timeout_seconds
     while not true():

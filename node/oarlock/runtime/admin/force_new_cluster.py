@@ -79,13 +79,13 @@ async def recover_cluster(
         configuration = Configuration(voters=(me,), min_voters=min_voters if min_voters > 1 else 0)
         await stop_participating(node, life)
         try:
-            access_at = await _prepared(node, configuration, jump)
+            access_at = await _prepare_in_thread(node, configuration, jump)
         except BaseException:
             with contextlib.suppress(OSError):  # If this fails, the cleanup happens at the next attempt or restart.
                 await asyncio.to_thread(node.directory.discard_successor)
             restart_participating(node, life)
             raise
-        await _succeed(node, life, request_id, me.id, effective, access_at)
+        await _switch_to_successor(node, life, request_id, me.id, effective, access_at)
         restart_participating(node, life)
         done = node.directory.identity.succession
         assert done is not None, "`succeed` records the recovery in the identity file"
@@ -93,7 +93,7 @@ async def recover_cluster(
         return NewCluster(effective, me.id, done.quarantine)
 
 
-async def _prepared(node: NodeState, configuration: Configuration, jump: RevisionJump) -> int:
+async def _prepare_in_thread(node: NodeState, configuration: Configuration, jump: RevisionJump) -> int:
     """Runs `prepare` in a thread, and converts its errors to RequestError."""
     try:
         return await asyncio.to_thread(
@@ -109,7 +109,7 @@ async def _prepared(node: NodeState, configuration: Configuration, jump: Revisio
         raise disk_error("the new cluster's data could not be written", e) from e
 
 
-async def _succeed(
+async def _switch_to_successor(
     node: NodeState, life: Lifecycle, request_id: str, node_id: NodeId, cluster_id: str, access_at: int
 ) -> None:
     """Switches the data directory to the new cluster. Raises RequestError.
@@ -120,7 +120,9 @@ async def _succeed(
     async with node.identity_writer.lock:  # A concurrent identity update would otherwise restore the old node ID.
         try:
             scope = node.settings.effective_scope
-            await asyncio.to_thread(node.directory.succeed, request_id, node_id, cluster_id, access_at, scope)
+            await asyncio.to_thread(
+                node.directory.switch_to_successor, request_id, node_id, cluster_id, access_at, scope
+            )
         except OSError as e:
             refused = disk_error("the data directory could not be switched to the new cluster", e)
             if refused.code != "out_of_space" or node.directory.identity is not before:
@@ -166,7 +168,7 @@ def prepare(
     wal, _ = Wal.open(home / "wal", files, segment_bytes=settings.segment_bytes, new_nonce=host.nonce)
     try:
         wal.append([Frame(HardState(meta.term, NOBODY, meta.index), (), meta)])
-        wal.settle()
+        wal.write_watermark()
     finally:
         wal.close()
     return done.access_at

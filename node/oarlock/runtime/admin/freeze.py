@@ -26,9 +26,9 @@ from oarlock.storage.identity import FreezeRecord
 
 
 class FreezeResult(NamedTuple):
-    before: bool  # whether the same request had already frozen the member
+    was_frozen: bool  # whether the same request had already frozen the member
     survivor: NodeId  # the member whose data the new cluster starts from, or ""; an earlier request may have chosen it
-    held: LogSummary
+    log_summary: LogSummary
 
 
 async def freeze(node: NodeState, life: Lifecycle, request_id: str, cluster_id: str, survivor: NodeId | None) -> bool:
@@ -59,7 +59,7 @@ async def freeze(node: NodeState, life: Lifecycle, request_id: str, cluster_id: 
             raise AdminConflict("removed", why, retryable=False)
         record = identity.frozen or FreezeRecord("")
         before = record.request_id == request_id
-        await _latch(node, FreezeRecord(request_id, (survivor if before else None) or record.survivor))
+        await _save_freeze_record(node, FreezeRecord(request_id, (survivor if before else None) or record.survivor))
         if node.participation.disabled is not FROZEN:
             await stop_participating(node, life)
             log.warning("member_frozen", request_id=request_id)
@@ -67,7 +67,7 @@ async def freeze(node: NodeState, life: Lifecycle, request_id: str, cluster_id: 
         return before
 
 
-async def frozen_by(node: NodeState, request_id: str, *, before: bool) -> FreezeResult:
+async def wait_until_frozen(node: NodeState, request_id: str, *, before: bool) -> FreezeResult:
     """Waits until the frozen member has read its log, and returns the result of the freeze. Raises RequestError."""
     while True:
         record = node.directory.identity.frozen
@@ -82,7 +82,7 @@ async def frozen_by(node: NodeState, request_id: str, *, before: bool) -> Freeze
         await node.changed.wait()
 
 
-async def _latch(node: NodeState, record: FreezeRecord) -> None:
+async def _save_freeze_record(node: NodeState, record: FreezeRecord) -> None:
     try:
         await node.identity_writer.update(frozen=record)
     except RequestError:  # The quorum may have been lost because disks are full. Release the reserved space and retry.
@@ -110,7 +110,7 @@ async def start_frozen(
             held = LogSummary(failure=found.why, outdated=found.state == "Outdated")
     await copy_detection.detect_copy(node, held.configurations)
     node.participation.log_summary = copy_detection.as_reported(node, held)
-    node.announce()
+    node.notify_changed()
 
 
 async def unfreeze(node: NodeState, life: Lifecycle, request_id: str) -> None:

@@ -21,8 +21,8 @@ from oarlock.storage.quarantine import QuarantineCause
 class Lifecycle(Protocol):
     """The methods that stop and restart a member's work."""
 
-    async def end_work(self) -> bool: ...
-    def begin(self) -> None: ...
+    async def stop_driver(self) -> bool: ...
+    def start_driver(self) -> None: ...
 
 
 async def reset(
@@ -47,12 +47,12 @@ async def reset(
             raise RequestError("wrong_node", f"this member is {node.node_id}, not {node_id}", retryable=False)
         if node.stopping:
             raise stopping()
-        result = await _begin_anew(node, life, request_id, *_why_unneeded(node, recovered_as))
+        result = await _quarantine_and_restart(node, life, request_id, *_quarantine_cause(node, recovered_as))
         node.drain.cancel()  # The drain was requested for the previous node ID.
         return result
 
 
-def _why_unneeded(node: NodeState, recovered_as: str | None) -> tuple[QuarantineCause, str]:
+def _quarantine_cause(node: NodeState, recovered_as: str | None) -> tuple[QuarantineCause, str]:
     """Returns the reason why the member's data can be quarantined. Raises RequestError if the cluster may need it.
 
     The reason determines whether the quarantine may later be deleted automatically. If several reasons apply, this
@@ -106,7 +106,7 @@ def _why_unneeded(node: NodeState, recovered_as: str | None) -> tuple[Quarantine
     return QuarantineCause.NOT_A_MEMBER, "the latest configuration in this member's log did not list this member"
 
 
-async def _begin_anew(
+async def _quarantine_and_restart(
     node: NodeState, life: Lifecycle, request_id: str, why: QuarantineCause, detail: str
 ) -> tuple[NodeId, str]:
     await stop_participating(node, life)
@@ -121,7 +121,7 @@ async def _begin_anew(
                 raise refused from e
             verdict = (
                 node.participation.disabled
-                if node.participation.disabled is not None and node.participation.disabled.lasting
+                if node.participation.disabled is not None and node.participation.disabled.survives_restart
                 else None
             )
             restart_participating(node, life, verdict)  # The member keeps its previous identity.
@@ -136,7 +136,7 @@ async def stop_participating(node: NodeState, life: Lifecycle) -> None:
 
     The caller must hold the lock `admin.lifecycle`.
     """
-    await life.end_work()
+    await life.stop_driver()
     node.transport.drop_all()
     node.driver = None
 
@@ -152,5 +152,5 @@ def restart_participating(node: NodeState, life: Lifecycle, broken: Disabled | N
     node.participation.removed = False
     node.disk.quarantines, node.disk.quarantines_known = (), False
     node.reported.divergence = frozenset()
-    life.begin()
-    node.announce()
+    life.start_driver()
+    node.notify_changed()

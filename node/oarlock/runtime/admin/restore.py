@@ -48,7 +48,7 @@ async def receive_backup(node: NodeState, digest: str, size_bytes: int, parts: A
         raise overloaded("this member is already receiving or restoring a backup; try again when it has finished")
     async with node.admin.restoring:
         _check_idle(node)
-        await _check_room(node, size_bytes)
+        await _check_free_space(node, size_bytes)
         node.admin.received_digest = ""
         done = False
         try:
@@ -59,7 +59,7 @@ async def receive_backup(node: NodeState, digest: str, size_bytes: int, parts: A
                     f" digest {digest}; upload the backup again"
                 )
                 raise RequestError("wrong_digest", why)
-            await asyncio.to_thread(restore_staging.keep, node.directory)
+            await asyncio.to_thread(restore_staging.finish_upload, node.directory)
             done, node.admin.received_digest = True, digest
         except OSError as e:
             raise disk_error("the backup could not be written", e) from e
@@ -80,7 +80,7 @@ async def discard_unused_backup(node: NodeState) -> None:
 async def _write(node: NodeState, parts: AsyncIterator[bytes]) -> tuple[str, int]:
     """Hashes and writes the upload in a thread, and returns its digest and size."""
     files, digest, size = node.directory.files, hashlib.sha256(), 0
-    handle = await asyncio.to_thread(restore_staging.begin, node.directory)
+    handle = await asyncio.to_thread(restore_staging.start_upload, node.directory)
 
     def write(buffers: list[bytes], offset: int) -> None:
         for buffer in buffers:
@@ -156,18 +156,18 @@ async def _bootstrap(
             raise stopping()
         driver = node.driver
         if driver is None or driver.halted:
-            raise _starting()
+            raise _still_starting_error()
         try:
-            await driver.begin_log()
+            await driver.initialize_log()
         except storage_errors.OutOfSpace:
             raise RequestError("out_of_space", "the log cannot be created because the disk is full") from None
         with node.auth.joining():
             if not await node.identity_writer.update(identity, **changes):
                 return  # The member was added to a cluster, reset or bootstrapped in the meantime.
-            await life.end_work()
+            await life.stop_driver()
             node.transport.drop_all()
             node.driver, node.auth.switched_at = None, made.access_at
-        life.begin()
+        life.start_driver()
     log.info("cluster_restored", cluster_id=node.cluster_id, revision=made.revision, keys=made.keys)
 
 
@@ -215,14 +215,14 @@ def _check_idle(node: NodeState) -> None:
         why = f"this member already belongs to cluster {node.cluster_id}; only an Idle member can restore a backup"
         raise RequestError("not_idle", why, retryable=False)
     if node.driver is None or node.driver.halted:
-        raise _starting()
+        raise _still_starting_error()
 
 
-def _starting() -> RequestError:
+def _still_starting_error() -> RequestError:
     return RequestError("replaying", "this member is still starting; try again shortly")
 
 
-async def _check_room(node: NodeState, size_bytes: int) -> None:
+async def _check_free_space(node: NodeState, size_bytes: int) -> None:
     """Raises RequestError unless the backup fits on the disk twice: as a snapshot and as the state file."""
     need, free = 2 * size_bytes + node.settings.low_space_bytes, await asyncio.to_thread(node.directory.free_bytes)
     if free < need:

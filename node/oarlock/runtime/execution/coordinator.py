@@ -54,8 +54,8 @@ class ExecutionCoordinator:
 
     def step(self) -> None:
         replica = self._owner.replica
-        if replica.core.place != self._place:
-            self._place, replica.class_due = replica.core.place, 0
+        if replica.core.term_and_leader != self._place:
+            self._place, replica.pending_class_version = replica.core.term_and_leader, 0
             self._end_term()
             self.tickets.wake_all()
             if replica.core.role is Role.LEADER and replica.writes.executes:
@@ -108,12 +108,12 @@ class ExecutionCoordinator:
     def _execute(self, pipeline: Pipeline) -> None:
         replica = self._owner.replica
         batch = replica.writes.take(self._owner.now())
-        if not batch and pipeline.executor.due_ms(replica.class_due, own_work=True) == NEVER_MS:
+        if not batch and pipeline.executor.due_ms(replica.pending_class_version, own_work=True) == NEVER_MS:
             return  # This is the case in most iterations, so it is checked before the more expensive conditions.
         time_ms, own_work = self.now_ms(), replica.writes.accepts_growth
-        if not batch and pipeline.executor.due_ms(replica.class_due, own_work=own_work) > time_ms:
+        if not batch and pipeline.executor.due_ms(replica.pending_class_version, own_work=own_work) > time_ms:
             return
-        if pipeline.executor.due_ms(replica.class_due, own_work=False) <= time_ms:
+        if pipeline.executor.due_ms(replica.pending_class_version, own_work=False) <= time_ms:
             self._limit.unguard()  # This round runs a migration, which has no time limit.
         else:
             self._limit.guard(self._owner.now())
@@ -132,8 +132,10 @@ class ExecutionCoordinator:
         """
         replica, executor = self._owner.replica, pipeline.executor
         due_ms = executor.wake_ms()
-        if executor.due_ms(replica.class_due, own_work=True) < self._alarm_ms and self._may_execute(pipeline):
-            due_ms = min(due_ms, executor.due_ms(replica.class_due, own_work=replica.writes.accepts_growth))
+        if executor.due_ms(replica.pending_class_version, own_work=True) < self._alarm_ms and self._may_execute(
+            pipeline
+        ):
+            due_ms = min(due_ms, executor.due_ms(replica.pending_class_version, own_work=replica.writes.accepts_growth))
         if due_ms >= self._alarm_ms:
             return
         if self._alarm is not None:

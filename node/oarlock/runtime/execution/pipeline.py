@@ -139,7 +139,7 @@ class Pipeline:
         """
         owner = self._owner
         commands = [pending.command for pending in batch]
-        assignment = Assignment(commands, time_ms, owner.host.wall_ms(), owner.replica.class_due, own_work)
+        assignment = Assignment(commands, time_ms, owner.host.wall_ms(), owner.replica.pending_class_version, own_work)
         reader = owner.environment.thread_reader()
         self.running = Running(Job(partial(self.executor.run, reader, assignment)), reader, batch)
         try:

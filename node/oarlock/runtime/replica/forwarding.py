@@ -76,14 +76,14 @@ class Forwards:
         ]
         return Forward(sender, handed.leader, self._next, tuple(commands))
 
-    def not_sent(self, message: Forward) -> ProposedBatch | None:
+    def pop_unsent(self, message: Forward) -> ProposedBatch | None:
         """Removes and returns a batch that was never sent, so that its writes can be retried."""
         handed = self._sent.pop(message.request, None)
         if handed is not None:
             self.commands -= len(handed.pending)
         return handed
 
-    def answered(self, reply: ForwardReply) -> ProposedBatch | None:
+    def pop_replied(self, reply: ForwardReply) -> ProposedBatch | None:
         """Removes and returns the batch that `reply` belongs to.
 
         Returns None if the batch has already failed with the outcome `unknown`, or was sent to a different member.
@@ -93,11 +93,11 @@ class Forwards:
             return None
         return self._sent.pop(reply.request)
 
-    def broken(self, leader: NodeId) -> list[ProposedBatch]:
+    def pop_sent_to(self, leader: NodeId) -> list[ProposedBatch]:
         """Removes and returns all batches that were sent to `leader`."""
         return [self._sent.pop(r) for r in [r for r, handed in self._sent.items() if handed.leader == leader]]
 
-    def overdue(self, before: float) -> list[ProposedBatch]:
+    def pop_overdue(self, before: float) -> list[ProposedBatch]:
         """Removes and returns all batches that were sent earlier than `before`."""
         found = []
         while self._sent:
@@ -114,13 +114,13 @@ class Forwards:
 
 
 @dataclass(slots=True)
-class _Gathering:
+class _PendingReply:
     """Collects the results of a batch of writes that a follower forwarded to this leader."""
 
     server: NodeId  # this member
     sender: NodeId
     request: int
-    left: int
+    remaining: int
     results: list[ForwardResult | None]
 
 
@@ -128,27 +128,27 @@ class _Gathering:
 class ForwardSlot:
     """Receives the outcome of one write in a batch that another member forwarded to this member."""
 
-    _gathering: _Gathering
+    _reply: _PendingReply
     _position: int
 
     def fill(self, result: ForwardResult) -> ForwardReply | None:
         """Records the write's result. Returns the complete reply if this was the last missing result."""
-        gathering = self._gathering
+        gathering = self._reply
         gathering.results[self._position] = result
-        gathering.left -= 1
-        if gathering.left:
+        gathering.remaining -= 1
+        if gathering.remaining:
             return None
         done = tuple([r for r in gathering.results if r is not None])
         return ForwardReply(gathering.server, gathering.sender, gathering.request, done)
 
 
-Own: TypeAlias = tuple[ForwardSlot, Command, bool, bool]  # waiter, command, `grows`, `asks`
+UnpackedCommand: TypeAlias = tuple[ForwardSlot, Command, bool, bool]  # waiter, command, `grows`, `asks`
 
 
-def unpack(message: Forward) -> list[Own]:
+def unpack(message: Forward) -> list[UnpackedCommand]:
     """Converts the writes of a Forward message into local commands, each with a ForwardSlot for its outcome."""
     count = len(message.commands)
-    gathering = _Gathering(message.to, message.sender, message.request, count, [None] * count)
+    gathering = _PendingReply(message.to, message.sender, message.request, count, [None] * count)
     return [
         (ForwardSlot(gathering, position), Command(c.payload, c.key, c.fingerprint, c.by, c.of_access), c.grows, c.asks)
         for position, c in enumerate(message.commands)

@@ -21,7 +21,7 @@ _NOTHING_READY = Ready()
 
 class Outputs:
     def __init__(self) -> None:
-        self.refused: dict[str, int] = {}  # the number of rejections, by error code
+        self.rejection_counts: dict[str, int] = {}  # the number of rejections, by error code
         self.outbox: list[PeerMessage] = []
         self.results: list[tuple[Waiter, Result]] = []
         self.rejections: list[tuple[Waiter, RequestError]] = []
@@ -39,7 +39,7 @@ class Outputs:
             self.results.append((waiter, result))
 
     def reject(self, waiter: Waiter, refused: RequestError) -> None:
-        self.refused[refused.code] = self.refused.get(refused.code, 0) + 1
+        self.rejection_counts[refused.code] = self.rejection_counts.get(refused.code, 0) + 1
         if isinstance(waiter, ForwardSlot):
             reply = waiter.fill(to_wire(refused))
             if reply is not None:

@@ -18,12 +18,12 @@ from oarlock.runtime.errors import StateDiverged
 from oarlock.runtime.replica.outputs import Outputs
 from oarlock.runtime.replica.state_hash_comparison import (
     CHECKPOINT_ENTRIES,
-    CHECKPOINTS_TOLD,
-    WITNESS_SECONDS,
+    CHECKPOINTS_REPORTED,
+    REPORT_VALID_SECONDS,
     DivergenceFinding,
     StateHashes,
     compare,
-    heard,
+    merge_reported,
 )
 
 PEERS_REMEMBERED = 256
@@ -34,20 +34,20 @@ T = TypeVar("T")
 class PeerReports:
     def __init__(self, core: Core, outputs: Outputs, report_seconds: float, now: float) -> None:
         self.low_on_space = False  # whether this member's disk is low on space
-        self.outgrown = False  # whether this member's host lacks the address space for a larger state
+        self.low_on_address_space = False  # whether this member's host lacks the address space for a larger state
         self.state_budget: int | None = None  # see `disk_space.state_budget`; None until the disk has been measured
         self.states = StateHashes()  # this member's state hashes
         self.origin = (0, "")  # the active state machine version, and the state hash when that version became active
         # Whether the states of all members match. It stays False after a mismatch, and is None if no leader reports it.
         self.states_alike: bool | None = None
         self._core, self._outputs, self._report_seconds = core, outputs, report_seconds
-        self._space: dict[NodeId, bool] = {}
-        self._outgrown: dict[NodeId, bool] = {}
+        self._peers_low_on_space: dict[NodeId, bool] = {}
+        self._peers_low_on_address_space: dict[NodeId, bool] = {}
         self._budgets: dict[NodeId, tuple[int, int | None]] = {}  # the term of the last report, and its state budget
         self._states: dict[NodeId, StateHashes] = {}
         self._origins: dict[NodeId, tuple[int, str]] = {}
-        self._heard_at: dict[NodeId, float] = {}
-        self._found = (0, DivergenceFinding())  # the term and the result of this member's last comparison as leader
+        self._received_at: dict[NodeId, float] = {}
+        self._finding = (0, DivergenceFinding())  # the term and the result of this member's last comparison as leader
         self._ticked_at = self._reported_at = self._compared_at = now
 
     def tick(self, now: float) -> None:
@@ -58,24 +58,24 @@ class PeerReports:
             return
         self._reported_at = now
         states = self.states
-        mine = (self.low_on_space, states.told(), states.since, self.outgrown)
+        mine = (self.low_on_space, states.latest(), states.since, self.low_on_address_space)
         self._outputs.send(
             Report(core.node_id, core.leader, *mine, asks=True, origin=self.origin, state_budget=self.state_budget)
         )
-        if self.states_alike and now - self._compared_at > WITNESS_SECONDS:
+        if self.states_alike and now - self._compared_at > REPORT_VALID_SECONDS:
             self.states_alike = None  # An older leader sends no results, so a mismatch would go unnoticed here.
 
-    def reported(self, report: Report, now: float) -> None:
+    def on_report(self, report: Report, now: float) -> None:
         """Records a peer's report. Raises StateDiverged if this member is the leader and its own state is wrong."""
         sender = report.sender
-        remember(self._space, sender, report.low_on_space)
-        remember(self._outgrown, sender, report.outgrown)
+        remember(self._peers_low_on_space, sender, report.low_on_space)
+        remember(self._peers_low_on_address_space, sender, report.outgrown)
         remember(self._budgets, sender, (self._core.term, report.state_budget))
-        remember(self._states, sender, heard(self._states.get(sender), report.since, report.states))
+        remember(self._states, sender, merge_reported(self._states.get(sender), report.since, report.states))
         remember(self._origins, sender, report.origin)
-        remember(self._heard_at, sender, now)
+        remember(self._received_at, sender, now)
         self._compare_states(now)
-        self._tell_compared(report, now)
+        self._send_comparison(report, now)
 
     def installed(self) -> None:
         """Drops this member's state hashes after a snapshot is installed, because they describe the old state."""
@@ -88,10 +88,10 @@ class PeerReports:
 
         See safety rule 5 (disk failures and full disks).
         """
-        if not self.low_on_space and True not in self._space.values():
+        if not self.low_on_space and True not in self._peers_low_on_space.values():
             return False
         me, voters = self._core.node_id, self._core.placed.configuration.voters
-        low = [m.id for m in voters if (self.low_on_space if m.id == me else self._space.get(m.id, False))]
+        low = [m.id for m in voters if (self.low_on_space if m.id == me else self._peers_low_on_space.get(m.id, False))]
         return bool(low) and len(voters) - len(low) < majority(len(voters))
 
     def first_over_budget(self, state_bytes: int) -> NodeId:
@@ -112,18 +112,20 @@ class PeerReports:
                 return member.id
         return NOBODY
 
-    def first_outgrown(self) -> NodeId:
+    def first_low_on_address_space(self) -> NodeId:
         """Returns a recently active voter that lacks the virtual address space for a larger state file, or NOBODY.
 
         One such voter is enough to block puts, because every voter must apply every entry. Unlike a disk, an address
         space cannot be expanded. See safety rule 5 (disk failures and full disks).
         """
-        if not self.outgrown and True not in self._outgrown.values():
+        if not self.low_on_address_space and True not in self._peers_low_on_address_space.values():
             return NOBODY
-        me, since = self._core.node_id, self._ticked_at - WITNESS_SECONDS
+        me, since = self._core.node_id, self._ticked_at - REPORT_VALID_SECONDS
         for voter in self._core.placed.configuration.voters:
-            there = voter.id == me or self._heard_at.get(voter.id, since) > since
-            if there and (self.outgrown if voter.id == me else self._outgrown.get(voter.id, False)):
+            there = voter.id == me or self._received_at.get(voter.id, since) > since
+            if there and (
+                self.low_on_address_space if voter.id == me else self._peers_low_on_address_space.get(voter.id, False)
+            ):
                 return voter.id
         return NOBODY
 
@@ -135,14 +137,14 @@ class PeerReports:
 
         A comparison from an earlier term is ignored. Members that have been removed since the comparison are left out.
         """
-        term, found = self._found
+        term, found = self._finding
         if self._core.role is not Role.LEADER or term != self._core.term:
             return DivergenceFinding()
         placed = self._core.placed.configuration
         ids = {m.id for m in (*placed.voters, *placed.learners, *placed.outgoing)}
         return DivergenceFinding(
             {peer: at for peer, at in found.differing.items() if peer in ids},
-            {peer: odd for peer, odd in found.odd.items() if peer in ids},
+            {peer: odd for peer, odd in found.outliers.items() if peer in ids},
         )
 
     def matches(self, member: NodeId) -> bool:
@@ -154,12 +156,12 @@ class PeerReports:
             return True
         mine, theirs = self.states.known, self._states.get(member, StateHashes()).known
         last = max(mine.keys() & theirs.keys(), default=None)
-        if last is None or last < max(mine) - CHECKPOINTS_TOLD * CHECKPOINT_ENTRIES:
+        if last is None or last < max(mine) - CHECKPOINTS_REPORTED * CHECKPOINT_ENTRIES:
             return False
         return mine[last] == theirs[last] and (last > 0 or max(mine) == 0)  # All empty states are equal.
 
     @property
-    def of_other_origin(self) -> list[NodeId]:
+    def peers_with_other_origin(self) -> list[NodeId]:
         """The members that must replace their state with this leader's snapshot.
 
         A member is listed if its state hash differs from the leader's now, and also differed when the current version
@@ -177,17 +179,17 @@ class PeerReports:
         core = self._core
         if core.role is not Role.LEADER:
             return
-        present = {peer for peer, at in self._heard_at.items() if now - at <= WITNESS_SECONDS}
+        present = {peer for peer, at in self._received_at.items() if now - at <= REPORT_VALID_SECONDS}
         before, configuration = self.finding.differing, core.placed.configuration
         found = compare(core.node_id, self.states, self._states, present, configuration, before)
-        self._found = (core.term, found)
-        for member, (index, state_hash) in found.odd.items():
+        self._finding = (core.term, found)
+        for member, (index, state_hash) in found.outliers.items():
             if member != core.node_id:
                 self._outputs.send(Diverged(core.node_id, member, core.term, index, state_hash))
             else:
                 raise StateDiverged(index, self.states.at(index) or "", state_hash)
 
-    def _tell_compared(self, report: Report, now: float) -> None:
+    def _send_comparison(self, report: Report, now: float) -> None:
         """Tells the sender of `report` whether the state hashes of all members match.
 
         The leader replies only if `report.asks` is set. It can confirm a match only after it has compared the sender's
@@ -198,33 +200,33 @@ class PeerReports:
         if core.role is not Role.LEADER:
             return
         finding = self.finding
-        alike = not finding.differing and not finding.odd
+        alike = not finding.differing and not finding.outliers
         if alike and not any(self.states.at(index) for index, _ in report.states):
             return
-        self._note_compared(alike, now)
+        self._record_comparison(alike, now)
         if report.asks:
             known = self.states_alike is True  # This stays False even after a mismatch has been resolved.
             self._outputs.send(Compared(core.node_id, report.sender, core.term, known))
 
-    def compared(self, message: Compared, now: float) -> None:
-        if self._is_of_leader(message):
-            self._note_compared(message.alike, now)
+    def on_compared(self, message: Compared, now: float) -> None:
+        if self._is_from_leader(message):
+            self._record_comparison(message.alike, now)
 
-    def _note_compared(self, alike: bool, now: float) -> None:
+    def _record_comparison(self, alike: bool, now: float) -> None:
         self._compared_at = now
         self.states_alike = alike and self.states_alike is not False
 
-    def diverged(self, message: Diverged) -> None:
+    def on_diverged(self, message: Diverged) -> None:
         """Handles the leader's notice that this member's state is wrong.
 
         The notice has a log index and the correct hash at that index. Raises StateDiverged if this member has recorded
         a different hash there.
         """
         mine = self.states.at(message.index)
-        if self._is_of_leader(message) and mine not in (None, message.state_hash):
+        if self._is_from_leader(message) and mine not in (None, message.state_hash):
             raise StateDiverged(message.index, mine or "", message.state_hash)
 
-    def _is_of_leader(self, message: Compared | Diverged) -> bool:
+    def _is_from_leader(self, message: Compared | Diverged) -> bool:
         """Returns whether the message comes from the leader of the current term."""
         return (message.sender, message.term) == (self._core.leader, self._core.term)
 

@@ -1,8 +1,8 @@
 """Tracks each write from the client's request to its result.
 
 On the leader, a batch of writes becomes a log entry. On a follower, it becomes a forward, which is a message that
-passes the batch to the leader. Leader-only requests (`questions`), such as keepalives, are queued and forwarded in the
-same way, but are never written to the log.
+passes the batch to the leader. Leader-only requests (`leader_requests`), such as keepalives, are queued and forwarded
+in the same way, but are never written to the log.
 
 Invariants:
 * In each iteration, the queued writes become one log entry or one forward. See safety rule 32 (entry batching).
@@ -61,15 +61,16 @@ class Proposals:
         self.draining = False  # New commands are rejected while this is set.
         self.in_flight_bytes = 0
         self._core, self._limits, self._outputs, self._reports = core, limits, outputs, reports
-        self._ask = ask
+        self._queue_leader_request = ask
         self.queue: deque[PendingWrite] = deque()
-        self.questions: deque[PendingWrite] = deque()
-        self._asks = False  # whether the batch of leader-only requests is due to be sent
-        self._asked_at = -NEVER  # when the previous batch of leader-only requests was sent
-        self._gathered = False  # whether the oldest queued write has waited long enough for a larger batch
+        self.leader_requests: deque[PendingWrite] = deque()
+        self._leader_requests_due = False  # whether the batch of leader-only requests is due to be sent
+        self._leader_requests_sent_at = -NEVER  # when the previous batch of leader-only requests was sent
+        self._batch_due = False  # whether the oldest queued write has waited long enough for a larger batch
         self._proposed: dict[int, ProposedBatch] = {}  # by index
         self._forwards = Forwards(first_number)
-        self._unreached: NodeId = NOBODY  # a leader that is unreachable or has stepped down; nothing is sent to it
+        # a leader that is unreachable or has stepped down; nothing is sent to it
+        self._unreachable_leader: NodeId = NOBODY
         # The next four attributes concern state machines whose commands the leader executes (runtime/execution).
         self.may_conflict = False  # whether the leader can execute the commands of this state machine
         self.executes = False  # If this is set, the leader's queue is emptied by `take` instead of `flush`.
@@ -87,14 +88,16 @@ class Proposals:
         if self.draining:
             raise stopping()
         size = len(command.payload) + COMMAND_OVERHEAD_BYTES
-        if self.in_flight_bytes + size > self._limits.in_flight_bytes + (self._limits.question_bytes if asks else 0):
+        if self.in_flight_bytes + size > self._limits.in_flight_bytes + (
+            self._limits.leader_request_bytes if asks else 0
+        ):
             raise overloaded(
                 f"{self.in_flight_bytes >> 20} MiB of writes are in flight at this member; retry at a lower rate"
             )
         self.in_flight_bytes += size
-        (self.questions if asks else self.queue).append(PendingWrite(command, waiter, grows, now, size, asks))
+        (self.leader_requests if asks else self.queue).append(PendingWrite(command, waiter, grows, now, size, asks))
 
-    def ask_next_leader(self, pending: PendingWrite, now: float) -> bool:
+    def requeue_leader_request(self, pending: PendingWrite, now: float) -> bool:
         """Requeues a local leader-only request that this member could not serve because it lost its leadership.
 
         Returns False, and queues nothing, if the request has waited too long or the member is stopping.
@@ -102,29 +105,29 @@ class Proposals:
         if self.draining or now - pending.at > self._limits.leaderless_seconds:
             return False
         self.in_flight_bytes += pending.size
-        self.questions.append(pending)
+        self.leader_requests.append(pending)
         return True
 
     # -- iterations -------------------------------------------------------------------------------------------------
 
     def flush(self, now: float, wall_ms: Callable[[], int]) -> None:
         """Proposes the queued commands, or forwards them to the leader. Without a leader, they stay queued."""
-        self.see_gathered(now)
+        self.update_due_flags(now)
         if not self.has_leader:
             return
-        ask = bool(self.questions) and self._asks
+        ask = bool(self.leader_requests) and self._leader_requests_due
         if ask:
-            self._asked_at = now
+            self._leader_requests_sent_at = now
         if self._core.role is not Role.LEADER:
             self._forward(self.queue, now)
             if ask:
-                self._forward(self.questions, now)
+                self._forward(self.leader_requests, now)
             return
-        while ask and self.questions:
-            pending = self.questions.popleft()
+        while ask and self.leader_requests:
+            pending = self.leader_requests.popleft()
             self.in_flight_bytes -= pending.size
-            self._ask(pending, now)
-        if self.queue and not self._gathers and not self.executes:
+            self._queue_leader_request(pending, now)
+        if self.queue and not self._delays_batch and not self.executes:
             self._propose(now, wall_ms())
 
     @property
@@ -137,17 +140,19 @@ class Proposals:
         core = self._core
         if core.role is Role.LEADER:
             return not core.transferring
-        return core.leader not in (NOBODY, self._unreached)
+        return core.leader not in (NOBODY, self._unreachable_leader)
 
     @property
     def has_work(self) -> bool:
         """Whether `flush` would do anything now."""
         held = self.executor_busy and self._core.role is Role.LEADER
-        ready = (self.questions and self._asks) or (self.queue and not held and not self._gathers)
+        ready = (self.leader_requests and self._leader_requests_due) or (
+            self.queue and not held and not self._delays_batch
+        )
         return bool(ready) and self.has_leader
 
     @property
-    def could_begin(self) -> bool:
+    def has_first_batch(self) -> bool:
         """Whether the queued commands should be sent as a batch now, without waiting for more.
 
         This is true if the queue has at least `first_batch_commands` commands, and none of the entries that this member
@@ -156,30 +161,30 @@ class Proposals:
         return not self._proposed and len(self.queue) >= self._limits.first_batch_commands
 
     @property
-    def await_applying(self) -> bool:
+    def has_unapplied(self) -> bool:
         return bool(self._proposed)
 
     @property
-    def gathered_at(self) -> float:
+    def flush_at(self) -> float:
         """The time at which the driver must call `flush` to send the delayed commands.
 
         Commands are delayed briefly so that more commands can join their batch. The value is NEVER if no command is
         being delayed.
         """
-        at = self.queue[0].at + self._limits.gather_seconds if self.queue and self._gathers else NEVER
-        return at if self._asks else min(at, self.questions_at)
+        at = self.queue[0].at + self._limits.batch_delay_seconds if self.queue and self._delays_batch else NEVER
+        return at if self._leader_requests_due else min(at, self.leader_requests_due_at)
 
     @property
-    def questions_at(self) -> float:
+    def leader_requests_due_at(self) -> float:
         """The time at which the queued leader-only requests, such as keepalives, may be sent.
 
         Batches are normally at least `question_seconds` apart, so that one batch carries many requests. A batch that
         has reached `gather_questions` requests is sent immediately.
         """
-        if not self.questions:
+        if not self.leader_requests:
             return NEVER
-        enough = len(self.questions) >= self._limits.gather_questions
-        return -NEVER if enough else self._asked_at + self._limits.question_seconds
+        enough = len(self.leader_requests) >= self._limits.leader_request_batch
+        return -NEVER if enough else self._leader_requests_sent_at + self._limits.leader_request_delay_seconds
 
     @property
     def commands_forwarded(self) -> int:
@@ -198,20 +203,20 @@ class Proposals:
         commit = self._core.commit_index
         return next((now - handed.at for index, handed in self._proposed.items() if index > commit), 0.0)
 
-    def see_gathered(self, now: float) -> None:
+    def update_due_flags(self, now: float) -> None:
         """Marks the queued commands as ready to send if they have waited long enough for a larger batch."""
-        self._gathered = bool(self.queue) and now >= self.queue[0].at + self._limits.gather_seconds
-        self._asks = bool(self.questions) and now >= self.questions_at
+        self._batch_due = bool(self.queue) and now >= self.queue[0].at + self._limits.batch_delay_seconds
+        self._leader_requests_due = bool(self.leader_requests) and now >= self.leader_requests_due_at
 
     @property
-    def _gathers(self) -> bool:
+    def _delays_batch(self) -> bool:
         """Whether this leader is briefly delaying a small batch to collect more commands.
 
         The leader does this only while an earlier entry is in flight.
         """
-        if not self._proposed or self._gathered:
+        if not self._proposed or self._batch_due:
             return False
-        few = 0 < len(self.queue) < self._limits.gather_commands
+        few = 0 < len(self.queue) < self._limits.small_batch_commands
         return few and self._core.role is Role.LEADER and not self._core.transferring
 
     def _next_batch(self, queue: deque[PendingWrite]) -> list[PendingWrite]:
@@ -232,32 +237,32 @@ class Proposals:
         return batch
 
     def _propose(self, now: float, wall_ms: int) -> None:
-        batch = self._admitted(self._next_batch(self.queue))
+        batch = self._admit(self._next_batch(self.queue))
         if not batch:
             return
         try:
             self.append(batch, encode_batch(Batch(wall_ms, tuple([p.command for p in batch]))), now)
         except Busy as e:
             for pending in batch:
-                self._refuse(pending, overloaded(str(e)))
+                self._reject(pending, overloaded(str(e)))
 
-    def _admitted(self, batch: list[PendingWrite]) -> list[PendingWrite]:
+    def _admit(self, batch: list[PendingWrite]) -> list[PendingWrite]:
         """Rejects the commands that the leader must not propose, and returns the rest.
 
         All commands are rejected until the cluster has reached `min_voters`. While the cluster is low on space, a
         command is rejected if it needs more space. See safety rule 5 (disk failures and full disks).
         """
         missing = self._core.committed_placed.configuration.min_voters
-        outgrown = self._reports.first_outgrown()
+        outgrown = self._reports.first_low_on_address_space()
         if not missing and not outgrown and not self._reports.cluster_low_on_space():
             return batch
         kept = []
         for pending in batch:
             if missing:
                 why = f"the cluster is still bootstrapping; it accepts writes once {missing} voters have joined"
-                self._refuse(pending, RequestError("awaiting_members", why, retry_after_seconds=1.0))
+                self._reject(pending, RequestError("awaiting_members", why, retry_after_seconds=1.0))
             elif pending.grows:
-                self._refuse(pending, out_of_space(outgrown))
+                self._reject(pending, out_of_space(outgrown))
             else:
                 kept.append(pending)
         return kept
@@ -268,15 +273,20 @@ class Proposals:
     def accepts_growth(self) -> bool:
         """Whether the leader would currently accept a command that needs more disk space, such as a put."""
         missing = self._core.committed_placed.configuration.min_voters
-        return not (missing or self.draining or self._reports.first_outgrown() or self._reports.cluster_low_on_space())
+        return not (
+            missing
+            or self.draining
+            or self._reports.first_low_on_address_space()
+            or self._reports.cluster_low_on_space()
+        )
 
     def take(self, now: float) -> list[PendingWrite]:
         """Removes the next batch of writes from the queue, and returns it for the leader to execute.
 
         The caller must pass each write to `append`, `complete`, `reject` or `requeue`.
         """
-        self.see_gathered(now)
-        return self._admitted(self._next_batch(self.queue)) if self.queue and not self._gathers else []
+        self.update_due_flags(now)
+        return self._admit(self._next_batch(self.queue)) if self.queue and not self._delays_batch else []
 
     def append(self, batch: list[PendingWrite], data: bytes, now: float) -> None:
         """Proposes a batch of writes that the leader has executed. Raises Busy.
@@ -292,7 +302,7 @@ class Proposals:
         self._outputs.resolve(pending.waiter, result)
 
     def reject(self, pending: PendingWrite, refused: RequestError) -> None:
-        self._refuse(pending, refused)
+        self._reject(pending, refused)
 
     def requeue(self, batch: Sequence[PendingWrite]) -> None:
         """Puts writes back at the front of the queue.
@@ -306,7 +316,7 @@ class Proposals:
             if pending.size:
                 self.queue.appendleft(pending)
 
-    def _decide_executed(self, batch: list[PendingWrite], results: Sequence[Result]) -> None:
+    def _complete_executed(self, batch: list[PendingWrite], results: Sequence[Result]) -> None:
         """Returns the results of an applied entry to the waiting clients, and requeues the writes that conflicted.
 
         The leader executed all writes in `batch` before it logged them. A write conflicts if the leader executed it
@@ -327,14 +337,14 @@ class Proposals:
     # -- forwarding -------------------------------------------------------------------------------------------------
 
     def _forward(self, queue: deque[PendingWrite], now: float) -> None:
-        batch = [pending for pending in self._next_batch(queue) if not self._given_back(pending)]
+        batch = [pending for pending in self._next_batch(queue) if not self._reject_if_forwarded(pending)]
         if not batch:
             return
         core = self._core
         handed = ProposedBatch(core.term, core.leader, batch, sum([pending.size for pending in batch]), now)
         self._outputs.send(self._forwards.send(core.node_id, handed))
 
-    def _given_back(self, pending: PendingWrite) -> bool:
+    def _reject_if_forwarded(self, pending: PendingWrite) -> bool:
         """If another member forwarded the write to this member, rejects the write and returns True.
 
         This member was the leader when the write arrived, but has lost leadership. It cannot pass the write on, because
@@ -343,10 +353,10 @@ class Proposals:
         """
         if not isinstance(pending.waiter, ForwardSlot):
             return False
-        self._refuse(pending, leader_changed())
+        self._reject(pending, leader_changed())
         return True
 
-    def forwarded(self, message: Forward, now: float) -> None:
+    def on_forward(self, message: Forward, now: float) -> None:
         """Handles a batch of writes that a peer forwarded. If this member is not the leader, it rejects the batch.
 
         The batch is never passed on to another member. See safety rule 8 (write outcomes).
@@ -354,7 +364,7 @@ class Proposals:
         leads = self._core.role is Role.LEADER
         # A forward contains either writes or leader-only requests, but never both.
         if leads and message.commands and message.commands[0].asks:
-            self._ask(message, now)
+            self._queue_leader_request(message, now)
             return
         for slot, command, grows, asks in unpack(message):
             if not leads:
@@ -365,9 +375,9 @@ class Proposals:
             except RequestError as e:
                 self._outputs.reject(slot, e)
 
-    def answered(self, message: ForwardReply) -> None:
+    def on_forward_reply(self, message: ForwardReply) -> None:
         """Handles the leader's reply to a batch of writes that this member forwarded."""
-        handed = self._forwards.answered(message)
+        handed = self._forwards.pop_replied(message)
         if handed is None:
             return
         self.in_flight_bytes -= handed.size
@@ -383,44 +393,44 @@ class Proposals:
             else:
                 self._outputs.reject(pending.waiter, refused)
         if unproposed:
-            self._put_back(unproposed, message.sender)
+            self._requeue_forwarded(unproposed, message.sender)
         why = "the leader's response did not include a result for this write; the write may have been applied"
         for pending in handed.pending[len(message.results) :]:
             self._outputs.reject(pending.waiter, unknown_outcome("forward_broken", why))
 
     def not_sent(self, message: Forward) -> None:
         """Requeues writes that could not be forwarded, because the send buffer was full or no stream was open."""
-        handed = self._forwards.not_sent(message)
+        handed = self._forwards.pop_unsent(message)
         if handed is not None:
-            self._put_back(handed.pending, message.to)
+            self._requeue_forwarded(handed.pending, message.to)
 
-    def _put_back(self, pending: list[PendingWrite], leader: NodeId) -> None:
+    def _requeue_forwarded(self, pending: list[PendingWrite], leader: NodeId) -> None:
         """Requeues forwarded writes that `leader` did not propose.
 
         The writes are sent again as soon as there is a new leader. If the leader stays the same, they are sent again
         after the next tick.
         """
-        queue = self.questions if pending[0].asks else self.queue  # One forward holds only one kind of request.
+        queue = self.leader_requests if pending[0].asks else self.queue  # One forward holds only one kind of request.
         queue.extendleft(reversed(pending))
-        self._unreached = leader
+        self._unreachable_leader = leader
 
-    def reachable(self, peer: NodeId) -> None:
+    def mark_reachable(self, peer: NodeId) -> None:
         """Allows writes to be forwarded to `peer` again, if an earlier attempt to forward to it had failed."""
-        if self._unreached == peer:
-            self._unreached = NOBODY
+        if self._unreachable_leader == peer:
+            self._unreachable_leader = NOBODY
 
-    def unheard(self, peer: NodeId) -> None:
+    def fail_forwarded(self, peer: NodeId) -> None:
         """Fails the writes that were forwarded to `peer`, after the stream that carries its replies has broken.
 
         The outcome of these writes is unknown, and they are never sent again. See safety rule 8 (write outcomes).
         """
         why = "the connection to the leader broke after the write was forwarded; the write may have been applied"
-        for handed in self._forwards.broken(peer):
-            self._refuse_all(handed, unknown_outcome("forward_broken", why))
+        for handed in self._forwards.pop_sent_to(peer):
+            self._reject_batch(handed, unknown_outcome("forward_broken", why))
 
     # -- outcomes ---------------------------------------------------------------------------------------------------
 
-    def decided(self, entry: Entry, results: Sequence[Result]) -> None:
+    def complete_entry(self, entry: Entry, results: Sequence[Result]) -> None:
         """Completes the writes that this member proposed at the log index of `entry`, which has just been applied.
 
         `results` has one result per command. If this member had proposed a different entry at that index, the writes of
@@ -429,14 +439,14 @@ class Proposals:
         handed = self._proposed.pop(entry.index, None)
         while handed is not None:
             if handed.term == entry.term and self.may_conflict:
-                self._decide_executed(handed.pending, results)
+                self._complete_executed(handed.pending, results)
             elif handed.term == entry.term:
                 self.in_flight_bytes -= handed.size
                 for pending, result in zip(handed.pending, results, strict=True):
                     self._outputs.resolve(pending.waiter, result)
             else:
                 why = "this write was not applied, because another leader overwrote its log entry; try again"
-                self._refuse_all(handed, RequestError("superseded", why))
+                self._reject_batch(handed, RequestError("superseded", why))
             handed = handed.older
 
     def installed(self, index: int) -> None:
@@ -446,22 +456,23 @@ class Proposals:
         """
         why = "a snapshot replaced this member's log before the outcome was known; the write may have been applied"
         for covered in [i for i in self._proposed if i <= index]:
-            self._refuse_chain(self._proposed.pop(covered), unknown_outcome("snapshot_installed", why))
+            self._reject_chain(self._proposed.pop(covered), unknown_outcome("snapshot_installed", why))
 
     def tick(self, now: float) -> None:
         """Fails the requests that have timed out."""
-        self.see_gathered(now)
+        self.update_due_flags(now)
         if not self.has_leader:
-            for queue in (self.queue, self.questions):
+            for queue in (self.queue, self.leader_requests):
                 while queue and now - queue[0].at > self._limits.leaderless_seconds:
-                    self._refuse(queue.popleft(), no_leader())
-        self._unreached = NOBODY  # Try again, because the transport may have buffer space or an open stream by now.
+                    self._reject(queue.popleft(), no_leader())
+        # Try again, because the transport may have buffer space or an open stream by now.
+        self._unreachable_leader = NOBODY
         why = "the leader did not respond in time; the write may have been applied"
-        for handed in self._forwards.overdue(now - self._limits.undecided_seconds):
-            self._refuse_all(handed, unknown_outcome("timeout", why))
-        self._give_up_proposals(now)
+        for handed in self._forwards.pop_overdue(now - self._limits.undecided_seconds):
+            self._reject_batch(handed, unknown_outcome("timeout", why))
+        self._expire_proposals(now)
 
-    def _give_up_proposals(self, now: float) -> None:
+    def _expire_proposals(self, now: float) -> None:
         """Fails the proposals that have timed out, with the outcome `unknown`.
 
         A failed proposal no longer counts toward the limit on in-flight writes.
@@ -477,7 +488,7 @@ class Proposals:
             if leads or now - first.at <= self._limits.undecided_seconds:
                 break
             del self._proposed[index]
-            self._refuse_chain(first, unknown_outcome("leadership_lost", why))
+            self._reject_chain(first, unknown_outcome("leadership_lost", why))
 
     def stop(self) -> None:
         """Fails every pending request.
@@ -485,24 +496,24 @@ class Proposals:
         Queued commands get the outcome `not_applied`, and all other commands get `unknown`.
         """
         self.draining = True
-        for queue in (self.queue, self.questions):
+        for queue in (self.queue, self.leader_requests):
             while queue:
-                self._refuse(queue.popleft(), stopping())
+                self._reject(queue.popleft(), stopping())
         why = "the member stopped before the outcome was known; the write may have been applied"
         for first in (*self._proposed.values(), *self._forwards.drain()):
-            self._refuse_chain(first, unknown_outcome("stopping", why))
+            self._reject_chain(first, unknown_outcome("stopping", why))
         self._proposed.clear()
 
-    def _refuse(self, pending: PendingWrite, refused: RequestError) -> None:
+    def _reject(self, pending: PendingWrite, refused: RequestError) -> None:
         self.in_flight_bytes -= pending.size
         self._outputs.reject(pending.waiter, refused)
 
-    def _refuse_all(self, handed: ProposedBatch, refused: RequestError) -> None:
+    def _reject_batch(self, handed: ProposedBatch, refused: RequestError) -> None:
         self.in_flight_bytes -= handed.size
         for pending in handed.pending:
             self._outputs.reject(pending.waiter, refused)
 
-    def _refuse_chain(self, first: ProposedBatch, refused: RequestError) -> None:
+    def _reject_chain(self, first: ProposedBatch, refused: RequestError) -> None:
         """Rejects the writes of every batch that this member proposed at one log index.
 
         A member can propose at the same index again in a later term. `first` is the newest batch, and links to the
@@ -510,5 +521,5 @@ class Proposals:
         """
         handed: ProposedBatch | None = first
         while handed is not None:
-            self._refuse_all(handed, refused)
+            self._reject_batch(handed, refused)
             handed = handed.older

@@ -27,7 +27,7 @@ from oarlock.runtime.replica.forwarding import PendingWrite
 Group = list[tuple[Any, float]]  # (waiter, arrival time)
 NO_ONE_YET = "\0"  # No member has this ID.
 # Leader-only requests get this many extra slots beyond the limit on waiting reads, so reads cannot block keepalives.
-RESERVED_QUESTIONS = 8192
+RESERVED_LEADER_REQUESTS = 8192
 
 
 class PendingLeaderRequest:
@@ -38,19 +38,19 @@ class PendingLeaderRequest:
     decides whether the request must wait for the unapplied entries. See safety rule 29 (lease timing).
     """
 
-    __slots__ = ("_refuse", "asked")
+    __slots__ = ("_reject", "request")
 
     def __init__(
         self, asked: PendingWrite | Forward, reject: Callable[[PendingWrite | Forward, RequestError], None]
     ) -> None:
-        """`asked` is one request from a local client, or all the requests that a peer forwarded in one message."""
-        self.asked, self._refuse = asked, reject
+        """`request` is one request from a local client, or all the requests that a peer forwarded in one message."""
+        self.request, self._reject = asked, reject
 
     def done(self) -> bool:
         return False
 
     def set_exception(self, refused: RequestError) -> None:
-        self._refuse(self.asked, refused)
+        self._reject(self.request, refused)
 
 
 class Reads:
@@ -61,10 +61,11 @@ class Reads:
         with an old index could be matched to a new read.
         """
         self._core = core
-        self._most = most
+        self._limit = most
         self.queued: deque[tuple[Any, float]] = deque()
-        self._asked: dict[int, tuple[Group, float, NodeId]] = {}  # by context: (reads, time sent, leader at that time)
-        self._refused_by: NodeId = NO_ONE_YET
+        # by context: (reads, time sent, leader at that time)
+        self._in_flight: dict[int, tuple[Group, float, NodeId]] = {}
+        self._rejected_by: NodeId = NO_ONE_YET
         self._waiting: list[tuple[int, int, Group]] = []  # a heap, ordered by the index that must be applied
         self._next_context = first_context
         self._count = 0
@@ -73,28 +74,28 @@ class Reads:
         return self._count
 
     @property
-    def askable(self) -> bool:
-        """Whether `ask` would send a request now."""
-        return bool(self.queued) and self._core.leader not in (NOBODY, self._refused_by)
+    def can_request_index(self) -> bool:
+        """Whether `request_index` would send a request now."""
+        return bool(self.queued) and self._core.leader not in (NOBODY, self._rejected_by)
 
     def add(self, waiter: Any, now: float) -> None:
         """Queues a read. Raises RequestError (`overloaded`) if too many are waiting (rule 33, bounded resources)."""
-        if self._count >= self._most + (RESERVED_QUESTIONS if waiter.__class__ is PendingLeaderRequest else 0):
+        if self._count >= self._limit + (RESERVED_LEADER_REQUESTS if waiter.__class__ is PendingLeaderRequest else 0):
             raise overloaded("too many reads are waiting for confirmation at this member; retry at a lower rate")
         self._count += 1
         self.queued.append((waiter, now))
 
-    def ask(self, now: float) -> None:
+    def request_index(self, now: float) -> None:
         """Requests one read index for all queued reads. They stay queued if no leader is known."""
-        if not self.askable:
+        if not self.can_request_index:
             return
         self._next_context += 1
         try:
             self._core.read(self._next_context, now)
         except LocalError:
-            self._refused_by = self._core.leader
+            self._rejected_by = self._core.leader
             return
-        self._asked[self._next_context] = (list(self.queued), now, self._core.leader)
+        self._in_flight[self._next_context] = (list(self.queued), now, self._core.leader)
         self.queued.clear()
 
     def confirmed(self, context: int, index: int, applied_index: int) -> list[Any]:
@@ -103,56 +104,56 @@ class Reads:
         If `index` is not applied yet, the reads wait until it is, and only the leader-only requests are returned. An
         `index` of -1 means that the read index request was rejected, so all of its waiters are requeued.
         """
-        asked, _, leader = self._asked.pop(context, ([], 0.0, NO_ONE_YET))
+        asked, _, leader = self._in_flight.pop(context, ([], 0.0, NO_ONE_YET))
         if index < 0:
             if leader == self._core.leader:
-                self._refused_by = leader
+                self._rejected_by = leader
             self.queued.extendleft(reversed(asked))
             return []
         if index > applied_index:
             if reads := [one for one in asked if one[0].__class__ is not PendingLeaderRequest]:
                 heapq.heappush(self._waiting, (index, context, reads))
-            return self._done([one for one in asked if one[0].__class__ is PendingLeaderRequest])
-        return self._done(asked)
+            return self._release([one for one in asked if one[0].__class__ is PendingLeaderRequest])
+        return self._release(asked)
 
     def applied(self, applied_index: int) -> list[Any]:
         """Returns the waiters whose reads can be served, because the log is applied up to `applied_index`."""
         readable: list[Any] = []
         while self._waiting and self._waiting[0][0] <= applied_index:
-            readable.extend(self._done(heapq.heappop(self._waiting)[2]))
+            readable.extend(self._release(heapq.heappop(self._waiting)[2]))
         return readable
 
-    def ask_again(self, now: float, patience_seconds: float) -> None:
+    def requeue_overdue(self, now: float, patience_seconds: float) -> None:
         """Requeues the reads that have waited too long for a read index, oldest first. Called at each tick.
 
         After a leader rejects a read index request, the member stops sending requests to that leader. This call ends
         that pause.
         """
-        self._refused_by = NO_ONE_YET
-        for context, (asked, at, _) in reversed(list(self._asked.items())):
+        self._rejected_by = NO_ONE_YET
+        for context, (asked, at, _) in reversed(list(self._in_flight.items())):
             if now - at > patience_seconds:
-                del self._asked[context]
+                del self._in_flight[context]
                 self.queued.extendleft(reversed(asked))
 
-    def give_up(self, now: float, patience_seconds: float) -> list[Any]:
+    def pop_expired(self, now: float, patience_seconds: float) -> list[Any]:
         """Removes the reads that have been queued for longer than `patience_seconds`, and returns their waiters."""
         late: Group = []
         while self.queued and now - self.queued[0][1] > patience_seconds:
             late.append(self.queued.popleft())
-        return self._done(late)
+        return self._release(late)
 
     def drain(self) -> list[Any]:
         """Removes all pending reads, and returns their waiters."""
         everything: Group = list(self.queued)
-        for asked, _, _ in self._asked.values():
+        for asked, _, _ in self._in_flight.values():
             everything.extend(asked)
         for _, _, asked in self._waiting:
             everything.extend(asked)
         self.queued.clear()
-        self._asked.clear()
+        self._in_flight.clear()
         self._waiting.clear()
-        return self._done(everything)
+        return self._release(everything)
 
-    def _done(self, asked: Group) -> list[Any]:
+    def _release(self, asked: Group) -> list[Any]:
         self._count -= len(asked)
         return [waiter for waiter, _ in asked]

@@ -27,7 +27,7 @@ from oarlock.runtime.replica.proposals import Proposals
 from oarlock.runtime.replica.reads import PendingLeaderRequest, Reads
 from oarlock.runtime.replica.types import IterationWork, ReplicaLimits, Waiter
 
-_OURS = frozenset({Forward, ForwardReply, Report, Compared, Diverged, TakeState})
+_RUNTIME_MESSAGES = frozenset({Forward, ForwardReply, Report, Compared, Diverged, TakeState})
 
 
 class Replica:
@@ -41,26 +41,27 @@ class Replica:
         self.limits = limits or ReplicaLimits()
         self.applied_index = core.applied_index
         self.cluster_version = 0
-        self.speaks_version = 1
+        self.supported_version = 1
         self.executes_since = 0  # see `StateMachine.executes_since`
         # Versions of a custom state machine class: the one that this member runs, and the one that is active.
-        self.class_version = self.class_in_force = 0
-        self.class_due = 0  # on the leader, a class version that is not active yet although every member runs it
+        self.class_version = self.active_class_version = 0
+        # on the leader, a class version that is not active yet although every member runs it
+        self.pending_class_version = 0
         # On the leader, this lists the members whose state hashes are not known to match, which delays
         # `executes_since`.
         self.unmatched: list[NodeId] = []
-        self.replays_migration = True  # whether every member would run the migration to `class_due` itself
-        self.class_rehearsed = 0  # the class version whose trial migration succeeded on this member
+        self.replays_migration = True  # whether every member would run the migration to `pending_class_version` itself
+        self.dry_run_class_version = 0  # the class version whose trial migration succeeded on this member
         self.declaration: Callable[[int], bytes] = msgspec.msgpack.encode  # encodes the entry for a class version
         self.peer_versions: dict[NodeId, tuple[int, int]] = {}  # cluster version, class version
         self.outputs = Outputs()
         self.reports = PeerReports(core, self.outputs, self.limits.report_seconds, now)
-        self.writes = Proposals(core, self.limits, self.outputs, self.reports, first_number, self._ask)
+        self.writes = Proposals(core, self.limits, self.outputs, self.reports, first_number, self._queue_leader_request)
         self.reject_leader_request: Callable[[PendingWrite | Forward, RequestError], None] = lambda asked, refused: None
         self._reads = Reads(core, self.limits.waiting_reads, first_number)
         self._ticked_at = now
-        self._short_pause = min(self.limits.report_seconds, core.options.election_timeout_seconds / 4)
-        self._chores_pause = min(self.limits.chores_seconds, self._short_pause / 2)
+        self._busy_tick_seconds = min(self.limits.report_seconds, core.options.election_timeout_seconds / 4)
+        self._check_seconds = min(self.limits.check_seconds, self._busy_tick_seconds / 2)
         self._proposed = {EntryKind.VERSION: (0, 0), EntryKind.MACHINE: (0, 0)}  # (term, version)
 
     # -- inputs -----------------------------------------------------------------------------------------------------
@@ -78,18 +79,18 @@ class Replica:
 
     def receive(self, message: PeerMessage, now: float) -> None:
         """Handles a peer message. Raises StateDiverged if the other members show that this member's state is wrong."""
-        if message.__class__ not in _OURS:  # Raft messages are the most common, so they are checked first.
-            self.core.step(message, now)  # type: ignore[arg-type]  # A message that is not in _OURS is a Raft message.
+        if message.__class__ not in _RUNTIME_MESSAGES:  # Raft messages are the most common, so they are checked first.
+            self.core.step(message, now)  # type: ignore[arg-type]  # A message that is not in _RUNTIME_MESSAGES is a Raft message.
         elif isinstance(message, Forward):
-            self.writes.forwarded(message, now)
+            self.writes.on_forward(message, now)
         elif isinstance(message, ForwardReply):
-            self.writes.answered(message)
+            self.writes.on_forward_reply(message)
         elif isinstance(message, Report):
-            self.reports.reported(message, now)
+            self.reports.on_report(message, now)
         elif isinstance(message, Compared):
-            self.reports.compared(message, now)
+            self.reports.on_compared(message, now)
         elif isinstance(message, Diverged):
-            self.reports.diverged(message)
+            self.reports.on_diverged(message)
         # The driver handles TakeState. See snapshots/state_repair.py.
 
     def not_sent(self, message: PeerMessage) -> None:
@@ -100,7 +101,7 @@ class Replica:
         if isinstance(message, Forward):
             self.writes.not_sent(message)
 
-    def _ask(self, asked: PendingWrite | Forward, now: float) -> None:
+    def _queue_leader_request(self, asked: PendingWrite | Forward, now: float) -> None:
         try:
             self._reads.add(PendingLeaderRequest(asked, self.reject_leader_request), now)
         except RequestError as e:
@@ -113,16 +114,16 @@ class Replica:
         Both come from the peer's handshake. See safety rule 34 (mixed versions).
         """
         remember(self.peer_versions, peer, (version, class_version))
-        self.writes.reachable(peer)
+        self.writes.mark_reachable(peer)
 
     def connected(self, peer: NodeId, now: float) -> None:
         """Records that the streams to and from `peer` are both open."""
-        self.writes.reachable(peer)
+        self.writes.mark_reachable(peer)
         self.core.peer_connected(peer, now)
 
     def disconnected(self, peer: NodeId, now: float) -> None:
         """Records that a stream to `peer` broke."""
-        self.writes.unheard(peer)
+        self.writes.fail_forwarded(peer)
         self.core.peer_disconnected(peer, now)
 
     def tick(self, now: float) -> bool:
@@ -132,24 +133,24 @@ class Replica:
         Raft core requests an extra tick after each commit in order to notify idle followers.
         """
         self.core.tick(now)
-        if self.writes.queue or self.writes.questions:
-            self.writes.see_gathered(now)
-        if now - self._ticked_at < self._chores_pause:
+        if self.writes.queue or self.writes.leader_requests:
+            self.writes.update_due_flags(now)
+        if now - self._ticked_at < self._check_seconds:
             return False
         self._ticked_at = now
         if not self.writes.has_leader:
-            self._give_up_reads(now, self.limits.leaderless_seconds, no_leader())
+            self._expire_reads(now, self.limits.leaderless_seconds, no_leader())
         self.writes.tick(now)
-        self._reads.ask_again(now, self.core.options.election_timeout_seconds / 2)
+        self._reads.requeue_overdue(now, self.core.options.election_timeout_seconds / 2)
         refused = no_leader("the leader is not responding to this member; try again, or use another member")
-        self._give_up_reads(now, self.limits.undecided_seconds, refused)
+        self._expire_reads(now, self.limits.undecided_seconds, refused)
         if self.core.role is Role.LEADER:
             self._raise_versions(now)
         self.reports.tick(now)
         return True
 
-    def _give_up_reads(self, now: float, patience_seconds: float, refused: RequestError) -> None:
-        for waiter in self._reads.give_up(now, patience_seconds):
+    def _expire_reads(self, now: float, patience_seconds: float, refused: RequestError) -> None:
+        for waiter in self._reads.pop_expired(now, patience_seconds):
             self.outputs.reject(waiter, refused)
 
     def applied(self, entries: Sequence[Entry], results: Sequence[Sequence[Result]]) -> None:
@@ -158,16 +159,16 @@ class Replica:
         `results` holds a sequence of results for each entry. The sequence is empty if the entry has no commands.
         """
         for entry, entry_results in zip(entries, results, strict=True):
-            self.writes.decided(entry, entry_results)
-        self._moved(entries[-1].index)
+            self.writes.complete_entry(entry, entry_results)
+        self._set_applied_index(entries[-1].index)
 
     def installed(self, meta: SnapshotMeta) -> None:
         """Records that the state was replaced by a snapshot."""
         self.reports.installed()
         self.writes.installed(meta.index)
-        self._moved(meta.index)
+        self._set_applied_index(meta.index)
 
-    def _moved(self, applied_index: int) -> None:
+    def _set_applied_index(self, applied_index: int) -> None:
         self.applied_index = applied_index
         self.core.applied(applied_index)
         self.outputs.read(self._reads.applied(applied_index))
@@ -184,36 +185,36 @@ class Replica:
     def deadline(self) -> float:
         """The time at which `tick` must be called next, on the caller's monotonic clock."""
         waits = self.writes.in_flight_bytes or self._reads
-        own = self._ticked_at + (self._short_pause if waits else self.limits.report_seconds)
+        own = self._ticked_at + (self._busy_tick_seconds if waits else self.limits.report_seconds)
         deadline = self.core.deadline
         if own < deadline:
             deadline = own
-        if self.writes.queue or self.writes.questions:
-            return min(deadline, self.writes.gathered_at)
+        if self.writes.queue or self.writes.leader_requests:
+            return min(deadline, self.writes.flush_at)
         return deadline
 
     @property
     def awaits_applying(self) -> bool:
         """Whether a client of this member is waiting for entries to be applied."""
-        return bool(self._reads) or self.writes.await_applying
+        return bool(self._reads) or self.writes.has_unapplied
 
     def has_work(self) -> bool:
         """Returns True if the driver should run another iteration now, for example to send the rest of a long queue."""
         outputs = self.outputs
         waits = outputs.outbox or outputs.results or outputs.rejections or outputs.readable
-        queued = (self.writes.queue or self.writes.questions) and self.writes.has_work
-        asks = self._reads.queued and self._reads.askable
+        queued = (self.writes.queue or self.writes.leader_requests) and self.writes.has_work
+        asks = self._reads.queued and self._reads.can_request_index
         return bool(waits or queued or asks) or self.core.has_ready()
 
-    def turn(self, now: float, wall_ms: Callable[[], int]) -> IterationWork:
+    def iterate(self, now: float, wall_ms: Callable[[], int]) -> IterationWork:
         """Runs one iteration, and returns what the driver must now write, send, apply and deliver to clients.
 
         The queued writes become one log entry, or one Forward message to the leader. See safety rule 32 (entry
         batching).
         """
         if self._reads.queued:
-            self._reads.ask(now)
-        if self.writes.queue or self.writes.questions:
+            self._reads.request_index(now)
+        if self.writes.queue or self.writes.leader_requests:
             self.writes.flush(now, wall_ms)
         ready = self.core.ready(now)
         for read in ready.reads:
@@ -232,25 +233,27 @@ class Replica:
             return
         placed = core.placed.configuration
         everyone = members_of(placed.voters, placed.learners, placed.outgoing)
-        mine = (self.speaks_version, self.class_version)
+        mine = (self.supported_version, self.class_version)
         versions = [mine if m == core.node_id else self.peer_versions.get(m, (0, 0)) for m in everyone]
         lowest, lowest_class = (min(column) for column in zip(*versions, strict=True)) if versions else (0, 0)
         # A leader can activate only the class version that it runs. If some member runs an older version, nothing is
         # activated. That changes when the member is upgraded, or when a member with the older version becomes leader.
-        self.class_due = lowest_class if self.class_in_force < lowest_class == self.class_version else 0
+        self.pending_class_version = (
+            lowest_class if self.active_class_version < lowest_class == self.class_version else 0
+        )
         can_execute = 0 < self.executes_since <= lowest
         self.unmatched = []
         if can_execute and self.cluster_version < self.executes_since and not self._states_match(everyone):
             lowest = self.executes_since - 1
         if lowest > self.cluster_version:
-            self._raise(EntryKind.VERSION, lowest, msgspec.msgpack.encode, now)
+            self._propose_version(EntryKind.VERSION, lowest, msgspec.msgpack.encode, now)
         # Once the leader executes commands, it also activates class versions by executing their migrations. If all
         # members support that mode but it is not active yet, a new class version is postponed until it is. The
         # exception is a class version that is needed to repair diverged states.
         self.replays_migration = not self.writes.executes and (not can_execute or bool(self.reports.finding.differing))
-        rehearsed = not self.class_in_force or self.class_rehearsed == self.class_due
-        if self.class_due and self.replays_migration and rehearsed:
-            self._raise(EntryKind.MACHINE, self.class_due, self.declaration, now)
+        rehearsed = not self.active_class_version or self.dry_run_class_version == self.pending_class_version
+        if self.pending_class_version and self.replays_migration and rehearsed:
+            self._propose_version(EntryKind.MACHINE, self.pending_class_version, self.declaration, now)
 
     def _states_match(self, everyone: Iterable[NodeId]) -> bool:
         """Returns True if every member is known to have the same state hash as this leader.
@@ -261,10 +264,12 @@ class Replica:
         """
         if self.core.term_at(self.applied_index) != self.core.term:
             return False
-        self.unmatched = [member for member in everyone if self.class_in_force and not self.reports.matches(member)]
+        self.unmatched = [
+            member for member in everyone if self.active_class_version and not self.reports.matches(member)
+        ]
         return not self.unmatched
 
-    def _raise(self, kind: EntryKind, version: int, encode: Callable[[int], bytes], now: float) -> None:
+    def _propose_version(self, kind: EntryKind, version: int, encode: Callable[[int], bytes], now: float) -> None:
         if (self.core.term, version) <= self._proposed[kind]:
             return
         try:

@@ -28,13 +28,14 @@ from oarlock.raft.types import Configuration, NodeId
 
 CHECKPOINT_ENTRIES = 256
 CHECKPOINTS_KEPT = 64  # If a follower lags by more than this many checkpoints, its state cannot be compared yet.
-CHECKPOINTS_TOLD = 32  # checkpoints per report; at one report a second, this covers 8192 entries a second without a gap
+# checkpoints per report; at one report a second, this covers 8192 entries a second without a gap
+CHECKPOINTS_REPORTED = 32
 RECENT_KEPT = 64  # hashes between checkpoints, needed because checkpoints are minutes apart at low write rates
-RECENT_TOLD = 16
-STATES_TAKEN = 64  # the most hashes that are accepted from one report; see safety rule 33 (bounded resources)
+RECENT_REPORTED = 16
+MAX_HASHES_ACCEPTED = 64  # the most hashes that are accepted from one report; see safety rule 33 (bounded resources)
 # If a member has not reported for this long, it may be down and does not count as a witness. The reason is that a
 # quorum must remain after the member with the wrong state is disabled.
-WITNESS_SECONDS = 10.0
+REPORT_VALID_SECONDS = 10.0
 
 
 def job_length(first: int) -> int:
@@ -79,17 +80,17 @@ class StateHashes:
         """All recorded state hashes, keyed by log index. The hashes taken at checkpoints are last in the dictionary."""
         return self._recent | self._checkpoints
 
-    def told(self) -> tuple[tuple[int, str], ...]:
+    def latest(self) -> tuple[tuple[int, str], ...]:
         """Returns the latest (index, hash) pairs, for a report to the leader.
 
         The hashes at checkpoints come first, followed by the hashes between checkpoints. Each group is in log order.
         """
         checkpoints, recent = [*self._checkpoints.items()], [*self._recent.items()]
-        return (*checkpoints[-CHECKPOINTS_TOLD:], *recent[-RECENT_TOLD:])
+        return (*checkpoints[-CHECKPOINTS_REPORTED:], *recent[-RECENT_REPORTED:])
 
 
-def heard(before: StateHashes | None, since: int | None, told: Sequence[tuple[int, str]]) -> StateHashes:
-    """Adds the hashes that a peer has reported (`told`) to its earlier hashes (`before`), and returns the result.
+def merge_reported(before: StateHashes | None, since: int | None, told: Sequence[tuple[int, str]]) -> StateHashes:
+    """Adds the hashes that a peer has reported (`latest`) to its earlier hashes (`before`), and returns the result.
 
     If the peer has restarted or installed a snapshot, its earlier hashes are dropped, because they do not describe its
     current state.
@@ -97,7 +98,7 @@ def heard(before: StateHashes | None, since: int | None, told: Sequence[tuple[in
     same = before is not None and before.since == since
     if before is None or not same or any(before.at(index) not in (None, state_hash) for index, state_hash in told):
         before = StateHashes(since)  # A changed hash reveals a restart, even if `since` is unchanged.
-    for index, state_hash in told[-STATES_TAKEN:]:
+    for index, state_hash in told[-MAX_HASHES_ACCEPTED:]:
         before.note(index, state_hash)
     return before
 
@@ -111,7 +112,7 @@ class Outlier(NamedTuple):
 
 class DivergenceFinding(NamedTuple):
     differing: Mapping[NodeId, int] = {}  # members whose state differs from the leader's, with the last index compared
-    odd: Mapping[NodeId, Outlier] = {}  # members that a majority of the voters contradicts, possibly the leader
+    outliers: Mapping[NodeId, Outlier] = {}  # members that a majority of the voters contradicts, possibly the leader
 
 
 def compare(
@@ -154,19 +155,19 @@ def compare(
     odd = {}
     for member, table in (*known.items(), (leader, mine)):
         others = {v: states for v, states in witnesses.items() if v != member}
-        if (found := _contradicted(table, others.values(), max(2, majority(len(voters))))) is not None:
+        if (found := _find_outlier(table, others.values(), max(2, majority(len(voters))))) is not None:
             odd[member] = found
     return DivergenceFinding(differing, odd)
 
 
-def _contradicted(table: Mapping[int, str], witnesses: Iterable[StateHashes], needed: int) -> Outlier | None:
+def _find_outlier(table: Mapping[int, str], witnesses: Iterable[StateHashes], needed: int) -> Outlier | None:
     """Looks for evidence that the member with the hashes in `table` has a wrong state.
 
     The evidence is a log index at which `needed` witnesses have the same hash, and `table` has a different hash.
     Returns that index and the witnesses' hash, or None. The search goes from the latest index to the oldest, first
     through the checkpoints and then through the other indices.
     """
-    seen = [(states.known, _alike_at(states, table)) for states in witnesses]
+    seen = [(states.known, _first_matching_index(states, table)) for states in witnesses]
     for index in sorted(table, key=lambda i: (i % CHECKPOINT_ENTRIES == 0, i), reverse=True):
         said = Counter(t[index] for t, alike in seen if alike < index and t.get(index, table[index]) != table[index])
         for state_hash, times in said.most_common(1):
@@ -175,7 +176,7 @@ def _contradicted(table: Mapping[int, str], witnesses: Iterable[StateHashes], ne
     return None
 
 
-def _alike_at(witness: StateHashes, table: Mapping[int, str]) -> float:
+def _first_matching_index(witness: StateHashes, table: Mapping[int, str]) -> float:
     """Returns the log index after which the hashes of the voter `witness` count as evidence against `table`.
 
     `table` holds another member's hashes. If the voter started from a snapshot, it may have inherited an error from

@@ -40,20 +40,21 @@ class ReplicaLimits:
     batch_commands: int = 512
     # If no entry is in flight, an iteration starts as soon as this many commands are queued, even during a burst.
     first_batch_commands: int = 16
-    # While an entry is in flight, a batch of fewer than `gather_commands` waits up to `gather_seconds` for more
-    # commands. Measured on three hosts with separate disks, the overhead of one entry equals the cost of ten puts.
-    gather_commands: int = 32
-    gather_seconds: float = 0.002
-    # Leader-only requests are sent when `gather_questions` of them are queued, or `question_seconds` after the previous
-    # batch. They are batched because a message and a read round cost more than the requests themselves.
-    gather_questions: int = 256
-    question_seconds: float = 0.05
+    # While an entry is in flight, a batch of fewer than `small_batch_commands` waits up to `batch_delay_seconds` for
+    # more commands. Measured on three hosts with separate disks, the overhead of one entry equals the cost of ten puts.
+    small_batch_commands: int = 32
+    batch_delay_seconds: float = 0.002
+    # Leader-only requests are sent when `leader_request_batch` of them are queued, or `leader_request_delay_seconds`
+    # after the previous batch. They are batched because a message and a read round cost more than the requests
+    # themselves.
+    leader_request_batch: int = 256
+    leader_request_delay_seconds: float = 0.05
     batch_bytes: int = 1 << 20
     in_flight_bytes: int = 64 << 20
     # Extra space for leader-only requests beyond `in_flight_bytes`, so that writes cannot block those requests.
-    question_bytes: int = 4 << 20
+    leader_request_bytes: int = 4 << 20
     waiting_reads: int = 65_536
-    chores_seconds: float = 0.05  # the minimum interval between checks for requests that have timed out
+    check_seconds: float = 0.05  # the minimum interval between checks for requests that have timed out
     report_seconds: float = 1.0  # how often a follower reports its disk space and state hashes to the leader
     leaderless_seconds: float = 3.0  # how long a request waits for a leader; the wait hides most elections from clients
     undecided_seconds: float = 30.0  # how long a read or write waits for its outcome
@@ -63,7 +64,7 @@ class ReplicaLimits:
 
         Each batch costs a switch to that thread and back, so fewer and larger batches are faster.
         """
-        return replace(self, first_batch_commands=64, gather_commands=64)
+        return replace(self, first_batch_commands=64, small_batch_commands=64)
 
 
 class IterationWork(Struct):

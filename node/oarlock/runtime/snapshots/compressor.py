@@ -37,12 +37,12 @@ class Compressor:
         is_spare: Callable[[SnapshotMeta], bool],
         doubt: Callable[[SnapshotMeta], None],
     ) -> None:
-        self._store, self._in_thread, self._is_spare, self._doubt = store, in_thread, is_spare, doubt
+        self._store, self._in_thread, self._is_fallback, self._reverify = store, in_thread, is_spare, doubt
         self.task: asyncio.Task[None] | None = None
         self._failed: SnapshotMeta | None = None  # a snapshot whose compression failed and is not retried
         self._saved: dict[str, int] = {}  # the bytes saved, by the digest of each compressed snapshot
 
-    def look(self, metas: list[SnapshotMeta]) -> None:
+    def measure_savings(self, metas: list[SnapshotMeta]) -> None:
         """Recomputes how much disk space compression has saved.
 
         This is called at startup, and in the snapshot thread when the snapshots change.
@@ -57,16 +57,16 @@ class Compressor:
     def saved_bytes(self) -> int:
         return sum(self._saved.values())
 
-    def has(self, meta: SnapshotMeta) -> bool:
+    def is_compressed(self, meta: SnapshotMeta) -> bool:
         """Returns whether the snapshot is compressed.
 
         A compressed snapshot is not sent to peers. This member uses it only to rebuild its own state.
         """
         return meta.digest in self._saved
 
-    def begin(self, meta: SnapshotMeta) -> None:
+    def start(self, meta: SnapshotMeta) -> None:
         """Starts to compress the snapshot, unless it is already compressed or a compression is in progress."""
-        if self.task is None and meta != self._failed and not self.has(meta) and self._is_spare(meta):
+        if self.task is None and meta != self._failed and not self.is_compressed(meta) and self._is_fallback(meta):
             self.task = asyncio.get_running_loop().create_task(self._compress(meta))
 
     async def _compress(self, meta: SnapshotMeta) -> None:
@@ -78,15 +78,16 @@ class Compressor:
 
         try:
             await self._in_thread(work.begin)
-            while await self._in_thread(work.step) and self._is_spare(meta):  # noqa: ASYNC110
+            while await self._in_thread(work.step) and self._is_fallback(meta):  # noqa: ASYNC110
                 await asyncio.sleep(STEP_BYTES / BYTES_PER_SECOND)
-            if self._is_spare(meta):
+            if self._is_fallback(meta):
                 await self._in_thread(work.finish)
                 log.info("snapshot_compressed", index=meta.index)
         except Corrupt:
-            self._doubt(meta)  # Verification is rate-limited. If it is skipped, the next compression requests it again.
+            # Verification is rate-limited. If it is skipped, the next compression requests it again.
+            self._reverify(meta)
         except Exception as e:
-            if self._is_spare(meta):  # Otherwise the snapshot was deleted in the meantime.
+            if self._is_fallback(meta):  # Otherwise the snapshot was deleted in the meantime.
                 self._failed = meta
                 log.warning("snapshot_not_compressed", index=meta.index, why=str(e))
         with suppress(Exception):  # Any leftover files are deleted together with the snapshot.

@@ -27,7 +27,7 @@ from oarlock.machine.errors import EnvironmentClosed, out_of_space
 from oarlock.raft.core import Core
 from oarlock.raft.types import Configuration, NodeId, PlacedConfiguration, SnapshotMeta
 from oarlock.runtime.disk_space import SLACK_BYTES, SpaceAction, SpaceFigures, next_step
-from oarlock.runtime.errors import RequestError, overloaded, starting_a_thread, stopping
+from oarlock.runtime.errors import RequestError, overloaded, stopping, thread_failure_as_os_error
 from oarlock.runtime.event_history import EventHistory
 from oarlock.runtime.injected_dependencies import Host
 from oarlock.runtime.metrics import Counters
@@ -35,13 +35,13 @@ from oarlock.runtime.settings import NodeSettings
 from oarlock.runtime.snapshots.compressor import Compressor
 from oarlock.runtime.snapshots.paced_sync import BYTES_PER_SECOND, write_back
 from oarlock.runtime.startup.crash_recovery import copy_snapshot
-from oarlock.storage.snapshots import SETTLING_BYTES, IncrementalSync, SnapshotStore
+from oarlock.storage.snapshots import SYNC_STEP_BYTES, IncrementalSync, SnapshotStore
 from oarlock.storage.wal import Wal
 
 PIN_SECONDS = 60.0  # A pin expires after this long without progress. See safety rule 19 (snapshot retention).
 PIN_CAP_BYTES = 1 << 30  # the log size above which all pins expire; slow peers then restart from a newer snapshot
 MAX_READERS = 4  # the limit on concurrent downloads by clients; each download can keep a deleted file on the disk
-SETTLING_SECONDS = SETTLING_BYTES / BYTES_PER_SECOND  # the minimum duration of one step of an incremental sync
+SYNC_STEP_SECONDS = SYNC_STEP_BYTES / BYTES_PER_SECOND  # the minimum duration of one step of an incremental sync
 DURABLE_SECONDS = 30.0  # how long a new snapshot waits for the log to become durable up to the snapshot's index
 RETRY_SECONDS = 10.0  # the delay after a failure
 # The sweep deletes compacted revisions. If it lacks space, the ballast (reserved disk space) is released first. If the
@@ -69,7 +69,7 @@ class _Pin:
     at: float
 
 
-def due(wal_bytes: int, entries: int, last: SnapshotMeta | None, min_bytes: int, max_entries: int) -> bool:
+def is_snapshot_due(wal_bytes: int, entries: int, last: SnapshotMeta | None, min_bytes: int, max_entries: int) -> bool:
     """Returns whether a snapshot is due under safety rule 20 (snapshot scheduling).
 
     A snapshot is due if the log has at least `max_entries` entries since the last snapshot. It is also due if the size
@@ -108,17 +108,17 @@ class Snapshotter:
         # The published snapshots. The event loop reads this list, so it is always replaced instead of modified.
         self._metas = store.metas()
         self.failure: str | None = None  # why the last attempt failed
-        self.held = False  # No snapshot is taken while this is set, because the state is about to be replaced.
+        self.suspended = False  # No snapshot is taken while this is set, because the state is about to be replaced.
         self.readers = 0
         self._pins: dict[tuple[NodeId, str], _Pin] = {}
         self._taking: asyncio.Task[SnapshotMeta] | None = None
         self._fetching: asyncio.Task[None] | None = None
         self._checking: asyncio.Task[None] | None = None
         self._writing_back: asyncio.Task[None] | None = None
-        self.compressor = Compressor(store, self._in_thread, self._is_spare, self.doubt)
-        self.compressor.look(self._metas)
+        self.compressor = Compressor(store, self._in_thread, self._is_fallback, self.reverify)
+        self.compressor.measure_savings(self._metas)
         self._not_before = self._check_not_before = 0.0
-        self._hurried = 0  # the number of callers that are waiting for a snapshot
+        self._waiting_callers = 0  # the number of callers that are waiting for a snapshot
         self._blocked_rounds = 0  # consecutive housekeeping rounds in which the sweep of old revisions lacked space
         # True if a second snapshot is due, because the snapshots from before cluster version 3 were deleted.
         self._lacks_fallback = False
@@ -128,7 +128,7 @@ class Snapshotter:
 
     # -- taking -----------------------------------------------------------------------------------------------------
 
-    def keep_house(self, log: LogBytes, free_bytes: int, *, accepts_puts: bool) -> None:
+    def run_schedule(self, log: LogBytes, free_bytes: int, *, accepts_puts: bool) -> None:
         """Takes a snapshot if one is due. On a nearly full disk, also takes a snapshot if that would free space.
 
         Older snapshots are deleted if the next snapshot needs their space. The newest snapshot is never deleted. See
@@ -141,10 +141,10 @@ class Snapshotter:
         self._blocked_rounds = self._blocked_rounds + 1 if owner.maintenance_blocked else 0
         if pages.sweeping and not accepts_puts:
             if self._blocked_rounds > BALLAST_ROUNDS and len(self._metas) > 1 and not self._pins:
-                self._checking = asyncio.get_running_loop().create_task(self._keep_newest_alone(and_take=False))
+                self._checking = asyncio.get_running_loop().create_task(self._delete_older_snapshots(and_take=False))
             return  # Wait for the sweep to shrink the state, because only one snapshot can be taken per index.
         entries = owner.environment.applied.index - (newest.index if newest is not None else 0)
-        is_due = due(log.since, entries, newest, settings.snapshot_wal_bytes, settings.snapshot_entries)
+        is_due = is_snapshot_due(log.since, entries, newest, settings.snapshot_wal_bytes, settings.snapshot_entries)
         if (end := owner.environment.old_calls_end) and (newest is None or newest.index < end):
             is_due = self._lacks_fallback = True
         elif end and any(meta.index < end for meta in self._metas):
@@ -153,10 +153,10 @@ class Snapshotter:
         elif self._lacks_fallback:
             self._lacks_fallback = len(self._metas) < 2
             is_due = is_due or (self._lacks_fallback and entries > 0)
-        if entries > 0 and newest is not None and self.compressor.has(newest):
+        if entries > 0 and newest is not None and self.compressor.is_compressed(newest):
             is_due = True  # Peers and backups need an uncompressed snapshot.
             if self.damaged and free_bytes < pages.copy + SLACK_BYTES:  # The damaged snapshot occupies the space.
-                self._checking = asyncio.get_running_loop().create_task(self._keep_newest_alone(and_take=True))
+                self._checking = asyncio.get_running_loop().create_task(self._delete_older_snapshots(and_take=True))
                 return
         older = 0 if newest is None or self._pins else log.before + sum(m.size_bytes for m in self._metas[:-1])
         replaced = log.after + (newest.size_bytes if newest is not None else 0) if entries else 0
@@ -164,16 +164,16 @@ class Snapshotter:
         bound, worth = settings.low_space_bytes, settings.segment_bytes
         match next_step(room, due=is_due, accepts_puts=accepts_puts, worth_bytes=worth, bound_bytes=bound):
             case SpaceAction.TAKE:
-                self._start().add_done_callback(_retrieve)
-            case SpaceAction.LET_GO | SpaceAction.LET_GO_AND_TAKE as step:
-                work = self._keep_newest_alone(and_take=step is SpaceAction.LET_GO_AND_TAKE)
+                self._start().add_done_callback(_retrieve_exception)
+            case SpaceAction.PRUNE | SpaceAction.PRUNE_AND_TAKE as step:
+                work = self._delete_older_snapshots(and_take=step is SpaceAction.PRUNE_AND_TAKE)
                 self._checking = asyncio.get_running_loop().create_task(work)
             case SpaceAction.NOTHING if self._metas and owner.environment.cluster_version >= COMPRESSED_SNAPSHOTS_SINCE:
                 oldest = self._metas[0]
                 if worth <= oldest.size_bytes <= free_bytes - pages.copy - 2 * bound:
-                    self.compressor.begin(oldest)
+                    self.compressor.start(oldest)
 
-    def _is_spare(self, meta: SnapshotMeta) -> bool:
+    def _is_fallback(self, meta: SnapshotMeta) -> bool:
         """Returns True if the snapshot is only a fallback for the newest snapshot, and may be compressed now.
 
         Returns False while any snapshot is being taken, fetched or sent to a peer.
@@ -181,21 +181,21 @@ class Snapshotter:
         is_older = meta in self._metas and self.newest is not None and meta.index < self.newest.index
         return is_older and not self._pins and self._taking is None and self._fetching is None
 
-    async def _keep_newest_alone(self, *, and_take: bool) -> None:
+    async def _delete_older_snapshots(self, *, and_take: bool) -> None:
         """Verifies the newest snapshot, and then deletes all others. The member then has no fallback snapshot."""
         newest = self.newest
         try:
-            if newest is not None and await self._holds(newest):
+            if newest is not None and await self._has_intact(newest):
                 async with self._files_lock:
                     if self._metas and _same(self._metas[-1], newest):  # No fetched snapshot awaits installation.
                         gone = await self._in_thread(self._prune_to_newest)
                         log.warning(
                             "old_snapshots_deleted", indices=[m.index for m in gone], why="the disk is low on space"
                         )
-                if (released := self.let_go()) is not None:
+                if (released := self.release_log()) is not None:
                     await released
                 if and_take:
-                    self._start().add_done_callback(_retrieve)
+                    self._start().add_done_callback(_retrieve_exception)
         except Exception as e:
             log.error("old_snapshots_not_deleted", why=str(e))
         finally:
@@ -210,13 +210,13 @@ class Snapshotter:
         """
         newest = self.newest
         try:
-            if newest is not None and await self._holds(newest):
+            if newest is not None and await self._has_intact(newest):
                 async with self._files_lock:
                     for key in [key for key, pin in self._pins.items() if pin.meta.index < end]:
                         self._unpin(key)
                     await self._in_thread(self._prune_before, end)
                 self._lacks_fallback = True
-                self.let_go()
+                self.release_log()
         except Exception as e:
             self._not_before = self._owner.host.monotonic() + RETRY_SECONDS
             log.error("old_snapshots_not_deleted", why=str(e))
@@ -230,15 +230,15 @@ class Snapshotter:
     async def take(self) -> SnapshotMeta:
         """Returns a snapshot that includes every entry applied so far. Raises RequestError if that fails."""
         applied = self._owner.environment.applied.index
-        self._hurried += 1
+        self._waiting_callers += 1
         try:
-            meta = await self._taken()
+            meta = await self._await_snapshot()
             # If a snapshot was already in progress, it may lack the latest entries. The next snapshot includes them.
-            return meta if meta.index >= applied else await self._taken()
+            return meta if meta.index >= applied else await self._await_snapshot()
         finally:
-            self._hurried -= 1
+            self._waiting_callers -= 1
 
-    async def _taken(self) -> SnapshotMeta:
+    async def _await_snapshot(self) -> SnapshotMeta:
         """Waits for the snapshot in progress. If there is none and the newest is outdated, takes a new snapshot."""
         newest = self.newest
         if self._taking is None and newest is not None and newest.index == self._owner.environment.applied.index:
@@ -255,11 +255,11 @@ class Snapshotter:
         except Exception as e:
             raise RequestError("snapshot_failed", f"the snapshot failed: {e}") from e
 
-    def begin(self) -> None:
+    def take_in_background(self) -> None:
         """Takes a snapshot in the background, unless the newest snapshot is up to date."""
         newest = self.newest
         if newest is None or newest.index < self._owner.environment.applied.index:
-            self._start().add_done_callback(_retrieve)
+            self._start().add_done_callback(_retrieve_exception)
 
     @property
     def is_taking(self) -> bool:
@@ -274,15 +274,15 @@ class Snapshotter:
         owner = self._owner
         began = owner.host.work_clock()
         try:
-            if self.held:
+            if self.suspended:
                 raise overloaded("this member is replacing its state with the leader's; try again later")
             path = await self._in_thread(self._fresh_copy_path)
-            await self._check_room(path)
+            await self._check_free_space(path)
             content = await self._copy_state(path)
             if content.applied.index == 0:
                 raise RequestError("nothing_applied", "there is nothing to snapshot yet")
-            digest, size = await self._settle(path)
-            await self._until_durable(content.applied.index)
+            digest, size = await self._sync_gradually(path)
+            await self._wait_until_durable(content.applied.index)
             meta = SnapshotMeta(
                 content.applied.index,
                 content.applied.term,
@@ -313,7 +313,7 @@ class Snapshotter:
         owner.snapshot_published(meta)
         return meta
 
-    async def _check_room(self, path: Path) -> None:
+    async def _check_free_space(self, path: Path) -> None:
         """Raises RequestError if the disk has too little free space for a snapshot.
 
         Without this check, writing the snapshot would fill the disk and then fail.
@@ -333,7 +333,7 @@ class Snapshotter:
                 if environment is self._owner.environment:
                     raise
 
-    async def _settle(self, path: Path) -> tuple[str, int]:
+    async def _sync_gradually(self, path: Path) -> tuple[str, int]:
         """Flushes the file of a new snapshot to disk at a limited rate, and returns its digest and size.
 
         The rate is doubled while a caller is waiting for the snapshot.
@@ -341,12 +341,12 @@ class Snapshotter:
         settling = IncrementalSync(path, self._owner.host.files)
         now = self._owner.host.monotonic
         while True:
-            next_at = now() + (SETTLING_SECONDS / 2 if self._hurried else SETTLING_SECONDS)
+            next_at = now() + (SYNC_STEP_SECONDS / 2 if self._waiting_callers else SYNC_STEP_SECONDS)
             if not await self._in_thread(settling.step):
                 return settling.digest, settling.size
             await asyncio.sleep(next_at - now())
 
-    async def _until_durable(self, index: int) -> None:
+    async def _wait_until_durable(self, index: int) -> None:
         """Waits until the local log is durable up to `index`.
 
         A leader can apply an entry as soon as a quorum of followers has stored it. At that point, the entry may not be
@@ -358,7 +358,7 @@ class Snapshotter:
                 raise RequestError("disk_slow", "the log did not become durable in time for the snapshot")
             await asyncio.sleep(0.01)
 
-    def doubt(self, meta: SnapshotMeta) -> None:
+    def reverify(self, meta: SnapshotMeta) -> None:
         """Verifies, in the background, a snapshot that appears to be damaged.
 
         If the file was corrupted after it was published, it is useless to peers. The snapshot is then marked as
@@ -370,15 +370,15 @@ class Snapshotter:
 
     async def _check(self, meta: SnapshotMeta) -> None:
         try:
-            if not await self._holds(meta) and (self.newest is None or self.newest.index < meta.index):
-                self._start().add_done_callback(_retrieve)
+            if not await self._has_intact(meta) and (self.newest is None or self.newest.index < meta.index):
+                self._start().add_done_callback(_retrieve_exception)
         except Exception as e:
             log.error("snapshot_not_checked", index=meta.index, why=str(e))
         finally:
             self._checking = None
             self._check_not_before = self._owner.host.monotonic() + RETRY_SECONDS
 
-    async def _holds(self, meta: SnapshotMeta) -> bool:
+    async def _has_intact(self, meta: SnapshotMeta) -> bool:
         """Returns whether this member has an intact copy of the snapshot.
 
         If the member has a copy, this method reads the file, and marks the snapshot as damaged if it is not intact.
@@ -389,7 +389,7 @@ class Snapshotter:
             if await self._in_thread(self._store.verify, meta):
                 return True
             log.error("snapshot_damaged", index=meta.index, term=meta.term, effect="the snapshot will not be used")
-            await self._in_thread(self._set_aside, meta)
+            await self._in_thread(self._mark_damaged, meta)
             if self.newest is not None and _same(self.newest, meta):
                 self.newest = self._metas[-1] if self._metas else None
             return False
@@ -410,7 +410,7 @@ class Snapshotter:
         owner, store = self._owner, self._store
         try:
             log.info("snapshot_fetch_started", source=source, index=meta.index, bytes=meta.size_bytes)
-            if not await self._holds(meta):
+            if not await self._has_intact(meta):
                 path = await self._in_thread(store.staging, meta)
                 await transfer(path)
                 async with self._files_lock:
@@ -449,11 +449,11 @@ class Snapshotter:
     def file_for(self, digest: str) -> Path | None:
         """Returns the path of the snapshot that a peer requests by `digest`, or None if it is missing or compressed."""
         for meta in self._metas:
-            if meta.digest == digest and not self.compressor.has(meta):
+            if meta.digest == digest and not self.compressor.is_compressed(meta):
                 return self._store.path(meta)
         return None
 
-    def served(self, peer: NodeId, digest: str) -> None:
+    def record_transfer(self, peer: NodeId, digest: str) -> None:
         """Records that part of a snapshot was sent to `peer`.
 
         As long as the transfer makes progress, neither the snapshot nor the later log entries are deleted.
@@ -471,12 +471,12 @@ class Snapshotter:
 
         First takes a snapshot if `fresh` is set, if there is no snapshot, or if the newest snapshot is compressed.
         """
-        if fresh or self.newest is None or self.compressor.has(self.newest):
+        if fresh or self.newest is None or self.compressor.is_compressed(self.newest):
             await self.take()
         return self._finished()
 
     def _finished(self) -> SnapshotMeta:
-        if self.newest is None or self.compressor.has(self.newest):
+        if self.newest is None or self.compressor.is_compressed(self.newest):
             raise RequestError("no_snapshot", "there is no snapshot yet")
         return self.newest
 
@@ -541,7 +541,7 @@ class Snapshotter:
         """
         return self.oldest_pin(min((m.index for m in self._metas), default=0))
 
-    def let_go(self) -> asyncio.Future[int] | None:
+    def release_log(self) -> asyncio.Future[int] | None:
         """Discards old log entries that a snapshot covers, both in memory and on disk.
 
         The entries after a snapshot that a peer is fetching are kept. Any other peer that needs a discarded entry
@@ -563,7 +563,7 @@ class Snapshotter:
         if keep <= 0:
             return None
         released = owner.in_log_thread(lambda wal: wal.release(keep))
-        released.add_done_callback(_logged)
+        released.add_done_callback(_log_release_failure)
         return released
 
     def _pin(self, peer: NodeId, meta: SnapshotMeta) -> None:
@@ -590,32 +590,32 @@ class Snapshotter:
         If an intact snapshot with the same index and term exists, that snapshot is kept and returned instead.
         """
         published = self._store.publish(path, meta)
-        self._look()
+        self._reload_metas()
         return published
 
     def _prune_to_newest(self) -> list[SnapshotMeta]:
         """Deletes the older snapshots and returns their metadata. Runs in the snapshot thread."""
         gone = self._store.prune(kept=1)
-        self._look()
+        self._reload_metas()
         return gone
 
     def _prune_before(self, index: int) -> None:
         """Deletes the snapshots before `index`. Runs in the snapshot thread."""
         self._store.prune(kept=sum(meta.index >= index for meta in self._metas))
-        self._look()
+        self._reload_metas()
 
     def has_only_snapshots_from(self, index: int) -> bool:
         """Returns True if this member has snapshots, and even the oldest of them includes the log entry `index`."""
         return bool(self._metas) and self._metas[0].index >= index
 
-    def _set_aside(self, meta: SnapshotMeta) -> None:
+    def _mark_damaged(self, meta: SnapshotMeta) -> None:
         """Marks a snapshot as damaged. Runs in the snapshot thread."""
-        self._store.set_aside(meta)
-        self._look()
+        self._store.mark_damaged(meta)
+        self._reload_metas()
 
-    def _look(self) -> None:
+    def _reload_metas(self) -> None:
         self._metas = self._store.metas()
-        self.compressor.look(self._metas)
+        self.compressor.measure_savings(self._metas)
         self.damaged = len(self._store.damaged())
 
     async def close(self) -> None:
@@ -626,7 +626,7 @@ class Snapshotter:
         await asyncio.to_thread(self._thread.shutdown)
 
     async def _in_thread(self, function: Callable[[Unpack[Ts]], T], *args: *Ts) -> T:
-        with starting_a_thread():
+        with thread_failure_as_os_error():
             result = asyncio.get_running_loop().run_in_executor(self._thread, function, *args)
         return await result
 
@@ -651,12 +651,12 @@ def _same(one: SnapshotMeta, other: SnapshotMeta) -> bool:
     return (one.index, one.term, one.digest) == (other.index, other.term, other.digest)
 
 
-def _retrieve(task: asyncio.Task[SnapshotMeta]) -> None:
+def _retrieve_exception(task: asyncio.Task[SnapshotMeta]) -> None:
     """Retrieves the task's exception so that asyncio does not report it. `_take` has already logged and counted it."""
     if not task.cancelled():
         task.exception()
 
 
-def _logged(future: asyncio.Future[Any]) -> None:
+def _log_release_failure(future: asyncio.Future[Any]) -> None:
     if not future.cancelled() and future.exception() is not None:
         log.error("log_not_truncated", why=str(future.exception()))

@@ -48,14 +48,14 @@ class StateRepair:
     def __init__(self, owner: StateRepairOwner) -> None:
         self._owner = owner
         self._wanted: SnapshotMeta | None = None  # the snapshot that will replace this member's state
-        self._is_here = False
+        self._is_fetched = False
         self._offered_from: int | None = None  # on the leader, the lowest index that an offered snapshot may have
         self._not_before = 0.0
 
     def offer(self) -> None:
         """On the leader, offers a snapshot to the members that must replace their state. Called once a second."""
         owner, core = self._owner, self._owner.replica.core
-        astray = owner.replica.reports.of_other_origin if core.role is Role.LEADER else []
+        astray = owner.replica.reports.peers_with_other_origin if core.role is Role.LEADER else []
         peers = [peer for peer in astray if not owner.snapshots.is_serving(peer)]
         now, newest = owner.host.monotonic(), owner.snapshots.newest
         if not peers or now < self._not_before:
@@ -70,9 +70,9 @@ class StateRepair:
                 owner.replica.outputs.send(TakeState(core.node_id, peer, core.term, newest))
             owner.wake()
         elif owner.environment.applied.index >= self._offered_from:
-            owner.snapshots.begin()
+            owner.snapshots.take_in_background()
 
-    def offered(self, message: TakeState) -> None:
+    def on_offer(self, message: TakeState) -> None:
         """Handles the leader's offer of a snapshot.
 
         The snapshot is accepted only if it is newer than all local snapshots. A member starts from its newest snapshot,
@@ -84,7 +84,7 @@ class StateRepair:
         is_free = self._wanted is None and core.awaited_snapshot is None and not snapshots.is_taking
         if is_later and is_free and (message.sender, message.term) == (core.leader, core.term):
             log.warning("state_replacement_started", leader=message.sender, index=meta.index)
-            self._wanted, snapshots.held = meta, True
+            self._wanted, snapshots.suspended = meta, True
             owner.fetch(message.sender, meta)
         elif newest is not None and newest.index == meta.index:
             snapshots.pause(2 * PAUSE_SECONDS)  # Pause local snapshots, so that the next offer can be newer.
@@ -93,22 +93,22 @@ class StateRepair:
         """Handles a fetched snapshot. Returns False if it was not fetched for a repair."""
         if meta != self._wanted:
             return False
-        self._is_here = True
+        self._is_fetched = True
         self.applied()
         return True
 
     def applied(self) -> None:
         """Replaces the state once this member has applied the log up to the index of the fetched snapshot."""
         owner, meta = self._owner, self._wanted
-        if not self._is_here or meta is None or owner.environment.applied.index < meta.index:
+        if not self._is_fetched or meta is None or owner.environment.applied.index < meta.index:
             return
-        self._is_here = False
+        self._is_fetched = False
         if owner.replica.core.first_index <= meta.index + 1:
             owner.replace_state(meta)
         else:
-            self.over()  # The entries after the snapshot have been compacted. The leader will offer a newer snapshot.
+            self.finish()  # The entries after the snapshot have been compacted. The leader will offer a newer snapshot.
 
-    def over(self) -> None:
+    def finish(self) -> None:
         """Ends the repair, because the state was replaced or the snapshot could not be fetched or used."""
-        self._wanted, self._is_here = None, False
-        self._owner.snapshots.held = False
+        self._wanted, self._is_fetched = None, False
+        self._owner.snapshots.suspended = False

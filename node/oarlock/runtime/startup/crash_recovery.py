@@ -68,7 +68,7 @@ class OpenedLog(NamedTuple):
     store: SnapshotStore
     snapshot: SnapshotMeta | None
     entries: tuple[Entry, ...]
-    begins_restored: bool = False  # The snapshot is a restored backup, and the log has no marker for it yet.
+    is_restoring: bool = False  # The snapshot is a restored backup, and the log has no marker for it yet.
 
     @property
     def base_index(self) -> int:
@@ -84,7 +84,7 @@ def open_log(directory: DataDirectory, segment_bytes: int, new_nonce: Callable[[
     files = directory.files
     store = SnapshotStore(directory.snapshots, files)
     store.discard_partial()
-    begins_restored = restore_staging.settle(directory, store)
+    begins_restored = restore_staging.finish_or_discard(directory, store)
     try:
         wal, log = Wal.open(directory.wal, files, segment_bytes=segment_bytes, new_nonce=new_nonce)
     except storage_errors.OutOfSpace:
@@ -92,9 +92,9 @@ def open_log(directory: DataDirectory, segment_bytes: int, new_nonce: Callable[[
             drop_states(directory)  # The state would be rebuilt anyway, and nothing else can free space for the log.
         raise
     try:
-        if directory.identity.cluster_id is not None and not wal.begun:
+        if directory.identity.cluster_id is not None and not wal.is_initialized:
             raise Corrupt("this member belongs to a cluster, but its log is missing")  # Its votes are lost too.
-        snapshot = _base(store, log.marker, log.entries)
+        snapshot = _find_base_snapshot(store, log.marker, log.entries)
         if begins_restored and snapshot is None:
             raise Corrupt("the snapshot that the restore created is damaged or missing; repeat the restore")
     except BaseException:
@@ -132,7 +132,7 @@ def recover(
         if snapshot is not None and snapshot.term > term:  # The snapshot was stored before its term was written.
             term, vote = snapshot.term, NOBODY
         hard_state = HardState(term, vote, commit)
-        if snapshot is not None and (opened.begins_restored or not _connected(snapshot, log)):
+        if snapshot is not None and (opened.is_restoring or not _log_continues_from(snapshot, log)):
             # The snapshot was published, but the process exited before its marker was durable. Without the marker, the
             # next append would leave a gap in the log, or follow entries that conflict with the snapshot.
             wal.append([Frame(hard_state, (), snapshot)])
@@ -145,7 +145,9 @@ def recover(
     return StartupState(wal, store, snapshot, hard_state, entries, environment, log.cut_bytes, reused)
 
 
-def _base(store: SnapshotStore, marker: SnapshotMeta | None, entries: tuple[Entry, ...]) -> SnapshotMeta | None:
+def _find_base_snapshot(
+    store: SnapshotStore, marker: SnapshotMeta | None, entries: tuple[Entry, ...]
+) -> SnapshotMeta | None:
     """Returns the newest intact snapshot from which the state can be rebuilt without a gap in the log.
 
     A damaged snapshot is marked as damaged and skipped.
@@ -153,7 +155,7 @@ def _base(store: SnapshotStore, marker: SnapshotMeta | None, entries: tuple[Entr
     for meta in reversed(store.metas()):
         if not store.verify(meta):
             log.error("snapshot_damaged", index=meta.index, term=meta.term, effect="the snapshot will not be used")
-            store.set_aside(meta)
+            store.mark_damaged(meta)
             continue
         if marker is not None and meta.index < marker.index:
             break  # The log restarts after a later snapshot, so it cannot continue from this snapshot.
@@ -177,7 +179,7 @@ def entries_after(snapshot: SnapshotMeta | None, entries: tuple[Entry, ...]) -> 
     return tuple(e for e in entries if e.index > snapshot.index)
 
 
-def _connected(snapshot: SnapshotMeta, log: LogRecovered) -> bool:
+def _log_continues_from(snapshot: SnapshotMeta, log: LogRecovered) -> bool:
     """Returns whether the log on disk already continues from the snapshot, so that no snapshot marker is needed."""
     if log.marker is not None and log.marker.index == snapshot.index:
         return True
@@ -197,7 +199,7 @@ def _open_state(
     entries: tuple[Entry, ...],
 ) -> tuple[Environment, bool]:
     current = newest_state(directory)
-    if current is not None and _fit_for_reuse(directory, current) and _vouched_for(current, snapshot, entries):
+    if current is not None and _is_reusable(directory, current) and _is_confirmed_by_log(current, snapshot, entries):
         drop_states(directory, but=current)
         return Environment.open(current, machine), True
     if machine.executes_since and replay_check.has_old_calls(machine, snapshot, entries):
@@ -265,7 +267,7 @@ def _reject_retired_calls(machine: StateMachine, store: SnapshotStore, entries: 
             )
 
 
-def _fit_for_reuse(directory: DataDirectory, state: Path) -> bool:
+def _is_reusable(directory: DataDirectory, state: Path) -> bool:
     """Returns whether the state file was closed cleanly and is small enough to keep. See rule 21 (state file reuse).
 
     A state file never shrinks. If it fills more than half of LMDB's memory map, the member rebuilds the file to reclaim
@@ -274,7 +276,7 @@ def _fit_for_reuse(directory: DataDirectory, state: Path) -> bool:
     return directory.stopped_cleanly and state.stat().st_size <= map_bytes() // 2
 
 
-def _vouched_for(path: Path, snapshot: SnapshotMeta | None, entries: tuple[Entry, ...]) -> bool:
+def _is_confirmed_by_log(path: Path, snapshot: SnapshotMeta | None, entries: tuple[Entry, ...]) -> bool:
     """Returns True if the log or the snapshot confirms the last entry that was applied to the state file `path`.
 
     That entry must be in the log, or be the last entry that the snapshot covers. Both its index and its term must
@@ -344,7 +346,7 @@ def _number(path: Path) -> int:
 def copy_snapshot(store: SnapshotStore, meta: SnapshotMeta, destination: Path) -> None:
     """Creates a state file from a verified snapshot. Raises the same errors as `copy_state`."""
     if store.is_compressed(meta):
-        with _copy_of(store.path(meta), destination) as file:
+        with _open_copy(store.path(meta), destination) as file:
             file.writelines(store.decompress(meta))
     else:
         copy_state(store.path(meta), destination)
@@ -356,7 +358,7 @@ def copy_state(source: Path, destination: Path) -> None:
     The kernel does the copy, as a reflink if the file system supports it. The fallback is an ordinary read and write
     loop. Both methods release the GIL. Raises StateOutOfSpace or OSError, and leaves no partial copy behind.
     """
-    with _copy_of(source, destination) as dst, source.open("rb") as src:
+    with _open_copy(source, destination) as dst, source.open("rb") as src:
         size = os.fstat(src.fileno()).st_size
         if not system.copy_in_kernel(src.fileno(), dst.fileno(), size):
             src.seek(0)
@@ -367,7 +369,7 @@ def copy_state(source: Path, destination: Path) -> None:
 
 
 @contextlib.contextmanager
-def _copy_of(source: Path, destination: Path) -> Iterator[BinaryIO]:
+def _open_copy(source: Path, destination: Path) -> Iterator[BinaryIO]:
     """Opens a temporary file, and renames it to `destination` once it is complete."""
     partial = destination.with_suffix(".partial")
     try:

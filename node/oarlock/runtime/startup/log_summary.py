@@ -58,7 +58,7 @@ def peek_log_summary(directory: DataDirectory) -> LogSummary:
             raise Corrupt("this member belongs to a cluster, but its log is missing")
     except (Corrupt, NewerFormat) as e:
         broken = disabled_by(e)
-        salvaged = _salvaged(directory, snapshot)
+        salvaged = _salvage_configurations(directory, snapshot)
         return LogSummary(configurations=salvaged, failure=broken.why, outdated=broken.state == "Outdated")
     log = found.recovered
     if log.marker is not None and (snapshot is None or snapshot.index < log.marker.index):
@@ -66,7 +66,7 @@ def peek_log_summary(directory: DataDirectory) -> LogSummary:
     return summarize_log(snapshot, log.hard_state, entries_after(snapshot, log.entries))
 
 
-def _salvaged(directory: DataDirectory, snapshot: SnapshotMeta | None) -> tuple[PlacedConfiguration, ...]:
+def _salvage_configurations(directory: DataDirectory, snapshot: SnapshotMeta | None) -> tuple[PlacedConfiguration, ...]:
     found = [snapshot.placed] if snapshot is not None else []
     with suppress(Corrupt, NewerFormat, FileNotFoundError):
         for _, _, frame in log_dump.scan(directory.wal, directory.files):

@@ -22,28 +22,28 @@ from oarlock.storage.errors import Corrupt, NewerFormat
 from oarlock.storage.filesystem import read_file, remove_tree, write_file
 from oarlock.storage.snapshots import META_FILE, STATE_FILE, SnapshotStore, decode_meta, digest_file, encode_meta
 
-_HOME, _PARTIAL, _RECEIVED, _READY = "restore", "partial", "received", "ready"
+_STAGING, _PARTIAL, _RECEIVED, _READY = "restore", "partial", "received", "ready"
 
 
-def begin(directory: DataDirectory) -> int:
+def start_upload(directory: DataDirectory) -> int:
     """Deletes any previously uploaded backup, and returns the handle of a new file for an upload. Raises OSError."""
-    files, home = directory.files, directory.path / _HOME
+    files, home = directory.files, directory.path / _STAGING
     discard(directory)
     files.mkdir(home)
     files.mkdir(home / _PARTIAL)
     return files.create(home / _PARTIAL / STATE_FILE)
 
 
-def keep(directory: DataDirectory) -> None:
+def finish_upload(directory: DataDirectory) -> None:
     """Marks the uploaded backup as complete. Raises OSError."""
-    home = directory.path / _HOME
+    home = directory.path / _STAGING
     directory.files.rename(home / _PARTIAL, home / _RECEIVED)
 
 
 def discard(directory: DataDirectory) -> None:
     """Deletes all staged files. Raises OSError."""
-    if directory.files.exists(directory.path / _HOME):
-        remove_tree(directory.files, directory.path / _HOME)
+    if directory.files.exists(directory.path / _STAGING):
+        remove_tree(directory.files, directory.path / _STAGING)
 
 
 def prepare(
@@ -61,7 +61,7 @@ def prepare(
 
     Raises the same errors as `restore`. If the backup itself is rejected, the uploaded file is left unchanged.
     """
-    files, home = directory.files, directory.path / _HOME
+    files, home = directory.files, directory.path / _STAGING
     path = home / _RECEIVED / STATE_FILE
     restored = restore(
         path,
@@ -98,12 +98,12 @@ def pending_meta(directory: DataDirectory) -> SnapshotMeta | None:
     if plan is None or plan.restored is None or plan.done:
         return None
     try:
-        return decode_meta(read_file(directory.files, directory.path / _HOME / META_FILE))
+        return decode_meta(read_file(directory.files, directory.path / _STAGING / META_FILE))
     except (Corrupt, NewerFormat, FileNotFoundError):
         return None
 
 
-def settle(directory: DataDirectory, store: SnapshotStore) -> bool:
+def finish_or_discard(directory: DataDirectory, store: SnapshotStore) -> bool:
     """Finishes or discards a restore at startup, before the snapshots are read.
 
     If a restore is pending, the restored state becomes the member's first snapshot. The staged files are always
@@ -112,7 +112,7 @@ def settle(directory: DataDirectory, store: SnapshotStore) -> bool:
     Returns True if the member is starting a restored cluster, whose only snapshot is the restored state. Raises
     Corrupt, OutOfSpace, WalFailed or OSError.
     """
-    files, home = directory.files, directory.path / _HOME
+    files, home = directory.files, directory.path / _STAGING
     plan = directory.identity.bootstrap
     begins = plan is not None and plan.restored is not None and not plan.done
     if begins and files.exists(home / _READY):

@@ -51,7 +51,7 @@ async def test_viewers_share_one_collection_and_a_change_ends_their_wait(
         await asyncio.sleep(0)
         assert len(overview_tasks()) == 1 + len(viewers)
         viewers.pop().cancel()  # A viewer that leaves does not cancel the collection.
-        member.node.announce()
+        member.node.notify_changed()
         second, *others = await asyncio.wait_for(asyncio.gather(*viewers), PATIENCE_SECONDS)
         assert second != first
         assert all(body is second for body in others)
@@ -79,7 +79,7 @@ async def test_request_waits_unless_the_latest_overview_is_newer_than_its_time(
         time_ms = json.loads(first)["time_ms"]
         earlier, later = (asyncio.create_task(shared.overview(time_ms + offset)) for offset in (-1, 1))
         await asyncio.sleep(0)
-        member.node.announce()
+        member.node.notify_changed()
         assert await asyncio.wait_for(later, PATIENCE_SECONDS) is not first
         assert await earlier is first
 
