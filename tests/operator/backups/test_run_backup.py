@@ -109,6 +109,16 @@ async def test_restore_rejects_an_invalid_backup_file_with_a_message(tmp_path: p
         await restore(wanted, Endpoint("b", "token"), Members(), kept, str(tmp_path))  # type: ignore[arg-type]
 
 
+async def test_restore_accepts_only_the_file_that_the_manifest_describes(tmp_path: pathlib.Path) -> None:
+    folder = store(PLACE, "d", {}, str(tmp_path))
+    manifest = await taken(Members(), folder)
+    (tmp_path / "d" / manifest.file).write_bytes(bytes(manifest.size_bytes))
+    beginning = BootstrapParameters(node_id="127.0.0.1", request_id="r", cluster_id="c", min_voters=1)
+    order = JobOrder(action="restore", cluster="demo", destination=PLACE, beginning=beginning)
+    with pytest.raises(AttemptFailed, match="does not match its manifest"):
+        await restore(order, Endpoint("127.0.0.1", "token"), Members(), folder, str(tmp_path))  # type: ignore[arg-type]
+
+
 async def test_member_with_a_damaged_snapshot_is_skipped(tmp_path: pathlib.Path) -> None:
     members, kept = Members(), store(PLACE, "d", {}, str(tmp_path))
     members.snapshots["b"] = damaged_backup()

@@ -55,6 +55,17 @@ async def test_bootstrap_from_a_backup_restores_the_keys_and_is_idempotent(tmp_p
         assert (await member.peer.post("/admin/bootstrap", json=REQUEST)).json() == first.json()
 
 
+async def test_restore_accepts_only_the_backup_that_the_request_names(tmp_path: Path) -> None:
+    other_backup = {**REQUEST, "restore": {"digest": "0" * 64}}
+    async with running_member(tmp_path / "data", bootstrap=False) as member:
+        assert (await send(member)).status_code == 200
+        response = await member.peer.post("/admin/bootstrap", json=other_backup)
+        assert (response.status_code, response.json().get("code")) == (409, "no_such_backup")
+        assert (await member.peer.post("/admin/bootstrap", json=REQUEST)).status_code == 200
+        response = await member.peer.post("/admin/bootstrap", json=other_backup)
+        assert (response.status_code, response.json().get("code")) == (409, "already_bootstrapped")
+
+
 async def test_unusable_backup_is_rejected_and_the_member_stays_idle(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
