@@ -6,6 +6,7 @@ The tests cover safety rules 28 (cluster time), 40 (execution on the leader) and
 from __future__ import annotations
 
 import asyncio
+import dataclasses
 from collections.abc import Iterator
 from typing import Any
 
@@ -234,6 +235,57 @@ def test_a_large_change_that_a_leader_change_interrupts_is_discarded(
     assert chain.effects() == []
     chain.do("fill", "complete")
     assert chain.effects() == ["complete"]
+
+
+# -- backpressure -----------------------------------------------------------------------------------------------------
+
+
+def send_to_busy_log(chain: ChainCluster, kind: str) -> list[Call]:
+    """Sends three commands to a leader that receives no acknowledgments, and has space for one uncommitted entry.
+
+    The first command is in the log, the second is executed but refused by the log, and the third is still queued.
+    """
+    cluster, leader, before = chain.cluster, chain.cluster.leader, chain.last_index
+    state = leader.node.driver.core._state
+    state.options = dataclasses.replace(state.options, max_uncommitted_bytes=1)
+    cluster.network.cut = {(follower.name, leader.name) for follower in cluster.followers}
+    calls = []
+    for name, mark in (("put", "logged"), (kind, "refused"), ("take", "queued")):
+        calls.append(chain.send(leader, name, mark))
+        cluster.sleep(0.1)
+    assert chain.last_index == before + 1
+    assert [link.mark for link in chain.history.links.values()] == ["logged", "refused"]
+    assert [call.status for call in calls] == [None] * 3
+    return calls
+
+
+@pytest.mark.parametrize("kind", ["put", "fill"])
+def test_a_command_that_meets_a_busy_log_is_appended_later(
+    chain: ChainCluster, monkeypatch: pytest.MonkeyPatch, kind: str
+) -> None:
+    """The changes of `fill` need several entries, and each entry has to wait for the one before it."""
+    monkeypatch.setattr(parts, "PART_BYTES", SMALL_PART_BYTES)
+    monkeypatch.setattr(execution, "ENTRY_BYTES", SMALL_ENTRY_BYTES)
+    calls = send_to_busy_log(chain, kind)
+    chain.cluster.network.heal_cuts()
+    assert [chain.cluster.finish(call, 1).status for call in calls] == [200] * 3
+    assert chain.effects() == ["logged", "refused", "queued"]
+    assert [call.json["result"] for call in calls] == list(chain.history.links), "each command was executed once"
+    assert chain.cluster.leader.node.driver.replica.writes.in_flight_bytes == 0
+
+
+def test_a_command_that_meets_a_busy_log_goes_to_the_next_leader(chain: ChainCluster) -> None:
+    cluster, leader = chain.cluster, chain.cluster.leader
+    calls = send_to_busy_log(chain, "put")
+    successor = cluster.followers[0].node.node_id
+    leader.loop.create_task(leader.node.transfer(successor, 5.0))
+    cluster.sleep(0.05)
+    cluster.network.heal_cuts()
+    assert [cluster.finish(call, 2).status for call in calls] == [200] * 3
+    assert cluster.leader is not leader
+    assert chain.effects() == ["logged", "refused", "queued"]
+    assert chain.executions("put") == 3, "the next leader has executed the refused command again"
+    assert leader.node.driver.replica.writes.in_flight_bytes == 0
 
 
 # -- tokens and idempotency keys
