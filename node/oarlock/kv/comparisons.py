@@ -61,14 +61,14 @@ def holds_for_absent(compare: Compare | RangeCompare) -> bool:
     return compare.target != Target.VALUE and holds_for_all(compare, column([0]))
 
 
-def holds_for_items(compare: RangeCompare, items: Sequence[KeyValue]) -> bool:
+def holds_for_items(compare: RangeCompare, items: Sequence[KeyValue], *, signed_leases: bool = True) -> bool:
     """Returns True if the comparison holds for every key in `items`, which is one page of the compared range.
 
     Read-only transactions use this function, because they bypass the log and read the range page by page.
 
     An empty page satisfies every comparison. If the whole range is empty, use `holds_for_absent` instead.
     """
-    read = _FIELDS.get(compare.target)
+    read = (_SIGNED_FIELDS if signed_leases else _FIELDS).get(compare.target)
     return read is not None and (not items or holds_for_all(compare, column(map(read, items))))
 
 
@@ -77,5 +77,6 @@ _FIELDS: Final[dict[int, Callable[[KeyValue], Field]]] = {
     Target.CREATE_REVISION: lambda item: item.create_revision,
     Target.MOD_REVISION: lambda item: item.mod_revision,
     Target.VALUE: lambda item: item.value,
-    Target.LEASE: lambda item: signed(item.lease),
+    Target.LEASE: lambda item: item.lease,
 }
+_SIGNED_FIELDS: Final = _FIELDS | {Target.LEASE: lambda item: signed(item.lease)}

@@ -72,15 +72,16 @@ class PageUsage(NamedTuple):
 class Reader:
     """`with environment.reader() as trees:` gives one consistent view of the last committed state."""
 
-    __slots__ = ("_env", "_named", "_txn")
+    __slots__ = ("_env", "_named", "_txn", "_view_type")
 
-    def __init__(self, env: lmdb.Environment, named: Mapping[str, Tree]) -> None:
+    def __init__(self, env: lmdb.Environment, named: Mapping[str, Tree], view_type: type[Trees]) -> None:
         self._env = env
         self._named = named
+        self._view_type = view_type
 
     def __enter__(self) -> Trees:
         self._txn = self._env.begin()
-        return Trees(self._txn, self._named)
+        return self._view_type(self._txn, self._named)
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
@@ -256,9 +257,9 @@ class Environment:
             raise
         return self._job
 
-    def reader(self) -> Reader:
+    def reader(self, view_type: type[Trees] = Trees) -> Reader:
         """Returns a view of the last committed state, for one loop iteration (rule 25, short read transactions)."""
-        return Reader(self._env, self._named)
+        return Reader(self._env, self._named, view_type)
 
     def thread_reader(self) -> ThreadReader:
         """Returns a view of the last committed state, for use in a thread other than the event loop's.

@@ -16,8 +16,8 @@ pin.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
+from contextlib import AbstractContextManager
 from typing import Final
 
 from oarlock.machine.environment import Environment
@@ -77,12 +77,18 @@ class Pin:
         if self not in pins.held:
             raise PinEnded("its request has ended")
 
-    @contextmanager
-    def reader(self) -> Iterator[Trees]:
-        """Like `Environment.reader`, but compacted revisions remain readable. Raises the errors of `check`."""
-        self.check()
-        with self._environment.reader() as trees:
-            yield PinnedTrees(*trees)
+    def reader(self, *, optional: bool = False) -> AbstractContextManager[Trees]:
+        """Like `Environment.reader`, but compacted revisions remain readable. Raises the errors of `check`.
+
+        If `optional` is True and the pin has ended, the method returns an ordinary reader of the current state.
+        """
+        try:
+            self.check()
+        except PinEnded:
+            if not optional:
+                raise
+            return self._pins.environment().reader()
+        return self._environment.reader(PinnedTrees)
 
 
 class Pins:

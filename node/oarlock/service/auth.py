@@ -18,7 +18,7 @@ from typing import Final, NamedTuple
 
 from oarlock.event_logging import log
 from oarlock.kv.encoding import prefix_end
-from oarlock.kv.key_ranges import upper_bound
+from oarlock.kv.key_ranges import ONE_KEY, upper_bound
 from oarlock.machine.auth import AuthState
 from oarlock.machine.command import ANYBODY, MEMBER, Status
 from oarlock.machine.permissions import Permissions
@@ -237,6 +237,8 @@ def audit(node: Node, caller: Caller, action: str, **what: object) -> None:
 
 
 def _within_one_prefix(prefixes: tuple[bytes, ...], start: bytes, end: bytes) -> bool:
+    if end == ONE_KEY:
+        return start.startswith(prefixes)
     upper = upper_bound(start, end)
     limits = (prefix_end(prefix) for prefix in prefixes if start.startswith(prefix))
     return any(limit is None or (upper is not None and upper <= limit) for limit in limits)

@@ -27,8 +27,8 @@ class KeyHistory(NamedTuple):
 
 
 class Browsing:
-    def __init__(self, consensus: Consensus) -> None:
-        self._consensus, self._node, self._queue = consensus, consensus.node, FairQueue()
+    def __init__(self, consensus: Consensus, queue: FairQueue) -> None:
+        self._consensus, self._node, self._queue = consensus, consensus.node, queue
 
     async def level(
         self, context: RequestContext, prefix: bytes, start: bytes, limit: int, disconnect: WaitForDisconnect

@@ -14,7 +14,7 @@ from oarlock.service.consensus import Consensus
 from oarlock.service.context import RequestContext
 from oarlock.service.errors import ServiceError, check_ok
 from oarlock.service.long_operations import FairQueue, WaitForDisconnect, WaitingClient
-from oarlock.service.ranges import check_revision
+from oarlock.service.reads.ranges import check_revision
 
 SWEEP_RETRY_SECONDS: Final = 0.01  # the polling interval while a pin or other work delays the sweep
 
@@ -28,8 +28,8 @@ class RevisionHash:
 
 
 class History:
-    def __init__(self, consensus: Consensus) -> None:
-        self._consensus, self._node, self._queue = consensus, consensus.node, FairQueue()
+    def __init__(self, consensus: Consensus, queue: FairQueue) -> None:
+        self._consensus, self._node, self._queue = consensus, consensus.node, queue
 
     async def compact(self, context: RequestContext, revision: int) -> int:
         """Discards the history before `revision`, and returns the store's revision.

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from oarlock.service.batches import Batches
 from oarlock.service.browsing import Browsing
 from oarlock.service.consensus import Consensus
 from oarlock.service.elections import Elections
@@ -9,10 +10,9 @@ from oarlock.service.history import History
 from oarlock.service.keys import Keys
 from oarlock.service.leases import Leases
 from oarlock.service.locks import Locks
-from oarlock.service.ranges import Ranges
-from oarlock.service.reads.ranges import RangeReads
-from oarlock.service.transactions import Transactions
-from oarlock.service.txn.transactions import RangeTxns
+from oarlock.service.long_operations import FairQueue
+from oarlock.service.reads.ranges import Ranges
+from oarlock.service.txn.transactions import Transactions
 from oarlock.service.watch.hub import WatchHub
 
 
@@ -23,12 +23,12 @@ class Store:
         self.consensus = consensus
         self.watches = WatchHub(consensus.node)
         self.keys = Keys(consensus, self.watches)
-        self.ranges = Ranges(consensus)
-        self.transactions = Transactions(consensus)
-        self.history = History(consensus)
-        self.browsing = Browsing(consensus)
-        self.range_reads = RangeReads(consensus)
-        self.range_txns = RangeTxns(consensus, self.range_reads)
+        queue = FairQueue()  # Long reads of all kinds take turns, so that their steps do not add up.
+        self.ranges = Ranges(consensus, queue)
+        self.transactions = Transactions(consensus, self.ranges)
+        self.batches = Batches(consensus)
+        self.history = History(consensus, queue)
+        self.browsing = Browsing(consensus, queue)
         self.leases = Leases(consensus)
         self.locks = Locks(consensus, self.watches)
         self.elections = Elections(consensus, self.watches, self.locks)

@@ -23,9 +23,10 @@ from oarlock.api.kv.leases import GrantBody
 from oarlock.api.kv.locks import LockBody, TokenBody, lock_request
 from oarlock.api.kv.txn import BatchBody
 from oarlock.api.kv.txn_parser import Body, parse
-from oarlock.kv.commands import encode
+from oarlock.service.context import RequestContext
 from oarlock.service.errors import ServiceError
-from oarlock.service.transactions import check_single_writes, to_command
+from oarlock.service.txn.formats import PREFIX_FORMAT
+from oarlock.service.txn.plans import plan_transaction
 
 TXN = (
     b'{"if":[{"key":"a","version":{"gt":3}},{"prefix_b64":"YQ==","exists":false},{"key":"c","value":"x"}],'
@@ -38,8 +39,7 @@ LOCK = b'{"ttl_seconds":5.5,"wait_seconds":3,"owner":"me"}'
 
 def read_txn(body: bytes) -> None:
     request = parse(decode_body(body, Body), Limits())
-    check_single_writes(request)
-    encode(to_command(request))
+    plan_transaction(request, RequestContext(idempotency_key="key"), PREFIX_FORMAT)
 
 
 def read_batch(body: bytes) -> None:

@@ -9,7 +9,7 @@ import pytest
 import pytest_asyncio
 from tests.support.in_process_member import RunningMember, running_member
 
-from oarlock.service.ranges import Scan
+from oarlock.service.reads.views import View
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -116,7 +116,7 @@ async def test_head_has_the_headers_of_the_list(member: RunningMember, query: st
 async def test_head_of_a_count_or_stream_does_not_scan_keys(
     member: RunningMember, monkeypatch: pytest.MonkeyPatch, query: str, accept: str
 ) -> None:
-    monkeypatch.delattr(Scan, "_page")
+    monkeypatch.delattr(View, "page")
     assert (await member.client.head(f"/v1/kv?{query}", headers={"accept": accept})).status_code == 200
 
 

@@ -10,7 +10,7 @@ from tests.unit.service.support import put, stays_connected
 
 from oarlock import kv
 from oarlock.kv import revision_hash
-from oarlock.kv.commands import PutKey
+from oarlock.kv.commands import RangePut
 from oarlock.kv.metadata import REVISIONS
 from oarlock.machine.permissions import Permissions
 from oarlock.runtime import pins
@@ -19,8 +19,11 @@ from oarlock.service.auth import Caller
 from oarlock.service.consensus import Consensus
 from oarlock.service.context import RequestContext
 from oarlock.service.errors import RevisionCompacted, RevisionInFuture, ServiceError
+from oarlock.service.reads.selections import RangeQuery
 from oarlock.service.store import Store
-from oarlock.service.transactions import GetKey, TxnRequest
+from oarlock.service.txn.formats import PREFIX_FORMAT
+from oarlock.service.txn.plans import TxnRequest, plan_transaction
+from oarlock.service.types import LINEARIZABLE
 
 
 @pytest.fixture
@@ -83,17 +86,28 @@ async def test_an_installed_snapshot_ends_a_pin(node, tmp_path):
 
 
 async def test_a_transaction_reads_although_a_compaction_follows_it_immediately(store, node):
-    def sweep_and_convert(item):
-        versions_after_a_sweep(node)
-        return item.value
-
-    request = TxnRequest((), (GetKey(b"a"), GetKey(b"a"), PutKey(b"a", b"4"), GetKey(b"a")), ())
-    result, _ = await asyncio.gather(
-        store.transactions.run(RequestContext(), request, sweep_and_convert, stays_connected),
+    context, read = RequestContext(), RangeQuery(b"a")
+    plan = plan_transaction(TxnRequest((), (read, RangePut(b"a", b"4"), read)), context, PREFIX_FORMAT)
+    finished, _ = await asyncio.gather(
+        store.transactions.run(context, plan, stays_connected, outlasts_pin=True),
         store.history.compact(RequestContext(), 4),
     )
-    assert [result.results[step].items for step in (0, 1, 3)] == [[b"3"], [b"3"], [b"4"]]
+    with finished:
+        versions_after_a_sweep(node)
+        pages = [await store.transactions.selection(finished, position).page() for position in range(2)]
+    assert [page.items[0].value for page in pages] == [b"3", b"4"]
     assert versions_after_a_sweep(node) == 1
+
+
+async def test_a_list_outlasts_its_pin_until_its_revision_is_compacted(store, node, tmp_path):
+    query = RangeQuery(b"a", b"b", revision=2)
+    read = await store.ranges.begin(RequestContext(), query, LINEARIZABLE, stays_connected, outlasts_pin=True)
+    with read.reader:
+        install(node, tmp_path / "first.mdb", kv.encode_compact(2))
+        assert (await read.selection.page()).items[0].value == b"2"
+        install(node, tmp_path / "second.mdb", kv.encode_compact(3))
+        with pytest.raises(RevisionCompacted):
+            await read.selection.page()
 
 
 async def test_waiting_for_the_sweep_outlasts_a_pin(store, node):

@@ -8,14 +8,16 @@ from types import SimpleNamespace
 
 import pytest
 
-from oarlock.kv.commands import DeleteRange, RangeCompare, RangePut
+from oarlock.kv.commands import DeleteRange, RangeCompare, RangePut, RangeTxn
 from oarlock.machine.permissions import Permissions
 from oarlock.service.auth import Caller
 from oarlock.service.consensus import Consensus
+from oarlock.service.context import RequestContext
 from oarlock.service.errors import ServiceError
 from oarlock.service.reads.selections import RangeQuery
-from oarlock.service.txn.duplicate_writes import Branches, check_single_writes
-from oarlock.service.txn.plans import RangeTxnRequest, WithPrevious, plan_transaction
+from oarlock.service.txn.duplicate_writes import check_single_writes
+from oarlock.service.txn.formats import RANGE_FORMAT
+from oarlock.service.txn.plans import TxnRequest, WithPrevious, plan_transaction
 
 KEYS = [bytes([letter]) for letter in b"abcdefghijkl"]
 
@@ -28,27 +30,28 @@ def error_code(function, *arguments) -> str | None:
     return None
 
 
-def random_branches(rng: random.Random, depth: int = 0) -> Branches:
+def random_branches(rng: random.Random, depth: int = 0) -> RangeTxn:
     def write():
         kind = rng.random()
         if kind < 0.3 and depth < 3:
             return random_branches(rng, depth + 1)
-        return rng.choice(KEYS) if kind < 0.8 else DeleteRange(rng.choice(KEYS), rng.choice([b"", b"\0", *KEYS]))
+        key = rng.choice(KEYS)
+        return RangePut(key, b"") if kind < 0.8 else DeleteRange(key, rng.choice([b"", b"\0", *KEYS]))
 
-    return Branches(*([write() for _ in range(rng.randrange(4))] for _ in range(2)))
+    return RangeTxn((), *(tuple(write() for _ in range(rng.randrange(4))) for _ in range(2)))
 
 
-def paths(branch) -> list[list[bytes | DeleteRange]]:
+def paths(branch) -> list[list[RangePut | DeleteRange]]:
     """Returns every sequence of writes that can run."""
     found = [[]]
     for write in branch:
-        options = paths(write.then) + paths(write.otherwise) if isinstance(write, Branches) else [[write]]
+        options = paths(write.then) + paths(write.otherwise) if isinstance(write, RangeTxn) else [[write]]
         found = [path + option for path in found for option in options]
     return found
 
 
-def writes_twice(path: list[bytes | DeleteRange]) -> bool:
-    puts = [write for write in path if isinstance(write, bytes)]
+def writes_twice(path: list[RangePut | DeleteRange]) -> bool:
+    puts = [write.key for write in path if isinstance(write, RangePut)]
     ends = {b"\0": b"\xff"}
     ranges = [(one.key, ends.get(one.end, one.end) or one.key + b"\0") for one in path if isinstance(one, DeleteRange)]
     return len(set(puts)) < len(puts) or any(start <= key < end for key in puts for start, end in ranges)
@@ -100,15 +103,16 @@ def test_a_range_must_lie_within_one_permitted_prefix(key: bytes, end: bytes, al
         (WithPrevious(DeleteRange(b"write/", b"write0")), False),
         (RangeQuery(b"read/", b"read0"), True),
         (RangeQuery(b"read/", b"s", count_only=True), False),
-        (RangeTxnRequest((RangeCompare(b"read/", b"read0", 0, 0, 0),), ()), True),
-        (RangeTxnRequest((RangeCompare(b"read/", b"s", 0, 0, 0),), ()), False),
+        (TxnRequest((RangeCompare(b"read/", b"read0", 0, 0, 0),), ()), True),
+        (TxnRequest((RangeCompare(b"read/", b"s", 0, 0, 0),), ()), False),
     ],
 )
 def test_permissions_are_checked_in_every_branch(step, allowed: bool) -> None:
     caller = Caller(9, Permissions(read=(b"read/", b"both/"), write=(b"write/", b"both/")))
-    in_then, in_otherwise = RangeTxnRequest((), (step,)), RangeTxnRequest((), (), (step,))
-    for request in (in_then, in_otherwise, RangeTxnRequest((), (), (in_otherwise,))):
-        assert error_code(plan_transaction, request, caller) == (None if allowed else "forbidden")
+    in_then, in_otherwise = TxnRequest((), (step,)), TxnRequest((), (), (step,))
+    for request in (in_then, in_otherwise, TxnRequest((), (), (in_otherwise,))):
+        code = error_code(plan_transaction, request, RequestContext(caller), RANGE_FORMAT)
+        assert code == (None if allowed else "forbidden")
 
 
 def lagging_node() -> SimpleNamespace:

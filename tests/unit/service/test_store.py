@@ -8,15 +8,17 @@ import pytest
 from tests.support.in_process_member import running_member
 from tests.unit.service.support import put, stays_connected
 
-from oarlock.kv.commands import Compare, DeleteKeys, Operator, PutKey, Target
+from oarlock.kv.commands import DeleteRange, Operator, RangeCompare, RangePut, Target
+from oarlock.kv.key_ranges import ONE_KEY, end_of_prefix
 from oarlock.machine.permissions import Permissions
 from oarlock.service.auth import Caller
 from oarlock.service.consensus import Consensus
 from oarlock.service.context import RequestContext
 from oarlock.service.errors import LockHeld, PreconditionFailed, RevisionCompacted, ServiceError
-from oarlock.service.ranges import RangeRequest
+from oarlock.service.reads.selections import RangeQuery
 from oarlock.service.store import Store
-from oarlock.service.transactions import GetKey, TxnRequest
+from oarlock.service.txn.formats import PREFIX_FORMAT, RANGE_FORMAT
+from oarlock.service.txn.plans import TxnRequest, plan_transaction
 from oarlock.service.types import LINEARIZABLE, Conditions, Contender, DeleteResult, LockRequest, PutResult
 from oarlock.service.watch.watchers import WatcherState, WatchRequest
 
@@ -33,8 +35,17 @@ async def get(store, key, revision=None, context=None):
 
 
 async def first_page(store, prefix, context):
-    async with store.ranges.scan(context, RangeRequest(prefix), stays_connected) as scan:
-        return await scan.first_page()
+    read = await store.ranges.begin(context, RangeQuery(prefix, end_of_prefix(prefix)), LINEARIZABLE, stays_connected)
+    with read.reader:
+        return await read.selection.page()
+
+
+async def transact(store, context, request, log_format=PREFIX_FORMAT):
+    """Returns the branch that ran, and the values that each read found."""
+    plan, transactions = plan_transaction(request, context, log_format), store.transactions
+    with await transactions.run(context, plan, stays_connected) as finished:
+        pages = [await transactions.selection(finished, read).page() for read in range(len(finished.result.reads))]
+    return finished.result.branch, [[item.value for item in page.items] for page in pages]
 
 
 class Collector:
@@ -77,13 +88,22 @@ async def test_results_and_errors_are_typed(store):
     assert await get(store, b"a") is None
 
 
-async def test_a_transaction_reads_between_its_writes(store):
-    absent = Compare(b"a", Target.VERSION, Operator.EQ, 0)
-    request, context = TxnRequest((absent,), (GetKey(b"a"), PutKey(b"a", b"1"), GetKey(b"a")), ()), RequestContext()
-    result = await store.transactions.run(context, request, lambda item: item.value, stays_connected)
-    before, written, after = result.results
-    assert (result.succeeded, before.items, written.version, after.items) == (True, [], 1, [b"1"])
+@pytest.mark.parametrize("log_format", [PREFIX_FORMAT, RANGE_FORMAT], ids=["prefix", "range"])
+async def test_a_transaction_reads_between_its_writes(store, log_format):
+    absent, context = RangeCompare(b"a", ONE_KEY, Target.VERSION, Operator.EQ, 0), RequestContext()
+    request = TxnRequest((absent,), (RangeQuery(b"a"), RangePut(b"a", b"1"), RangeQuery(b"a")))
+    branch, values = await transact(store, context, request, log_format)
+    assert (branch.succeeded, branch.steps[1].version, values) == (True, 1, [[], [b"1"]])
     assert context.took_effect
+
+
+@pytest.mark.parametrize(("idempotency_key", "entries"), [("", 0), ("key", 1)])
+async def test_a_comparison_without_writes_is_logged_only_for_a_retry(store, idempotency_key, entries):
+    environment = store.consensus.node.environment
+    index = environment.applied.index
+    request = TxnRequest((RangeCompare(b"a", ONE_KEY, Target.VERSION, Operator.GT, 0),), ())
+    branch, _ = await transact(store, RequestContext(idempotency_key=idempotency_key), request)
+    assert (branch.succeeded, environment.applied.index) == (False, index + entries)
 
 
 async def test_a_held_lock_names_its_holder(store):
@@ -129,10 +149,8 @@ OPERATIONS = {
     "delete prefix": lambda store, context: store.keys.delete_prefix(context, b"k"),
     "compact": lambda store, context: store.history.compact(context, 1),
     "range": lambda store, context: first_page(store, b"k", context),
-    "txn": lambda store, context: store.transactions.run(
-        context, TxnRequest((), (), (GetKey(b"k"),)), bytes, stays_connected
-    ),
-    "batch": lambda store, context: store.transactions.batch(context, [DeleteKeys(b"k")]),
+    "txn": lambda store, context: transact(store, context, TxnRequest((), (), (RangeQuery(b"k"),))),
+    "batch": lambda store, context: store.batches.run(context, [DeleteRange(b"k")]),
     "grant": lambda store, context: store.leases.grant(context, 1000),
     "list leases": lambda store, context: store.leases.page(context, 0, LINEARIZABLE),
     "lock": lambda store, context: store.locks.acquire(context, LOCK, stays_connected),

@@ -32,12 +32,14 @@ from oarlock.kv import MAX_KEY_BYTES, KeyValue
 from oarlock.kv.commands import DeleteRange
 from oarlock.kv.lease_ids import unsigned
 from oarlock.runtime.client_lifecycle import Kind
-from oarlock.service.auth import Caller
+from oarlock.service.context import RequestContext
 from oarlock.service.errors import ServiceError
 from oarlock.service.memory_budget import MemoryBudget
+from oarlock.service.reads.ranges import required_freshness
 from oarlock.service.store import Store
-from oarlock.service.txn.plans import RangeTxnRequest, RangeTxnStep, TxnPlan, plan_transaction
-from oarlock.service.txn.results import RangeTxnResult, decode_result
+from oarlock.service.txn.formats import RANGE_FORMAT
+from oarlock.service.txn.plans import TxnPlan, TxnRequest, TxnStep, plan_transaction
+from oarlock.service.txn.results import TxnResult, decode_result
 from oarlock.service.txn.transactions import MAX_INLINE_STEPS, FinishedTxn
 from oarlock.service.types import PreparedRead, PreparedWrite
 
@@ -51,7 +53,7 @@ Such a request can contain thousands of operations, so converting it would block
 class KvService:
     def __init__(self, store: Store, headers: Headers) -> None:
         self._store, self._headers, self._node = store, headers, store.consensus.node
-        self._txns = store.range_txns
+        self._txns = store.transactions
         self._kept_memory = MemoryBudget(ALL_KEPT_BYTES)
 
     def procedures(self) -> list[Procedure]:
@@ -96,7 +98,7 @@ class KvService:
     def prepare_txn(self, rpc: Rpc, request: pb.TxnRequest) -> PreparedWrite[bytes | Remainder] | None:
         if not _is_conditional_put(request):
             return None
-        plan = _plan(request, rpc.context.caller)
+        plan = _plan(request, rpc.context)
         if plan.queries:
             rpc.pin = self._txns.pin_history(plan)
         return self._txns.prepare(rpc.context, plan, partial(self._finish_txn, plan))
@@ -111,10 +113,11 @@ class KvService:
     # -- in a task --------------------------------------------------------------------------------------------------
 
     async def range(self, rpc: Rpc, request: pb.RangeRequest) -> bytes | None:
-        query, reported = query_of(request), self._headers.highest_revision
+        query = query_of(request)
+        freshness = required_freshness(query.stale, self._headers.highest_revision)
         try:
-            reader, selection, revision = await self._store.range_reads.begin(
-                rpc.context, query, reported, rpc.disconnected
+            reader, selection, revision = await self._store.ranges.begin(
+                rpc.context, query, freshness, rpc.disconnected
             )
         except ServiceError as error:
             # `etcdctl endpoint health` takes the denial of a linearizable read as proof that the cluster has a quorum.
@@ -131,22 +134,23 @@ class KvService:
     async def delete_range(self, rpc: Rpc, request: pb.DeleteRangeRequest) -> bytes | None:
         return await self._single_step(rpc, deletion_of(request))
 
-    async def _single_step(self, rpc: Rpc, step: RangeTxnStep) -> bytes | None:
-        plan = plan_transaction(RangeTxnRequest((), (step,)), rpc.context.caller)
+    async def _single_step(self, rpc: Rpc, step: TxnStep) -> bytes | None:
+        plan = plan_transaction(TxnRequest((), (step,)), rpc.context, RANGE_FORMAT)
         return await self._run(rpc, plan, only_step=True)
 
     async def txn(self, rpc: Rpc, request: pb.TxnRequest) -> bytes | None:
         if request.ByteSize() > MAX_INLINE_NESTED_BYTES and _is_nested(request):
-            plan = await self._txns.thread.run(partial(_plan, request, rpc.context.caller))
+            plan = await self._txns.thread.run(partial(_plan, request, rpc.context))
         else:
-            plan = _plan(request, rpc.context.caller)
+            plan = _plan(request, rpc.context)
         return await self._run(rpc, plan, only_step=False)
 
     async def _run(self, rpc: Rpc, plan: TxnPlan, *, only_step: bool) -> bytes | None:
-        finished = await self._txns.run(rpc.context, plan, self._headers.highest_revision, rpc.disconnected)
+        reported_revision = self._headers.highest_revision
+        finished = await self._txns.run(rpc.context, plan, rpc.disconnected, reported_revision=reported_revision)
         return await self._respond(rpc, plan, finished, only_step=only_step)
 
-    async def _resume(self, plan: TxnPlan, result: RangeTxnResult, rpc: Rpc) -> bytes | None:
+    async def _resume(self, plan: TxnPlan, result: TxnResult, rpc: Rpc) -> bytes | None:
         assert rpc.pin is not None
         finished = await self._txns.resume(result, rpc.pin, rpc.disconnected)
         return await self._respond(rpc, plan, finished, only_step=False)
@@ -170,8 +174,8 @@ class KvService:
         return pb.CompactionResponse(header=self._headers.of(max(revision, self._node.revision)))
 
 
-def _plan(request: pb.TxnRequest, caller: Caller) -> TxnPlan:
-    return plan_transaction(transaction_of(request), caller)
+def _plan(request: pb.TxnRequest, context: RequestContext) -> TxnPlan:
+    return plan_transaction(transaction_of(request), context, RANGE_FORMAT)
 
 
 def _kind_of_range(request: pb.RangeRequest) -> Kind:

@@ -15,7 +15,7 @@ from oarlock.kv.commands import DeleteRange, Operator, RangeCompare, RangePut, T
 from oarlock.kv.lease_ids import unsigned
 from oarlock.service.reads.selections import RangeQuery, RevisionFilter
 from oarlock.service.reads.sorting import Order, SortField
-from oarlock.service.txn.plans import RangeTxnRequest, RangeTxnStep, WithPrevious
+from oarlock.service.txn.plans import TxnRequest, TxnStep, WithPrevious
 
 MAX_TXN_OPERATIONS: Final = 128
 """The maximum length of each of a transaction's lists: `compare`, `success` and `failure`.
@@ -114,12 +114,12 @@ def deletion_of(request: pb.DeleteRangeRequest) -> DeleteRange | WithPrevious:
     return WithPrevious(deletion) if request.prev_kv else deletion
 
 
-def transaction_of(request: pb.TxnRequest, allowed: int = MAX_TXN_OPERATIONS) -> RangeTxnRequest:
+def transaction_of(request: pb.TxnRequest, allowed: int = MAX_TXN_OPERATIONS) -> TxnRequest:
     compares, success, failure = request.compare, request.success, request.failure
     allowed -= max(len(compares), len(success), len(failure))
     if allowed < 0:
         raise etcd_error(Code.INVALID_ARGUMENT, "too many operations in txn request")
-    return RangeTxnRequest(tuple(map(_compare, compares)), _steps(success, allowed), _steps(failure, allowed))
+    return TxnRequest(tuple(map(_compare, compares)), _steps(success, allowed), _steps(failure, allowed))
 
 
 def _compare(compare: pb.Compare) -> RangeCompare:
@@ -133,8 +133,8 @@ def _compare(compare: pb.Compare) -> RangeCompare:
     return RangeCompare(key, compare.range_end, target, _OPERATORS[compare.result], getattr(compare, operand_field))
 
 
-def _steps(operations: Iterable[pb.RequestOp], allowed: int) -> list[RangeTxnStep]:
-    steps: list[RangeTxnStep] = []
+def _steps(operations: Iterable[pb.RequestOp], allowed: int) -> list[TxnStep]:
+    steps: list[TxnStep] = []
     for operation in operations:
         match operation.WhichOneof("request"):
             case "request_put":

@@ -16,9 +16,10 @@ from oarlock.api.http.request_values import MAX_REVISION, flag, freshness_of, nu
 from oarlock.api.kv.parameters import checked_prefix
 from oarlock.api.kv.responses import NDJSON, item_json
 from oarlock.kv import Page
+from oarlock.kv.key_ranges import end_of_prefix
 from oarlock.kv.query import MAX_PAGE_KEYS
 from oarlock.runtime.errors import RequestError
-from oarlock.service.ranges import RangeRequest, Scan
+from oarlock.service.reads.selections import RangeQuery, Selection
 from oarlock.service.store import Store
 
 PARAMETERS: Final = frozenset(
@@ -38,28 +39,33 @@ class ListRoutes:
         Once the response has started, this method can raise only Disconnected.
         """
         app, parameters = self._app, parse_query(scope["query_string"], PARAMETERS)
-        request = RangeRequest(
-            prefix=checked_prefix(parameters.get("prefix", b""), app.limits),
-            after=checked_prefix(parameters.get("after", b""), app.limits),
+        prefix = checked_prefix(parameters.get("prefix", b""), app.limits)
+        after = checked_prefix(parameters.get("after", b""), app.limits)
+        request = RangeQuery(
+            prefix,
+            end_of_prefix(prefix),
             revision=number(parameters, "revision", 1, MAX_REVISION),
             keys_only=flag(parameters, "keys_only"),
             count_only=flag(parameters, "count_only"),
-            freshness=freshness_of(parameters),
         )
+        freshness = freshness_of(parameters)
         streamed, head_only = NDJSON in headers.get(b"accept", b""), scope["method"] == "HEAD"
         limit = number(parameters, "limit", 1, MAX_REVISION if streamed else MAX_PAGE_KEYS)
         if request.count_only and streamed:
             raise bad_request("count_only cannot be streamed; remove the header Accept: application/x-ndjson")
-        async with self._ranges.scan(headers.context, request, disconnect_of(receive)) as scan:
+        reader, selection, _ = await self._ranges.begin(
+            headers.context, request, freshness, disconnect_of(receive), outlasts_pin=True
+        )
+        with reader:
             if head_only and (streamed or request.count_only):  # No header depends on the keys.
-                scan.check_revision()
                 kind = _STREAMED if streamed else (JSON, NO_STORE)
                 return await _respond_head(send, [*app.common_with_cluster(headers), *kind])
-            page = await scan.first_page(limit)
+            page = await selection.page(after, limit)
             if streamed:
-                return await _stream(send, app.common_with_cluster(headers), scan, page, limit, request.keys_only)
+                return await _stream(send, app.common_with_cluster(headers), selection, page, limit, request.keys_only)
             if request.count_only:
-                counted = {"count": await scan.count_from(page), "revision": page.revision}
+                count = page.count + (await selection.count_after(page.after) if page.more else 0)
+                counted = {"count": count, "revision": page.revision}
                 return await _respond_json(send, app.common_with_cluster(headers), counted)
         common = app.common_with_cluster(headers)
         body: dict[str, Any] = {"revision": page.revision, "more": page.more}
@@ -72,7 +78,9 @@ class ListRoutes:
         return await _respond_json(send, common, {"items": items, **body})
 
 
-async def _stream(send: Send, headers: Headers, scan: Scan, page: Page, left: int | None, keys_only: bool) -> int:
+async def _stream(
+    send: Send, headers: Headers, selection: Selection, page: Page, left: int | None, keys_only: bool
+) -> int:
     """Sends one item per line. An error is sent as the last line, and only that line has the field `code`."""
     await send({"type": "http.response.start", "status": 200, "headers": [*headers, *_STREAMED]})
     while True:
@@ -84,7 +92,7 @@ async def _stream(send: Send, headers: Headers, scan: Scan, page: Page, left: in
         if not more:
             return 200
         try:
-            page = await scan.next_page(page, left)
+            page = await selection.page(page.after, left)
         except RequestError as error:
             problem = to_problem(error)
             await send({"type": "http.response.body", "body": problem_body(problem) + b"\n"})

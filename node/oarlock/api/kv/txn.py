@@ -18,8 +18,13 @@ from oarlock.api.http.request_headers import RequestHeaders, fence_of
 from oarlock.api.kv.responses import item_json, json_response, put_response
 from oarlock.api.kv.txn_parser import Body, If, Then, parse
 from oarlock.kv import KeyValue
+from oarlock.kv.key_ranges import ONE_KEY
+from oarlock.service.batches import check_batch
 from oarlock.service.store import Store
-from oarlock.service.transactions import GetKey, ReadResult, TxnResult, check_batch
+from oarlock.service.txn.formats import PREFIX_FORMAT
+from oarlock.service.txn.plans import plan_transaction
+from oarlock.service.txn.results import BranchDone, DeleteDone, PutDone, StepDone
+from oarlock.service.txn.transactions import FinishedTxn
 from oarlock.service.types import DeleteResult, PutResult
 
 MAX_BATCH_OPERATIONS: Final = 1000
@@ -35,16 +40,31 @@ class BatchBody(Struct, forbid_unknown_fields=True):
 
 class TxnRoutes:
     def __init__(self, app: RawApp, store: Store) -> None:
-        self._app, self._transactions = app, store.transactions
+        self._app, self._transactions, self._batches = app, store.transactions, store.batches
 
     async def txn(self, _: bytes, scope: Scope, headers: RequestHeaders, receive: Receive, send: Send) -> Response:
         body = await self._app.body(headers, receive)
         if not body.strip():
             raise bad_request('the request has no body: send the transaction as JSON, such as {"then": [...]}')
         request = parse(decode_body(body, Body, {"if": If, "then": Then, "else": Then}), self._app.limits)
-        encode = _ItemEncoder(self._app.limits.max_body_bytes)
-        result = await self._transactions.run(headers.write_context(), request, encode, disconnect_of(receive))
-        return json_response({**_result_json(result), "revision": result.revision}, result.revision)
+        context = headers.write_context()
+        plan = plan_transaction(request, context, PREFIX_FORMAT)
+        with await self._transactions.run(context, plan, disconnect_of(receive), outlasts_pin=True) as finished:
+            result, reads = finished.result, await self._encode_reads(finished)
+        return json_response({**_result_json(result.branch, reads), "revision": result.revision}, result.revision)
+
+    async def _encode_reads(self, finished: FinishedTxn) -> list[Json]:
+        """Encodes each page as soon as it is read. Encoding all pages at the end could block the event loop."""
+        encode_item = _ItemEncoder(self._app.limits.max_body_bytes)
+        reads: list[Json] = []
+        for position, read in enumerate(finished.result.reads):
+            page = await self._transactions.selection(finished, position).page(limit=read.query.limit)
+            items = list(map(encode_item, page.items))
+            if read.query.end == ONE_KEY:
+                reads.append({"item": items[0] if items else None})
+            else:
+                reads.append({"items": items, "more": page.more})
+        return reads
 
     async def batch(self, _: bytes, scope: Scope, headers: RequestHeaders, receive: Receive, send: Send) -> Response:
         operations = decode_body(await self._app.body(headers, receive), BatchBody, {"operations": Then}).operations
@@ -59,7 +79,7 @@ class TxnRoutes:
             check_batch(context.caller, steps)
             results = [error.with_traceback(None)] * len(steps)
         else:
-            results = await self._transactions.batch(context, steps)
+            results = await self._batches.run(context, steps)
         return 200, UNCACHED_JSON, b'{"results":[%s]}' % b",".join(map(_batch_result_json, results)), 0
 
 
@@ -78,17 +98,16 @@ class _ItemEncoder:
         return item_json(item) if self._left >= 0 else {**item_json(item, with_value=False), "value_omitted": True}
 
 
-def _result_json(result: PutResult | DeleteResult | ReadResult[Json] | TxnResult[Json]) -> Json:
-    if isinstance(result, TxnResult):
-        return {"succeeded": result.succeeded, "results": [_result_json(one) for one in result.results]}
-    if isinstance(result, PutResult):
-        name, text = text_or_base64("put", result.key)
-        return {name: text, "version": result.version}
-    if isinstance(result, DeleteResult):
-        return {"deleted": result.deleted}
-    if isinstance(result.step, GetKey):
-        return {"item": result.items[0] if result.items else None}
-    return {"items": result.items, "more": result.more}
+def _result_json(step: StepDone, reads: Sequence[Json]) -> Json:
+    match step:
+        case BranchDone():
+            return {"succeeded": step.succeeded, "results": [_result_json(inner, reads) for inner in step.steps]}
+        case PutDone():
+            name, text = text_or_base64("put", step.key)
+            return {name: text, "version": step.version}
+        case DeleteDone():
+            return {"deleted": step.deleted}
+    return reads[step.read]
 
 
 def _batch_result_json(result: PutResult | DeleteResult | Exception) -> bytes:

@@ -11,8 +11,10 @@ from oarlock.api.http.errors import bad_request, too_large
 from oarlock.api.http.limits import Limits
 from oarlock.api.http.request_values import MAX_REVISION, checked_key, decode_base64
 from oarlock.api.kv.parameters import parse_lease
-from oarlock.kv.commands import Compare, DeleteKeys, Operator, PutKey, Target
-from oarlock.service.transactions import GetKey, GetPrefix, TxnRequest, TxnStep
+from oarlock.kv.commands import DeleteRange, Operator, RangeCompare, RangePut, Target
+from oarlock.kv.key_ranges import ONE_KEY, end_of_prefix
+from oarlock.service.reads.selections import RangeQuery
+from oarlock.service.txn.plans import TxnRequest, TxnStep
 
 MAX_OPERATIONS: Final = 128
 MAX_PREFIX_KEYS: Final = 1000
@@ -98,28 +100,29 @@ class _Parser:
             tuple([self._step(one, f"{at}else[{number}]") for number, one in enumerate(body.otherwise)]),
         )
 
-    def _compare(self, one: If, at: str) -> Compare:
+    def _compare(self, one: If, at: str) -> RangeCompare:
         prefix = one.prefix is not UNSET or one.prefix_b64 is not UNSET
         if prefix == (one.key is not UNSET or one.key_b64 is not UNSET):
             raise bad_request(f"{at}: specify either a key or a prefix")
         key = self._bytes(one, "prefix" if prefix else "key", at)
         if not prefix:
             checked_key(key, self._limits)
+        end = end_of_prefix(key) if prefix else ONE_KEY
         targets = [name for name in ("exists", *_NUMBERS, "value", "value_b64", "lease") if _given(one, name)]
         if len(targets) != 1:
             raise bad_request(f"{at}: specify exactly one of exists, value, lease, {', '.join(_NUMBERS)}")
         (name,) = targets
         if name == "exists":
-            return Compare(key, Target.VERSION, Operator.GT if one.exists else Operator.EQ, 0, prefix)
+            return RangeCompare(key, end, Target.VERSION, Operator.GT if one.exists else Operator.EQ, 0)
         operator, wanted = _operator(getattr(one, name), f"{at}.{name}")
         if name in _NUMBERS:
             if not 0 <= wanted <= MAX_REVISION:
                 raise bad_request(f"{at}.{name} must be an integer from 0 to {MAX_REVISION}")
-            return Compare(key, _NUMBERS[name], operator, wanted, prefix)
+            return RangeCompare(key, end, _NUMBERS[name], operator, wanted)
         if name == "lease":
-            return Compare(key, Target.LEASE, operator, parse_lease(wanted) if wanted else 0, prefix)
+            return RangeCompare(key, end, Target.LEASE, operator, parse_lease(wanted) if wanted else 0)
         value = decode_base64(wanted.encode(), f"{at}.{name}") if name == "value_b64" else wanted.encode()
-        return Compare(key, Target.VALUE, operator, value, prefix)
+        return RangeCompare(key, end, Target.VALUE, operator, value)
 
     def _step(self, one: Then, at: str) -> TxnStep:
         kinds = [kind for kind in _KINDS if _given(one, kind) or _given(one, f"{kind}_b64")]
@@ -137,20 +140,20 @@ class _Parser:
             limit = MAX_PREFIX_KEYS if one.limit is UNSET else one.limit
             if not 0 < limit <= MAX_PREFIX_KEYS:
                 raise bad_request(f"{at}: limit must be an integer from 1 to {MAX_PREFIX_KEYS}")
-            return GetPrefix(key, limit)
+            return RangeQuery(key, end_of_prefix(key), limit=limit)
         if kind == "delete_prefix":
             if not key:
                 raise bad_request(f"{at}: this operation would delete every key; specify a non-empty prefix")
-            return DeleteKeys(key, prefix=True)
+            return DeleteRange(key, end_of_prefix(key))
         checked_key(key, self._limits)
         if kind == "get":
-            return GetKey(key)
+            return RangeQuery(key)
         if kind == "delete":
-            return DeleteKeys(key)
+            return DeleteRange(key)
         if not _given(one, "value") and not _given(one, "value_b64"):
             raise bad_request(f"{at}: a put needs a value")
         value = self._bytes(one, "value", at)
-        return PutKey(key, value, 0 if one.lease is UNSET else parse_lease(one.lease, f"{at}.lease"))
+        return RangePut(key, value, 0 if one.lease is UNSET else parse_lease(one.lease, f"{at}.lease"))
 
     def _bytes(self, one: If | Then, name: str, at: str) -> bytes:
         text, encoded = getattr(one, name), getattr(one, f"{name}_b64")

@@ -38,12 +38,12 @@ class RangeCounts:
         The caller has already found `counted` keys up to and including the key `after`, so those are not counted again.
         """
         if view.changes is not None or max(len(key), len(end)) > MAX_KEY_BYTES + 1:
-            return counted + await _count(view, key, end, after)
+            return counted + await view.count_keys(key, end, after)
         starts = self._known.pop((view.revision, end), {})
         _remember(self._known, (view.revision, end), starts, MAX_RANGES)
         total = await _from_earlier_start(view, key, starts)
         if total is None:
-            total = counted + await _count(view, key, end, after)
+            total = counted + await view.count_keys(key, end, after)
         _remember(starts, key, total, MAX_STARTS)
         if after:
             _remember(starts, after + b"\0", total - counted, MAX_STARTS)
@@ -70,14 +70,6 @@ async def _from_earlier_start(view: View, key: bytes, starts: dict[bytes, int]) 
         if not page.more:
             return remaining
     return None
-
-
-async def _count(view: View, key: bytes, end: bytes, after: bytes) -> int:
-    count, more = 0, True
-    while more:
-        page = await view.page(key, end, after, count_only=True)
-        count, after, more = count + page.count, page.after, page.more
-    return count
 
 
 def _remember(entries: dict[Any, Any], key: object, value: object, limit: int) -> None:

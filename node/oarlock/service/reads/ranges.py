@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from typing import Final, NamedTuple
 
+from oarlock import kv
+from oarlock.runtime.node import Node
 from oarlock.service.consensus import Consensus
 from oarlock.service.context import RequestContext
+from oarlock.service.errors import revision_error
 from oarlock.service.long_operations import FairQueue, WaitForDisconnect
 from oarlock.service.memory_budget import MemoryBudget
-from oarlock.service.ranges import check_revision
 from oarlock.service.reads.counts import RangeCounts
 from oarlock.service.reads.selections import RangeQuery, Selection
 from oarlock.service.reads.views import PinnedReader, View
@@ -28,37 +30,50 @@ class RangeRead(NamedTuple):
     revision: int  # the store's revision when the read began, also if the query asks for an older revision
 
 
-class RangeReads:
-    def __init__(self, consensus: Consensus) -> None:
+class Ranges:
+    def __init__(self, consensus: Consensus, queue: FairQueue) -> None:
         self._consensus, self._node = consensus, consensus.node
-        self._queue, self._counts = FairQueue(), RangeCounts()
+        self._queue, self._counts = queue, RangeCounts()
         self.sort_memory = MemoryBudget(SORT_MEMORY_BYTES)
 
     async def begin(
-        self, context: RequestContext, query: RangeQuery, reported_revision: int, disconnect: WaitForDisconnect
+        self,
+        context: RequestContext,
+        query: RangeQuery,
+        freshness: Freshness,
+        disconnect: WaitForDisconnect,
+        *,
+        outlasts_pin: bool = False,
     ) -> RangeRead:
-        """Starts to read a range of keys.
-
-        `reported_revision` is the highest revision that this member has reported to clients. Even a stale read waits
-        until the member has applied that revision.
-        """
+        """Starts to read a range of keys. For `outlasts_pin`, see `PinnedReader`."""
         context.caller.check_read_range(query.key, query.end)
-        await self._consensus.wait_until_fresh(context, freshness(query.stale, reported_revision))
+        await self._consensus.wait_until_fresh(context, freshness)
         revision = current = self._node.revision
         if query.revision is not None:
             revision = query.revision
             check_revision(self._node, revision)
-        reader = self.reader(revision, disconnect)
+        reader = self.reader(revision, disconnect, outlasts_pin=outlasts_pin)
         return RangeRead(reader, self.select(View(reader, revision), query), current)
 
-    def reader(self, revision: int, disconnect: WaitForDisconnect) -> PinnedReader:
+    def reader(self, revision: int, disconnect: WaitForDisconnect, *, outlasts_pin: bool = False) -> PinnedReader:
         """Returns a reader. While it is open, compaction cannot delete `revision` or any later revision."""
         self._counts.use_state(self._node.environment)
-        return PinnedReader(self._node.pins.hold(revision), self._queue, self.sort_memory, disconnect)
+        pin = self._node.pins.hold(revision)
+        return PinnedReader(pin, self._queue, self.sort_memory, disconnect, outlasts_pin=outlasts_pin)
 
     def select(self, view: View, query: RangeQuery) -> Selection:
         return Selection(view, query, self._counts)
 
 
-def freshness(stale: bool, reported_revision: int) -> Freshness:
+def check_revision(node: Node, revision: int) -> None:
+    """Raises an error if `revision` cannot be read, because it has been compacted or does not exist yet."""
+    with node.environment.reader() as trees:
+        try:
+            kv.check_revision(trees, revision)
+        except kv.RevisionUnavailable as error:
+            raise revision_error(error) from None
+
+
+def required_freshness(stale: bool, reported_revision: int) -> Freshness:
+    """Even a stale read waits for `reported_revision`, the highest revision that this member has sent to clients."""
     return Freshness(stale=True, min_revision=reported_revision) if stale else LINEARIZABLE

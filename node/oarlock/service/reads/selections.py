@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Sequence
 from typing import NamedTuple
 
-from oarlock.kv import KeyValue
+from oarlock.kv import KeyValue, Page
 from oarlock.kv.key_ranges import ONE_KEY
 from oarlock.kv.query import MAX_PAGE_KEYS
 from oarlock.service.reads.counts import RangeCounts
@@ -75,14 +75,25 @@ class Selection:
             return self._filtered_pages(query.filter)
         return self._plain_pages()
 
+    async def page(self, after: bytes = b"", limit: int | None = None) -> Page:
+        """Returns one page in key order, without counting the rest of the range. The query must have no filter.
+
+        The page has at most `limit` keys, which sort after `after`. It may be short or empty even if more pages follow.
+        """
+        query, size = self._query, min(limit, MAX_PAGE_KEYS) if limit else MAX_PAGE_KEYS
+        return await self._view.page(
+            query.key, query.end, after, size, keys_only=query.keys_only, count_only=query.count_only
+        )
+
+    async def count_after(self, after: bytes) -> int:
+        """Returns the number of keys that are in the range and sort after `after`."""
+        return await self._view.count_keys(self._query.key, self._query.end, after)
+
     async def _plain_pages(self) -> AsyncIterator[Sequence[KeyValue]]:
         view, query = self._view, self._query
         taken, after, more = 0, b"", True
         while more and not 0 < query.limit <= taken:
-            size = min(query.limit - taken, MAX_PAGE_KEYS) if query.limit else MAX_PAGE_KEYS
-            page = await view.page(
-                query.key, query.end, after, size, keys_only=query.keys_only, count_only=query.count_only
-            )
+            page = await self.page(after, query.limit - taken if query.limit else None)
             taken, after, more = taken + page.count, page.after, page.more
             if page.items:
                 yield page.items

@@ -10,13 +10,17 @@ Invariants:
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Sequence
+from contextlib import AbstractContextManager
+from operator import attrgetter
 from typing import Final, NamedTuple
 
 from oarlock import kv
 from oarlock.kv import KeyValue, Page
 from oarlock.kv.key_ranges import ONE_KEY
 from oarlock.kv.query import MAX_PAGE_KEYS, PAGE_BYTES
+from oarlock.machine import Trees
 from oarlock.runtime.pins import Pin
+from oarlock.service.errors import revision_error
 from oarlock.service.long_operations import FairQueue, WaitForDisconnect, WaitingClient
 from oarlock.service.memory_budget import MemoryBudget, Reservation
 
@@ -27,6 +31,7 @@ Reading one key counts as one unit, and so does reading WORK_BYTES of values.
 """
 WORK_BYTES: Final = 2048
 _SEEK_WORK: Final = 4  # the cost of opening a read transaction and seeking to a key
+_VALUE: Final = attrgetter("value")
 
 
 class PinnedReader:
@@ -35,13 +40,23 @@ class PinnedReader:
     The resources are the request's memory for sorting, its entry in the `FairQueue`, and a pin. The pin prevents
     compaction from deleting the revision that is being read.
 
-    A read can raise PinEnded, Disconnected or another RequestError.
+    A pin ends after a time limit, or when the member installs a snapshot. A read then raises PinEnded. With
+    `outlasts_pin`, the read continues instead, and fails only if its revision has been compacted. `/v1` needs this,
+    because it has no time limit for a streamed list. A read can also raise Disconnected or another RequestError.
     """
 
-    __slots__ = ("_client", "_queue", "_work", "pin", "sort_memory")
+    __slots__ = ("_client", "_outlasts_pin", "_pin", "_queue", "_work", "sort_memory")
 
-    def __init__(self, pin: Pin, queue: FairQueue, sort_memory: MemoryBudget, disconnect: WaitForDisconnect) -> None:
-        self.pin = pin
+    def __init__(
+        self,
+        pin: Pin,
+        queue: FairQueue,
+        sort_memory: MemoryBudget,
+        disconnect: WaitForDisconnect,
+        *,
+        outlasts_pin: bool,
+    ) -> None:
+        self._pin, self._outlasts_pin = pin, outlasts_pin
         self.sort_memory = Reservation(sort_memory)
         self._queue, self._client = queue, WaitingClient(disconnect, queue)
         self._work = 0
@@ -50,9 +65,13 @@ class PinnedReader:
         return self
 
     def __exit__(self, *_: object) -> None:
-        self.pin.release()
+        self._pin.release()
         self.sort_memory.__exit__()
         self._client.__exit__()
+
+    def trees(self) -> AbstractContextManager[Trees]:
+        """Opens a read transaction, which must be closed before the next `await`."""
+        return self._pin.reader(optional=self._outlasts_pin)
 
     async def pause(self, *, before_long_step: bool = False) -> None:
         """Yields to other tasks once this request has done STEP_WORK units of work since its last pause.
@@ -94,10 +113,13 @@ class View(NamedTuple):
         """Returns one page of a range. See `kv.range_page`."""
         reader = self.reader
         await reader.pause(before_long_step=end != ONE_KEY)
-        with reader.pin.reader() as trees:
-            page = kv.range_page(trees, key, end, after, limit, keys_only, count_only, self.revision, self.changes)
+        try:
+            with reader.trees() as trees:
+                page = kv.range_page(trees, key, end, after, limit, keys_only, count_only, self.revision, self.changes)
+        except kv.RevisionUnavailable as error:
+            raise revision_error(error) from None
         ended_early = page.more and (count_only or page.count < limit)
-        value_bytes = 0 if keys_only else sum([len(item.value) for item in page.items])
+        value_bytes = 0 if keys_only else sum(map(len, map(_VALUE, page.items)))
         reader.add_work(STEP_WORK if ended_early else _SEEK_WORK + page.count + value_bytes // WORK_BYTES)
         return page
 
@@ -110,6 +132,14 @@ class View(NamedTuple):
             if page.items:
                 yield page.items
 
+    async def count_keys(self, key: bytes, end: bytes, after: bytes) -> int:
+        """Returns the number of keys that are in a range and sort after `after`."""
+        count, more = 0, True
+        while more:
+            page = await self.page(key, end, after, count_only=True)
+            count, after, more = count + page.count, page.after, page.more
+        return count
+
     async def with_values(self, items: Sequence[KeyValue]) -> AsyncIterator[Sequence[KeyValue]]:
         """Loads the value of each item in `items`. Every item's key must exist in this view.
 
@@ -120,7 +150,7 @@ class View(NamedTuple):
             await reader.pause()
             page: list[KeyValue] = []
             value_bytes = 0
-            with reader.pin.reader() as trees:
+            with reader.trees() as trees:
                 while position < len(items) and value_bytes < PAGE_BYTES:
                     item = kv.get(trees, items[position].key, self.revision, self.changes)
                     assert item is not None, "a key has disappeared from a pinned revision"

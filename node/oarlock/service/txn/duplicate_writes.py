@@ -16,42 +16,30 @@ from bisect import bisect_left
 from collections import Counter
 from collections.abc import Sequence
 from itertools import accumulate
-from typing import NamedTuple, TypeAlias
 
-from oarlock.kv.commands import DeleteRange
+from oarlock.kv.commands import DeleteRange, RangePut, RangeStep, RangeTxn
 from oarlock.kv.key_ranges import upper_bound
 from oarlock.service.errors import invalid_argument
 
 
-class Branches(NamedTuple):
-    """The writes in the two branches of a transaction."""
-
-    then: Sequence[Write]
-    otherwise: Sequence[Write]
-
-
-Write: TypeAlias = bytes | DeleteRange | Branches
-"""A put (represented by its key), a deletion, or a nested transaction."""
-
-
-def check_single_writes(transaction: Branches) -> None:
+def check_single_writes(transaction: RangeTxn) -> None:
     """Raises a ServiceError with the code `duplicate_key` if any path through the transaction writes a key twice."""
     if contested := _contested_keys(transaction):
         _masks((transaction,), contested)
 
 
-def _contested_keys(transaction: Branches) -> list[bytes]:
+def _contested_keys(transaction: RangeTxn) -> list[bytes]:
     puts: list[bytes] = []
     deletions: list[DeleteRange] = []
     pending = [transaction]
     while pending:
-        then, otherwise = pending.pop()
-        for write in (*then, *otherwise):
-            if isinstance(write, bytes):
-                puts.append(write)
+        branches = pending.pop()
+        for write in branches.then + branches.otherwise:
+            if isinstance(write, RangePut):
+                puts.append(write.key)
             elif isinstance(write, DeleteRange):
                 deletions.append(write)
-            else:
+            elif isinstance(write, RangeTxn):
                 pending.append(write)
     if not puts or len(puts) + len(deletions) == 1:
         return []
@@ -65,7 +53,7 @@ def _contested_keys(transaction: Branches) -> list[bytes]:
     return [key for key, deleted in zip(keys, accumulate(edges), strict=False) if deleted or put_counts[key] > 1]
 
 
-def _masks(branch: Sequence[Write], contested: list[bytes]) -> tuple[int, int]:
+def _masks(branch: Sequence[RangeStep], contested: list[bytes]) -> tuple[int, int]:
     """Returns one bit mask for the keys that the branch may put, and one for the keys that it may delete.
 
     Bit N stands for `contested[N]`. `contested` lists the keys that the transaction might write twice.
@@ -75,15 +63,15 @@ def _masks(branch: Sequence[Write], contested: list[bytes]) -> tuple[int, int]:
     puts = deletes = 0
     for write in branch:
         more_puts = more_deletes = 0
-        if isinstance(write, bytes):
-            position = bisect_left(contested, write)
-            if position == len(contested) or contested[position] != write:
+        if isinstance(write, RangePut):
+            position = bisect_left(contested, write.key)
+            if position == len(contested) or contested[position] != write.key:
                 continue
             more_puts = 1 << position
         elif isinstance(write, DeleteRange):
             first, after = _covered(contested, write)
             more_deletes = (1 << after) - (1 << first)
-        else:
+        elif isinstance(write, RangeTxn):
             then, otherwise = _masks(write.then, contested), _masks(write.otherwise, contested)
             more_puts, more_deletes = then[0] | otherwise[0], then[1] | otherwise[1]
         if twice := more_puts & (puts | deletes) or more_deletes & puts:

@@ -1,4 +1,4 @@
-"""Defines transactions over key ranges, checks them, and converts them to commands. This module performs no I/O.
+"""Defines transactions, checks them, and converts them to commands. This module performs no I/O.
 
 The checks cover both branches of every nested transaction, because the outcome of the comparisons is not known yet.
 """
@@ -10,12 +10,14 @@ from dataclasses import dataclass, field
 from typing import NamedTuple, TypeAlias
 
 from oarlock.kv import MAX_KEY_BYTES
-from oarlock.kv.commands import DeleteRange, RangeCompare, RangePut, RangeStep, RangeTxn, Readable, encode
+from oarlock.kv.commands import DeleteRange, RangeCompare, RangePut, RangeStep, RangeTxn, Readable
 from oarlock.kv.key_ranges import ONE_KEY
 from oarlock.service.auth import Caller
+from oarlock.service.context import RequestContext
 from oarlock.service.errors import invalid_argument
 from oarlock.service.reads.selections import RangeQuery
-from oarlock.service.txn.duplicate_writes import Branches, Write, check_single_writes
+from oarlock.service.txn.duplicate_writes import check_single_writes
+from oarlock.service.txn.formats import LogFormat
 
 
 class WithPrevious(NamedTuple):
@@ -24,13 +26,13 @@ class WithPrevious(NamedTuple):
     write: RangePut | DeleteRange
 
 
-class RangeTxnRequest(NamedTuple):
+class TxnRequest(NamedTuple):
     compares: tuple[RangeCompare, ...]
-    then: Sequence[RangeTxnStep]
-    otherwise: Sequence[RangeTxnStep] = ()
+    then: Sequence[TxnStep]
+    otherwise: Sequence[TxnStep] = ()
 
 
-RangeTxnStep: TypeAlias = RangePut | DeleteRange | WithPrevious | RangeQuery | RangeTxnRequest
+TxnStep: TypeAlias = RangePut | DeleteRange | WithPrevious | RangeQuery | TxnRequest
 
 
 @dataclass(slots=True)
@@ -40,8 +42,9 @@ class TxnPlan:
     `steps`, `puts`, `deletions` and `queries` include the operations of all branches, even those that will not run.
     """
 
-    request: RangeTxnRequest
-    payload: bytes = b""  # the encoded command, which is empty if the transaction has no writes
+    request: TxnRequest
+    log_format: LogFormat
+    payload: bytes = b""  # the encoded command, which is empty if the transaction needs no log entry
     steps: int = 0
     puts: int = 0
     deletions: int = 0
@@ -53,19 +56,20 @@ class TxnPlan:
         return self.has_previous or bool(self.queries)
 
 
-def plan_transaction(request: RangeTxnRequest, caller: Caller) -> TxnPlan:
+def plan_transaction(request: TxnRequest, context: RequestContext, log_format: LogFormat) -> TxnPlan:
     """Checks a transaction, and returns its plan.
 
     Raises a ServiceError if a key is too long or is written twice, or if the caller lacks a permission.
     """
-    plan = TxnPlan(request)
+    plan = TxnPlan(request, log_format)
     command = _command(request, plan)
     if plan.puts and plan.puts + plan.deletions > 1:
-        check_single_writes(_branches(command))
-    if caller.permissions is not None:
-        _check_permissions(request, caller)
-    if plan.puts or plan.deletions:
-        plan.payload = encode(command)
+        check_single_writes(command)
+    if context.caller.permissions is not None:
+        check_permissions(request, context.caller)
+    # Only a command in the log can record an idempotency key or check a fencing token.
+    if plan.puts or plan.deletions or context.idempotency_key or context.fence is not None:
+        plan.payload = log_format.encode(command)
     return plan
 
 
@@ -75,7 +79,7 @@ def check_key_length(key: bytes) -> None:
         raise invalid_argument(message, "request_too_large")
 
 
-def _command(request: RangeTxnRequest, plan: TxnPlan) -> RangeTxn:
+def _command(request: TxnRequest, plan: TxnPlan) -> RangeTxn:
     """Builds the command that is written to the log. The command omits the transaction's reads.
 
     The function also records the transaction's steps in `plan`.
@@ -83,7 +87,7 @@ def _command(request: RangeTxnRequest, plan: TxnPlan) -> RangeTxn:
     return RangeTxn(request.compares, _command_steps(request.then, plan), _command_steps(request.otherwise, plan))
 
 
-def _command_steps(branch: Sequence[RangeTxnStep], plan: TxnPlan) -> tuple[RangeStep, ...]:
+def _command_steps(branch: Sequence[TxnStep], plan: TxnPlan) -> tuple[RangeStep, ...]:
     steps: list[RangeStep] = []
     plan.steps += len(branch)
     for step in branch:
@@ -91,7 +95,7 @@ def _command_steps(branch: Sequence[RangeTxnStep], plan: TxnPlan) -> tuple[Range
             plan.queries.append(step)
             if step.revision is not None:
                 steps.append(Readable(step.revision))
-        elif isinstance(step, RangeTxnRequest):
+        elif isinstance(step, TxnRequest):
             steps.append(_command(step, plan))
         else:
             write = step.write if isinstance(step, WithPrevious) else step
@@ -105,28 +109,12 @@ def _command_steps(branch: Sequence[RangeTxnStep], plan: TxnPlan) -> tuple[Range
     return tuple(steps)
 
 
-def _branches(command: RangeTxn) -> Branches:
-    return Branches(_writes(command.then), _writes(command.otherwise))
-
-
-def _writes(steps: Sequence[RangeStep]) -> list[Write]:
-    writes: list[Write] = []
-    for step in steps:
-        if isinstance(step, RangePut):
-            writes.append(step.key)
-        elif isinstance(step, DeleteRange):
-            writes.append(step)
-        elif isinstance(step, RangeTxn):
-            writes.append(_branches(step))
-    return writes
-
-
-def _check_permissions(request: RangeTxnRequest, caller: Caller) -> None:
+def check_permissions(request: TxnRequest, caller: Caller) -> None:
     for compare in request.compares:
         caller.check_read_range(compare.key, compare.end)
     for step in (*request.then, *request.otherwise):
-        if isinstance(step, RangeTxnRequest):
-            _check_permissions(step, caller)
+        if isinstance(step, TxnRequest):
+            check_permissions(step, caller)
         elif isinstance(step, RangeQuery):
             caller.check_read_range(step.key, step.end)
         elif isinstance(step, WithPrevious):

@@ -1,4 +1,4 @@
-"""Decodes the result of a RangeTxn command. This module performs no I/O.
+"""Decodes the result of a Txn or RangeTxn command. This module performs no I/O.
 
 The result is a flat list of numbers. This module works out which numbers belong to which step of the request. For each
 read step, the decoded result specifies the point in history at which to read. That point includes the transaction's
@@ -12,19 +12,21 @@ from typing import NamedTuple, TypeAlias
 
 from oarlock.kv.commands import DeleteRange, RangePut
 from oarlock.service.reads.selections import RangeQuery
-from oarlock.service.txn.plans import RangeTxnRequest, RangeTxnStep, WithPrevious, range_of
+from oarlock.service.txn.plans import TxnRequest, TxnStep, WithPrevious, range_of
 
 
 class PutDone(NamedTuple):
     """The result of a put within a transaction. `revision` is the store's revision after the put.
 
     If the request asks for the key's previous version, that version must be read from the history.
-    `RangeTxnResult.reads` then has an entry for this purpose, and `read` is the index of that entry. Otherwise `read`
+    `TxnResult.reads` then has an entry for this purpose, and `read` is the index of that entry. Otherwise `read`
     is None. The fields `revision` and `read` have the same meaning in the other result types.
     """
 
     revision: int
     read: int | None
+    key: bytes
+    version: int
 
 
 class DeleteDone(NamedTuple):
@@ -58,28 +60,28 @@ class HistoryRead(NamedTuple):
     step: RangeQuery | RangePut | DeleteRange  # For a write, the query reads the versions that the write replaced.
 
 
-class RangeTxnResult(NamedTuple):
+class TxnResult(NamedTuple):
     branch: BranchDone
     revision: int
     changed: bool
     reads: list[HistoryRead]
 
 
-def decode_result(request: RangeTxnRequest, numbers: Sequence[int], revision: int) -> RangeTxnResult:
+def decode_result(request: TxnRequest, numbers: Sequence[int], revision: int) -> TxnResult:
     """Returns the result of each step that ran. `revision` is the store's revision after the transaction."""
     changed = _changes_keys(request, iter(numbers))
     decoder = _Decoder(iter(numbers), revision - 1 if changed else revision)
-    return RangeTxnResult(decoder.branch(request), revision, changed, decoder.reads)
+    return TxnResult(decoder.branch(request), revision, changed, decoder.reads)
 
 
-def _changes_keys(request: RangeTxnRequest, numbers: Iterator[int]) -> bool:
+def _changes_keys(request: TxnRequest, numbers: Iterator[int]) -> bool:
     """Returns True if the transaction changed any key.
 
     `numbers` is the command's result. For a put, it holds the key's new version. For a deletion, it holds the number of
     deleted keys. A write changed nothing if its number is 0.
     """
     for step in request.then if next(numbers) else request.otherwise:
-        if isinstance(step, RangeTxnRequest):
+        if isinstance(step, TxnRequest):
             if _changes_keys(step, numbers):
                 return True
         elif not isinstance(step, RangeQuery) and next(numbers):
@@ -97,12 +99,12 @@ class _Decoder:
     def _revision(self) -> int:
         return self._before + 1 if self._changes else self._before
 
-    def branch(self, request: RangeTxnRequest) -> BranchDone:
+    def branch(self, request: TxnRequest) -> BranchDone:
         succeeded = bool(next(self._numbers))
         return BranchDone(succeeded, [self._step(step) for step in (request.then if succeeded else request.otherwise)])
 
-    def _step(self, step: RangeTxnStep) -> StepDone:
-        if isinstance(step, RangeTxnRequest):
+    def _step(self, step: TxnStep) -> StepDone:
+        if isinstance(step, TxnRequest):
             return self.branch(step)
         if isinstance(step, RangeQuery):
             return QueryDone(self._revision, self._read(step, step))
@@ -112,7 +114,7 @@ class _Decoder:
         read = self._read(RangeQuery(*range_of(write)), write) if replaced and write is not step else None
         if isinstance(write, RangePut):
             self._changes += 1
-            return PutDone(self._revision, read)
+            return PutDone(self._revision, read, write.key, number)
         self._changes += number
         return DeleteDone(self._revision, read, number)
 

@@ -1,10 +1,12 @@
-"""Runs transactions over key ranges, which require cluster version 4.
+"""Runs the transactions of both APIs.
 
 Invariants:
 * The log holds only the comparisons and the writes. This member serves the reads from its history afterward. Before it
   proposes the transaction, the member pins that history, which keeps the history readable. A compaction that follows
   the transaction therefore cannot make these reads fail.
-* A transaction without writes has no log entry. Its comparisons and reads see one pinned revision.
+* A transaction without writes, an idempotency key or a fencing token has no log entry. Its comparisons and reads see
+  one pinned revision.
+* A retry with the same idempotency key reads the same history again, unless that history has been compacted.
 * `context.took_effect` is set as soon as a transaction has changed a key, so that every later error has the outcome
   `unknown` (safety rule 8, write outcomes).
 """
@@ -21,15 +23,16 @@ from oarlock.kv.comparisons import grouped, holds_for_absent, holds_for_items
 from oarlock.kv.metadata import read_metadata
 from oarlock.machine import Result, Status
 from oarlock.runtime.pins import Pin
-from oarlock.service.consensus import Consensus
+from oarlock.service.consensus import Consensus, check_version
 from oarlock.service.context import RequestContext
 from oarlock.service.errors import ServiceError, error_for, revision_error
 from oarlock.service.long_operations import WaitForDisconnect, WorkerThread
-from oarlock.service.reads.ranges import RangeReads, freshness
+from oarlock.service.reads.ranges import Ranges, required_freshness
 from oarlock.service.reads.selections import Selection
 from oarlock.service.reads.views import PinnedReader, View
-from oarlock.service.txn.plans import RangeTxnRequest, TxnPlan, check_key_length
-from oarlock.service.txn.results import RangeTxnResult, decode_result
+from oarlock.service.txn.formats import LogFormat
+from oarlock.service.txn.plans import TxnPlan, TxnRequest, check_key_length
+from oarlock.service.txn.results import TxnResult, decode_result
 from oarlock.service.types import PreparedWrite
 
 T = TypeVar("T")
@@ -49,7 +52,7 @@ class FinishedTxn(NamedTuple):
     The history that the reads need stays readable until the `with` block ends.
     """
 
-    result: RangeTxnResult
+    result: TxnResult
     reader: PinnedReader | None
 
     def __enter__(self) -> FinishedTxn:
@@ -60,8 +63,8 @@ class FinishedTxn(NamedTuple):
             self.reader.__exit__()
 
 
-class RangeTxns:
-    def __init__(self, consensus: Consensus, reads: RangeReads) -> None:
+class Transactions:
+    def __init__(self, consensus: Consensus, reads: Ranges) -> None:
         self._consensus, self._node, self._reads = consensus, consensus.node, reads
         self.thread = WorkerThread()
 
@@ -94,7 +97,7 @@ class RangeTxns:
         """Prevents compaction from deleting the revisions that the transaction may read."""
         return self._node.pins.hold(self._oldest_needed_revision(plan))
 
-    async def resume(self, result: RangeTxnResult, pin: Pin, disconnect: WaitForDisconnect) -> FinishedTxn:
+    async def resume(self, result: TxnResult, pin: Pin, disconnect: WaitForDisconnect) -> FinishedTxn:
         """Waits until this member has applied the transaction's revision, so that it can serve the transaction's reads.
 
         The transaction must have been built with `prepare`, and the branch that ran must not have changed any key.
@@ -105,19 +108,26 @@ class RangeTxns:
         return FinishedTxn(result, self._reads.reader(pin.revision, disconnect))
 
     async def run(
-        self, context: RequestContext, plan: TxnPlan, reported_revision: int, disconnect: WaitForDisconnect
+        self,
+        context: RequestContext,
+        plan: TxnPlan,
+        disconnect: WaitForDisconnect,
+        *,
+        reported_revision: int = 0,
+        outlasts_pin: bool = False,
     ) -> FinishedTxn:
         """Runs a transaction.
 
         `reported_revision` is the highest revision that this member has reported to clients. Even a transaction with
-        only stale reads waits until the member has applied that revision.
+        only stale reads waits until the member has applied that revision. For `outlasts_pin`, see `PinnedReader`.
         """
+        check_version(self._node)
         if not plan.payload:
             stale = bool(plan.queries) and all(query.stale for query in plan.queries)
-            await self._consensus.wait_until_fresh(context, freshness(stale, reported_revision))
+            await self._consensus.wait_until_fresh(context, required_freshness(stale, reported_revision))
         elif not plan.reads:
             return FinishedTxn(await self._propose(context, plan), None)
-        reader = self._reads.reader(self._oldest_needed_revision(plan), disconnect)
+        reader = self._reads.reader(self._oldest_needed_revision(plan), disconnect, outlasts_pin=outlasts_pin)
         try:
             result = await (self._propose(context, plan) if plan.payload else self._evaluate(plan, reader))
             if result.reads:
@@ -148,22 +158,23 @@ class RangeTxns:
         with self._node.environment.reader() as trees:
             return read_metadata(trees).floor
 
-    async def _propose(self, context: RequestContext, plan: TxnPlan) -> RangeTxnResult:
-        applied = _checked(await self._consensus.propose(context, plan.payload, grows=plan.puts > 0))
+    async def _propose(self, context: RequestContext, plan: TxnPlan) -> TxnResult:
+        only_deletes = plan.deletions and not plan.puts
+        applied = _checked(await self._consensus.propose(context, plan.payload, grows=not only_deletes))
         result = await self._decode(plan, numbers_of(applied.body), applied.revision)
         context.took_effect = result.changed
         return result
 
-    async def _decode(self, plan: TxnPlan, numbers: Sequence[int], revision: int) -> RangeTxnResult:
+    async def _decode(self, plan: TxnPlan, numbers: Sequence[int], revision: int) -> TxnResult:
         if plan.steps > MAX_INLINE_STEPS:
             return await self.thread.run(partial(decode_result, plan.request, numbers, revision))
         return decode_result(plan.request, numbers, revision)
 
-    async def _evaluate(self, plan: TxnPlan, reader: PinnedReader) -> RangeTxnResult:
+    async def _evaluate(self, plan: TxnPlan, reader: PinnedReader) -> TxnResult:
         """Evaluates a transaction without writes at the current revision."""
         revision, floor = self._node.revision, self._floor()
         outcomes: list[int] = []
-        await _choose(View(reader, revision), plan.request, outcomes)
+        await _choose(View(reader, revision), plan.request, plan.log_format, outcomes)
         result = await self._decode(plan, outcomes, revision)
         for read in result.reads:
             if read.revision > revision:
@@ -173,31 +184,31 @@ class RangeTxns:
         return result
 
 
-async def _choose(view: View, request: RangeTxnRequest, outcomes: list[int]) -> None:
+async def _choose(view: View, request: TxnRequest, log_format: LogFormat, outcomes: list[int]) -> None:
     """Evaluates the comparisons of a transaction, and of the nested transactions in the branch that is taken.
 
     The results are appended to `outcomes` in the same order in which a RangeTxn command reports them.
     """
     succeeded = True
     for compares in grouped(request.compares):
-        succeeded = succeeded and await _holds(view, compares)
+        succeeded = succeeded and await _holds(view, compares, log_format)
     outcomes.append(succeeded)
     branch = request.then if succeeded else request.otherwise
     view.reader.add_work(1 + len(branch) // 16)
     await view.reader.pause()
     for step in branch:
-        if isinstance(step, RangeTxnRequest):
-            await _choose(view, step, outcomes)
+        if isinstance(step, TxnRequest):
+            await _choose(view, step, log_format, outcomes)
 
 
-async def _holds(view: View, compares: list[RangeCompare]) -> bool:
+async def _holds(view: View, compares: list[RangeCompare], log_format: LogFormat) -> bool:
     """Returns True if all comparisons hold. They must all refer to the same range."""
     exists = False
     keys_only = all(compare.target != Target.VALUE for compare in compares)
     async for items in view.pages(compares[0].key, compares[0].end, keys_only=keys_only):
         exists = True
         for compare in compares:
-            if not holds_for_items(compare, items):
+            if not holds_for_items(compare, items, signed_leases=log_format.signed_leases):
                 return False
             view.reader.add_work(1 + len(items) // 16)
             await view.reader.pause()

@@ -1,0 +1,76 @@
+"""Runs batches, whose writes succeed or fail independently of each other."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from hashlib import blake2b
+
+from oarlock.kv import encode_delete, encode_put
+from oarlock.kv.commands import DeleteRange, RangePut
+from oarlock.kv.key_ranges import ONE_KEY
+from oarlock.machine import Status
+from oarlock.machine.idempotency import uuid7_ms
+from oarlock.runtime.errors import RequestError
+from oarlock.service.auth import Caller
+from oarlock.service.consensus import Consensus
+from oarlock.service.context import RequestContext
+from oarlock.service.deadlines import DeadlineExceeded
+from oarlock.service.errors import check_ok, invalid_argument
+from oarlock.service.keys import put_result
+from oarlock.service.txn.plans import TxnRequest, TxnStep, check_permissions
+from oarlock.service.types import DeleteResult, PutResult
+
+
+class Batches:
+    def __init__(self, consensus: Consensus) -> None:
+        self._consensus = consensus
+
+    async def run(
+        self, context: RequestContext, steps: Sequence[TxnStep]
+    ) -> list[PutResult | DeleteResult | RequestError | DeadlineExceeded]:
+        """Proposes unconditional puts and deletes together. Each succeeds or fails independently of the others."""
+        writes = check_batch(context.caller, steps)
+        return await asyncio.gather(*(self._write(context, position, write) for position, write in enumerate(writes)))
+
+    async def _write(
+        self, batch: RequestContext, position: int, write: RangePut | DeleteRange
+    ) -> PutResult | DeleteResult | RequestError | DeadlineExceeded:
+        key = batch.idempotency_key and _key_within_batch(batch.idempotency_key, position)
+        context, propose = RequestContext(batch.caller, key, batch.fence), self._consensus.propose
+        try:
+            if isinstance(write, RangePut):
+                return put_result(write.key, await propose(context, encode_put(write.key, write.value), grows=True))
+            result = await propose(context, encode_delete(write.key), grows=False)
+            if result.status == Status.NOT_FOUND:
+                return DeleteResult(0, result.revision)
+            return DeleteResult(1, check_ok(result).revision)
+        except (RequestError, DeadlineExceeded) as error:
+            return error.with_traceback(None)
+
+
+def check_batch(caller: Caller, steps: Sequence[TxnStep]) -> list[RangePut | DeleteRange]:
+    if caller.permissions is not None:
+        check_permissions(TxnRequest((), steps), caller)
+    writes: list[RangePut | DeleteRange] = []
+    for position, step in enumerate(steps):
+        if not (
+            (isinstance(step, RangePut) and not step.lease) or (isinstance(step, DeleteRange) and step.end == ONE_KEY)
+        ):
+            raise invalid_argument(
+                f"operations[{position}]: a batch supports only puts without a lease and deletes of single keys; "
+                "use a transaction for other operations"
+            )
+        writes.append(step)
+    return writes
+
+
+def _key_within_batch(key: str, position: int) -> str:
+    """Derives the idempotency key of one write from the idempotency key of the batch.
+
+    If the batch's key is a UUIDv7, the derived key is a UUIDv7 with the same timestamp.
+    """
+    digest = blake2b(f"{key}/{position}".encode(), digest_size=16).hexdigest()
+    if uuid7_ms(key) is None:
+        return digest
+    return f"{key[:15]}{digest[:3]}-8{digest[3:6]}-{digest[6:18]}"
