@@ -7,15 +7,13 @@ A missing program is not an error. The benchmarks report it and omit its rows.
 
 from __future__ import annotations
 
-import hashlib
-import os
 import pathlib
 import shutil
 import subprocess
 from dataclasses import dataclass
 
-from tools.ci import tiers
-from tools.conform import made_once
+from tools import go_build
+from tools.cache import CACHE
 
 SOURCES = pathlib.Path(__file__).parent / "etcd"
 
@@ -34,20 +32,11 @@ class Programs:
 
 def built() -> pathlib.Path:
     """Returns the cache path of the program that is built from `SOURCES`. The file may not exist yet."""
-    digest = hashlib.sha256(subprocess.run(["go", "version"], check=True, capture_output=True).stdout)
-    for source in sorted(SOURCES.iterdir()):
-        digest.update(source.read_bytes())
-    return tiers.CACHE / f"etcd-{digest.hexdigest()[:16]}" / "etcd"
+    return CACHE / f"etcd-{go_build.source_key(sorted(SOURCES.iterdir()))}" / "etcd"
 
 
 def build() -> pathlib.Path:
-    program = built()
-    with made_once(program.parent) as partial:
-        if partial:
-            own = {**os.environ, "CGO_ENABLED": "0", "GOTOOLCHAIN": "local"}
-            command = ["go", "build", "-buildvcs=false", "-trimpath", "-o", str(partial / program.name), "."]
-            subprocess.run(command, cwd=SOURCES, env=own, check=True)
-    return program
+    return go_build.build(built().parent, SOURCES, {"etcd": "."}) / "etcd"
 
 
 def find() -> Programs:

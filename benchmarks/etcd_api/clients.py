@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from subprocess import PIPE, STDOUT
 
 from benchmarks.harness.load_generators import LoadFailed
-from tests.etcd import go_build
+from tools import go_build
 
 MODULE = pathlib.Path(__file__).parent / "go"
 

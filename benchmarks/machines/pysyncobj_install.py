@@ -10,8 +10,7 @@ import pathlib
 import subprocess
 import sys
 
-from tools.ci import tiers
-from tools.conform import made_once
+from tools.cache import CACHE, made_once
 
 REQUIREMENTS = pathlib.Path(__file__).with_name("requirements.txt")
 
@@ -22,7 +21,7 @@ def name() -> str:
 
 def install() -> pathlib.Path:
     """Returns the directory that contains the package. Installs the package first if it is not cached."""
-    directory = tiers.CACHE / f"pysyncobj-{hashlib.sha256(REQUIREMENTS.read_bytes()).hexdigest()[:16]}"
+    directory = CACHE / f"pysyncobj-{hashlib.sha256(REQUIREMENTS.read_bytes()).hexdigest()[:16]}"
     with made_once(directory) as partial:
         if partial:
             pip = [sys.executable, "-m", "pip", "--quiet", "--disable-pip-version-check", "install", "--no-deps"]

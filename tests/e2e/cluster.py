@@ -23,11 +23,12 @@ from typing import Any, TypeVar
 
 import httpx
 import yaml
+from tools.cache import CACHE
 from tools.kube.progress import Progress
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 KUBE = ROOT / "tools/kube/kube.py"
-STATE = pathlib.Path(os.environ.get("OARLOCK_CACHE") or pathlib.Path.home() / ".cache/oarlock") / "kube"
+STATE = CACHE / "kube"
 IMAGES = {"node": "docker.io/oarlock/node:0.3.0", "operator": "docker.io/oarlock/operator:0.3.0"}
 NEXT = "0.3.1"  # what the programs of the second pair of images report; their tag too
 

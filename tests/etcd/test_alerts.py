@@ -18,9 +18,10 @@ import httpx
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 from tests.e2e.prometheus import Prometheus, scraping
-from tests.etcd import go_build, real_etcd
+from tests.etcd import real_etcd
 from tests.support.etcd_client import EtcdClient
 from tests.support.process_cluster import cluster
+from tools import go_build
 from tools.conform import ROOT
 
 PAGE = (ROOT / "docs/guides/etcd-alerts.md").read_text()

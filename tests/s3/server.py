@@ -12,7 +12,6 @@ import base64
 import contextlib
 import hashlib
 import json
-import os
 import shutil
 import socket
 import subprocess
@@ -25,7 +24,8 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[2]
 sys.path[:0] = [str(ROOT)]
 
-from tools.conform import CACHE, made_once  # noqa: E402
+from tools import go_build  # noqa: E402
+from tools.cache import CACHE  # noqa: E402
 
 SOURCES = Path(__file__).parent
 PACKAGE = "github.com/versity/versitygw/cmd/versitygw"
@@ -33,16 +33,8 @@ PACKAGE = "github.com/versity/versitygw/cmd/versitygw"
 
 def program() -> Path:
     """Raises CalledProcessError when it cannot be built."""
-    digest = hashlib.sha256(subprocess.run(["go", "version"], check=True, capture_output=True).stdout)
-    for name in ("go.mod", "go.sum"):
-        digest.update((SOURCES / name).read_bytes())
-    done = CACHE / f"s3-{digest.hexdigest()[:16]}"
-    with made_once(done) as partial:
-        if partial:
-            environment = {**os.environ, "CGO_ENABLED": "0", "GOTOOLCHAIN": "local"}
-            build = ["go", "build", "-buildvcs=false", "-trimpath", "-o", str(partial / "versitygw"), PACKAGE]
-            subprocess.run(build, cwd=SOURCES, env=environment, check=True)
-    return done / "versitygw"
+    key = go_build.source_key([SOURCES / "go.mod", SOURCES / "go.sum"])
+    return go_build.build(CACHE / f"s3-{key}", SOURCES, {"versitygw": PACKAGE}) / "versitygw"
 
 
 @dataclass(frozen=True)

@@ -17,12 +17,12 @@ import threading
 from collections.abc import Callable
 from dataclasses import dataclass
 
+from tools.cache import CACHE
 from tools.ci import host_capabilities, rotation
 from tools.ci.host_capabilities import CannotRun
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 LOGS = ROOT / "build/test-logs"
-CACHE = pathlib.Path(os.environ.get("OARLOCK_CACHE") or pathlib.Path.home() / ".cache/oarlock")
 PYTHON = sys.executable
 CORES = str(os.cpu_count())
 
@@ -136,7 +136,7 @@ def kubernetes_if_possible() -> None:
 
 
 def etcd_programs() -> None:
-    prepare(PYTHON, "-m", "tests.etcd.go_build")
+    prepare(PYTHON, "-m", "tests.etcd.build_all")
 
 
 def restart_workload() -> None:

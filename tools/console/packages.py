@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 import hashlib
-import os
 import pathlib
 import shutil
 import subprocess
 import sys
 import tempfile
 
+from tools.cache import CACHE
+
 HERE = pathlib.Path(__file__).resolve().parent
-CACHE = pathlib.Path(os.environ.get("OARLOCK_CACHE") or pathlib.Path.home() / ".cache/oarlock")
 
 
 def node_modules() -> pathlib.Path:

@@ -27,7 +27,10 @@ from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
-CACHE = pathlib.Path(os.environ.get("OARLOCK_CACHE") or pathlib.Path.home() / ".cache/oarlock")
+sys.path[:0] = [str(ROOT)]
+
+from tools.cache import CACHE  # noqa: E402
+
 # A store of our own: a person's images stay apart from ours, and `make kube-clean` can remove it whole.
 STORE = CACHE / "containers"
 BUILDAH = ("buildah", "--root", STORE / "images", "--runroot", STORE / "run")

@@ -8,7 +8,6 @@ The build shares Go's caches with build.sh, and its result is cached by content.
 from __future__ import annotations
 
 import contextlib
-import hashlib
 import os
 import shutil
 import subprocess
@@ -17,26 +16,17 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from tests.e2e.cluster import Kubernetes, die_with_us
-from tools.conform import made_once
-from tools.kube.footprint import COMPILED
+from tools import go_build
+from tools.cache import KUBERNETES_CACHE, made_once
 
 SOURCES = Path(__file__).with_name("certmanager")
 MODULE = "github.com/cert-manager/cert-manager"
-GO = {
-    "CGO_ENABLED": "0",
-    "GOTOOLCHAIN": "local",
-    "GOFLAGS": "-trimpath -buildvcs=false -modcacherw",
-    "GOCACHE": str(COMPILED / "go/build"),
-    "GOMODCACHE": str(COMPILED / "go/modules"),
-}
 
 
 def built() -> Path:
     """Returns a directory with the program `cert-manager` and the directory `crds`. Raises CalledProcessError."""
-    digest = hashlib.sha256(subprocess.check_output(["go", "version"]))
-    for name in ("go.mod", "go.sum", "main.go"):
-        digest.update((SOURCES / name).read_bytes())
-    done, environment = COMPILED / f"cert-manager-{digest.hexdigest()[:16]}", {**os.environ, **GO}
+    key = go_build.source_key(SOURCES / name for name in ("go.mod", "go.sum", "main.go"))
+    done, environment = KUBERNETES_CACHE / f"cert-manager-{key}", {**os.environ, **go_build.ENVIRONMENT}
     with made_once(done) as partial:
         if partial:
             build = [sys.executable, SOURCES.with_name("progress.py"), "cert-manager", partial / "cert-manager"]

@@ -11,31 +11,30 @@ from __future__ import annotations
 
 import contextlib
 import fcntl
-import os
 import shutil
 import subprocess
 import sys
 from collections.abc import Iterator
 from pathlib import Path
 
+from tools.cache import CACHE, KUBERNETES_CACHE
 from tools.ci import host_capabilities
 from tools.ci.host_capabilities import CannotRun
-from tools.ci.tiers import CACHE, IMAGES, ISOLATED, KUBERNETES
+from tools.ci.tiers import IMAGES, ISOLATED, KUBERNETES
 
 HERE = Path(__file__).resolve().parent
-COMPILED = Path(os.environ.get("KT_CACHE") or Path.home() / ".cache/kt")
 MADE = ("kube", "containers", "trixie-*", "image-*", "build.lock")  # in CACHE, beside what tests keep there
 PACKAGES = (*KUBERNETES, *IMAGES)
 GIGABYTES = 7
 STAYS = f"""\
 Its nodes, pods and services take 10.213.0.0/24, 10.244.0.0/16, 10.96.0.0/16 and fd6f:6172:6c6b::/48,
 which lead nowhere else until a reboot.
-Up to {GIGABYTES} GB stay below {COMPILED} and {CACHE}, so that the next start takes a minute or two.
+Up to {GIGABYTES} GB stay below {KUBERNETES_CACHE} and {CACHE}, so that the next start takes a minute or two.
 `make kube-clean` gives all of it back.
 """
 LOCKS = {
     Path("/run/lock/oarlock-kube.lock"): "a Kubernetes of this kind is running",
-    COMPILED / "build.lock": "a Kubernetes is being compiled",
+    KUBERNETES_CACHE / "build.lock": "a Kubernetes is being compiled",
     CACHE / "build.lock": "an image is being built",
 }
 
@@ -54,9 +53,9 @@ def plan() -> None:
     if lacking:
         print(f"It installs the Debian packages {' '.join(lacking)}, and what they need. No service of theirs runs on.")
     if subprocess.run(["bash", HERE / "build.sh", "--built"]).returncode:
-        COMPILED.mkdir(parents=True, exist_ok=True)
-        if shutil.disk_usage(COMPILED).free < GIGABYTES * 10**9:
-            raise CannotRun(f"needs {GIGABYTES} GB of disk, and {COMPILED} has less")
+        KUBERNETES_CACHE.mkdir(parents=True, exist_ok=True)
+        if shutil.disk_usage(KUBERNETES_CACHE).free < GIGABYTES * 10**9:
+            raise CannotRun(f"needs {GIGABYTES} GB of disk, and {KUBERNETES_CACHE} has less")
         print("It downloads and compiles Kubernetes, this first time: 10 to 25 minutes on two cores.")
     print(STAYS, flush=True)
 
@@ -68,7 +67,7 @@ def clean() -> None:
         if shutil.which("ip"):
             subprocess.run(["bash", HERE / "host.sh", "forget", CACHE / "kube"], check=True)
         free = shutil.disk_usage(Path.home()).free
-        for path in (COMPILED, *(path for pattern in MADE for path in CACHE.glob(pattern))):
+        for path in (KUBERNETES_CACHE, *(path for pattern in MADE for path in CACHE.glob(pattern))):
             _remove(path)
         with contextlib.suppress(OSError):
             CACHE.rmdir()  # where tests keep nothing in it

@@ -13,10 +13,11 @@ import shutil
 import subprocess
 from pathlib import Path
 
-from tests.etcd import go_build
 from tests.support import manual
+from tools import go_build
+from tools.cache import CACHE, made_once
 from tools.ci import tiers
-from tools.conform import CACHE, ROOT, made_once
+from tools.conform import ROOT
 from tools.helm import pip
 
 HERE = Path(__file__).parent

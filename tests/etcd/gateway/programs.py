@@ -7,7 +7,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from tools.conform import CACHE, made_once
+from tools.cache import CACHE, made_once
 from tools.helm import pip
 
 REQUIREMENTS = Path(__file__).with_name("etcd3gw-requirements.txt")

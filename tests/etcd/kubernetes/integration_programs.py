@@ -14,8 +14,9 @@ import shutil
 import tomllib
 from pathlib import Path
 
-from tests.etcd import go_build
-from tools.conform import ROOT, made_once
+from tools import go_build
+from tools.cache import made_once
+from tools.conform import ROOT
 
 BASE = ROOT / "tools/kube/server"
 PACKAGES = tomllib.loads((Path(__file__).parent / "integration.toml").read_text())

@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from tests.etcd import go_build
+from tools import go_build
 
 
 def build() -> Path:

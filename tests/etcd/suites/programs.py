@@ -14,8 +14,9 @@ import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
-from tests.etcd.go_build import FLAGS, cache_directory, go
-from tools.conform import ROOT, made_once
+from tools.cache import made_once
+from tools.conform import ROOT
+from tools.go_build import FLAGS, cache_directory, go
 
 ADAPTERS = Path(__file__).parent / "go"
 BASE = ROOT / "tools/kube/server"

@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from tests.etcd.go_build import program
+from tools.go_build import program
 
 MODULE = Path(__file__).parent
 

@@ -16,7 +16,7 @@ def home(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> pathlib.Pat
     for name in ("kt/key/kt", "oarlock/image-node-1.tar", "oarlock/containers/images/layer", "oarlock/helm-v4"):
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / name).touch()
-    monkeypatch.setattr(footprint, "COMPILED", tmp_path / "kt")
+    monkeypatch.setattr(footprint, "KUBERNETES_CACHE", tmp_path / "kt")
     monkeypatch.setattr(footprint, "CACHE", tmp_path / "oarlock")
     monkeypatch.setattr(footprint, "LOCKS", {tmp_path / "lock": "a Kubernetes runs"})
     monkeypatch.setattr(footprint.shutil, "which", lambda program: None)  # no network and no packages of this machine
