@@ -1,0 +1,84 @@
+"""Rule 34 (mixed versions): the store encodes and applies released commands exactly as the releases do.
+
+If the recording differs, do not record it again with the current sources. Members of different releases would diverge.
+The slow test shows the first entry that has a different outcome.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import subprocess
+from collections import defaultdict
+from pathlib import Path
+
+import msgspec
+import pytest
+from tests.golden.kv.histories import SCHEDULES, History, run_history
+from tests.golden.kv.replay import Outcome
+from tests.support import releases
+
+from oarlock.kv.commands import decode_operation
+from oarlock.machine import Status, decode_batch
+from oarlock.raft.types import EntryKind
+
+RECORDING = Path(__file__).parent / "kv" / "0.3.0.txt"
+EXPECTED_STATUSES = {
+    "Put": "OK CREATED PRECONDITION",
+    "Delete": "OK NOT_FOUND PRECONDITION",
+    "Compact": "OK FUTURE COMPACTED",
+    "Txn": "OK LEASE_NOT_FOUND LEASE_EXISTS FORBIDDEN",
+    "GrantLease": "CREATED LEASE_EXISTS",
+    "RevokeLease": "OK LEASE_NOT_FOUND FORBIDDEN",
+    "CheckpointLeases": "OK",
+    "Enter": "OK CREATED HELD LEASE_NOT_FOUND LEASE_EXISTS FORBIDDEN",
+    "Hold": "OK STALE_FENCE",
+    "Fenced": "OK STALE_FENCE",
+    "Leave": "OK HELD STALE_FENCE",
+    "RangeTxn": "OK NOT_FOUND LEASE_NOT_FOUND FORBIDDEN FUTURE COMPACTED",
+    "Begin": "OK",
+}
+
+
+@pytest.fixture(scope="module")
+def histories() -> list[History]:
+    return [run_history(seed) for seed in range(len(SCHEDULES))]
+
+
+def test_commands_results_and_states_equal_the_recording(histories: list[History]) -> None:
+    assert [line for history in histories for line in history.lines] == RECORDING.read_text().splitlines()
+
+
+def test_every_command_succeeds_and_fails_in_the_histories(histories: list[History]) -> None:
+    statuses = defaultdict(set)
+    for history in histories:
+        for entry, outcome in zip(history.log, history.outcomes, strict=True):
+            commands = decode_batch(entry.data).commands if entry.kind == EntryKind.COMMANDS else ()
+            for command, result in zip(commands, outcome.results, strict=True):
+                if not command.key:  # Otherwise the result may be that of an earlier command.
+                    with contextlib.suppress(msgspec.DecodeError):
+                        statuses[type(decode_operation(command.payload)).__name__].add(Status(result.status).name)
+    for name, expected in EXPECTED_STATUSES.items():
+        assert statuses[name] >= set(expected.split()), name
+
+
+@pytest.mark.slow
+def test_the_recording_is_the_output_of_the_release(tmp_path: Path) -> None:
+    command = [*releases.python(releases.V0_3_0, tmp_path), "-m", "tests.golden.kv.histories"]
+    assert subprocess.check_output(command, cwd=releases.ROOT, text=True) == RECORDING.read_text()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("release", releases.RELEASED)
+def test_each_release_has_the_same_results_and_state_hashes(
+    histories: list[History], tmp_path: Path, release: str
+) -> None:
+    """The logs also contain commands that the release does not know. Every member must reject those alike."""
+    python = releases.python(release, tmp_path)
+    version = int(subprocess.check_output([*python, "-c", "import oarlock.kv; print(oarlock.kv.KvMachine.version)"]))
+    seeds = [seed for seed, schedule in enumerate(SCHEDULES) if max(schedule) <= version]
+    assert seeds
+    logs = msgspec.msgpack.encode([histories[seed].log for seed in seeds])
+    output = subprocess.check_output([*python, "-m", "tests.golden.kv.replay"], cwd=releases.ROOT, input=logs)
+    for seed, released in zip(seeds, msgspec.msgpack.decode(output, type=list[list[Outcome]]), strict=True):
+        for entry, actual, expected in zip(histories[seed].log, histories[seed].outcomes, released, strict=True):
+            assert actual == expected, f"seed {seed}: {entry}"
