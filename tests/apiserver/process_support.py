@@ -7,6 +7,7 @@ from collections.abc import Callable
 from typing import Any
 
 from tests.apiserver.server import ApiServer
+from tests.support.waiting import async_wait_until
 
 from oarlock_operator import crd, names
 
@@ -14,9 +15,7 @@ DEFINITIONS = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
 
 
 async def until(true: Callable[[], Any], seconds: float = 120) -> None:
-    async with asyncio.timeout(seconds):
-        while not await asyncio.to_thread(true):  # noqa: ASYNC110  # it polls another process
-            await asyncio.sleep(0.2)
+    await async_wait_until(lambda: asyncio.to_thread(true), seconds=seconds, interval=0.2)
 
 
 async def install(own: ApiServer) -> None:

@@ -2,17 +2,17 @@
 
 from __future__ import annotations
 
-import asyncio
 import json
 import re
-from collections.abc import Callable
 from dataclasses import replace
+from functools import partial
 from typing import Any
 
 import pytest
 from tests.apiserver.conftest import Port
 from tests.apiserver.server import ApiServer
 from tests.operator.builders import NAME
+from tests.support.waiting import async_wait_until
 
 from oarlock_operator import names
 from oarlock_operator.backups.job_protocol import JobOutcome
@@ -138,10 +138,7 @@ class Passes:
         self.closed = True
 
 
-async def until(true: Callable[[], bool]) -> None:
-    async with asyncio.timeout(60):
-        while not true():  # noqa: ASYNC110  # nobody tells when kopf has handled an event
-            await asyncio.sleep(0.05)
+until = partial(async_wait_until, seconds=60)
 
 
 S3 = {"bucket": "backups", "endpoint": "http://127.0.0.1:1", "credentialsSecretName": "s3"}

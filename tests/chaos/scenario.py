@@ -28,6 +28,7 @@ from tests.chaos.disks import Disk
 from tests.chaos.namespaces import Network
 from tests.support.load.generator import Load
 from tests.support.load.history_checker import ABSENT, Read, Seen
+from tests.support.metrics import metric
 from tests.support.process_cluster import MemberProcess, ProcessCluster
 
 ELECTION_SECONDS = 1.0  # each wait is random in [T, 2T)
@@ -117,19 +118,14 @@ class ChaosCluster(ProcessCluster):
             assert time.monotonic() < began + seconds, f"not within {seconds} s: {what}; {told}"
             await asyncio.sleep(0.05)
 
-    async def metric(self, name: str, metric: str) -> float:
+    async def metric(self, name: str, series: str) -> float:
         """The sum of a metric's samples."""
-        return (await self.metrics(name, metric))[0]
+        return (await self.metrics(name, series))[0]
 
     async def metrics(self, name: str, *wanted: str) -> list[float]:
         """Those of one moment: a histogram's `_count` and `_sum` belong together."""
-        lines = (await self.http.get(f"{self.members[name].ops_url}/metrics")).text.splitlines()
-        sums = []
-        for metric in wanted:
-            found = [line.rsplit(" ", 1)[1] for line in lines if line.startswith((f"{metric} ", f"{metric}{{"))]
-            assert found, f"{name} has no metric {metric}"
-            sums.append(sum(map(float, found)))
-        return sums
+        text = (await self.http.get(f"{self.members[name].ops_url}/metrics")).text
+        return [metric(text, series) for series in wanted]
 
 
 @dataclass

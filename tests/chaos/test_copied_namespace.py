@@ -21,8 +21,8 @@ from tests.integration.support.copied_directories import (
     digests,
     events,
     eventually,
+    fetch_metric,
     keys_of,
-    metric,
     writing,
 )
 from tests.support.process_cluster import PROGRAM, MemberProcess, ProcessCluster, free_ports
@@ -138,7 +138,7 @@ async def test_copy_of_a_released_cluster_is_detached_without_affecting_the_orig
                 assert status["cluster_id"] == original["cluster_id"]
                 refused = await staging.http.put(f"{member.client_url}/v1/kv/copy/{name}", content=b"1")
                 assert (refused.status_code, refused.json()["code"]) == (503, "copied")
-                assert await metric(staging, name, "oarlock_peer_frames_total") == 0
+                assert await fetch_metric(staging, name, "oarlock_peer_frames_total") == 0
                 assert len(events(member, "member_copied")) == 1
             assert [digests(member.directory) for member in staging.members.values()] == files
             shown = json.loads(await site.oarlock(staging, "member", "status", "--json"))
@@ -155,7 +155,7 @@ async def test_copy_of_a_released_cluster_is_detached_without_affecting_the_orig
             assert (writes.acknowledged - in_prod, "copy/new" in in_prod) == (set(), False)
             assert copied <= await keys_of(staging, name)
             assert (await staging.status(name))["copied_from"] is None
-            assert await metric(prod, name, 'oarlock_peer_rejected_total{reason="wrong_') == 0
+            assert await fetch_metric(prod, name, 'oarlock_peer_rejected_total{reason="wrong_') == 0
             assert events(prod.members[name], "member_frozen") == events(prod.members[name], "member_duplicated") == []
         assert prod.complaints() == staging.complaints() == []
 

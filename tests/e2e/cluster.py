@@ -17,12 +17,12 @@ import signal
 import ssl
 import subprocess
 import sys
-import time
 from collections.abc import Callable, Iterator
 from typing import Any, TypeVar
 
 import httpx
 import yaml
+from tests.support.waiting import wait_until
 from tools.cache import CACHE
 from tools.kube.progress import Progress
 
@@ -37,13 +37,8 @@ T = TypeVar("T")
 
 
 def until(what: str, check: Callable[[], T], seconds: float, every: float = 0.5) -> T:
-    """Call `check` until it returns something true; raises TimeoutError with its last word."""
-    deadline, last = time.monotonic() + seconds, None
-    while time.monotonic() < deadline:
-        if last := check():
-            return last
-        time.sleep(every)
-    raise TimeoutError(f"{what}: not within {seconds} s (last: {last!r})")
+    """Call `check` until it returns something true; raises TimeoutError with its last result."""
+    return wait_until(check, what, seconds=seconds, interval=every)
 
 
 def die_with_us() -> None:

@@ -6,7 +6,6 @@ import contextlib
 import re
 import socket
 import subprocess
-import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
@@ -14,6 +13,7 @@ from typing import Any, TypeVar
 
 import httpx
 from tests.support.process_cluster import OARLOCK, free_ports
+from tests.support.waiting import wait_until
 
 T = TypeVar("T")
 PATIENCE_SECONDS = 120
@@ -38,12 +38,13 @@ class DevCluster:
 
     def until(self, condition: Callable[[], T]) -> T:
         """Returns the first true result of `condition`."""
-        deadline = time.monotonic() + PATIENCE_SECONDS
-        while not (result := condition()):
-            assert self.process.poll() is None, self.output
-            assert time.monotonic() < deadline, self.output
-            time.sleep(0.1)
-        return result
+
+        def check() -> T:
+            result = condition()
+            assert result or self.process.poll() is None, self.output
+            return result
+
+        return wait_until(check, lambda: self.output, seconds=PATIENCE_SECONDS, interval=0.1)
 
     def state(self) -> dict[str, Any]:
         return self.http.get("/playground").raise_for_status().json()

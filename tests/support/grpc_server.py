@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Iterable
+from collections.abc import AsyncIterator, Iterable
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
+from functools import partial
+
+from tests.support.waiting import async_wait_until
 
 from oarlock.api.grpc.port import GrpcPort
 from oarlock.api.http.acceptor import TlsPolicy
@@ -94,10 +97,7 @@ async def _hello(scope: Scope, receive: Receive, send: Send) -> None:
     await respond(send, 200, [], b"hello")
 
 
-async def until(condition: Callable[[], object]) -> None:
-    async with asyncio.timeout(30):
-        while not condition():  # noqa: ASYNC110
-            await asyncio.sleep(0.002)
+until = partial(async_wait_until, seconds=30, interval=0.002)
 
 
 @asynccontextmanager

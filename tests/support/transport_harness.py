@@ -5,17 +5,18 @@ from __future__ import annotations
 import asyncio
 import socket
 import ssl
-import time
 from collections import Counter
 from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractContextManager, asynccontextmanager, nullcontext
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from random import Random
 from urllib.parse import urlsplit
 
 import httpx
 import uvicorn
+from tests.support.waiting import async_wait_until
 
 from oarlock.peers.client import PeerClient
 from oarlock.peers.handshake import (
@@ -45,12 +46,7 @@ FAST = PeerOptions(
 )
 
 
-async def until(condition: Callable[[], object], what: str, seconds: float = 10.0) -> None:
-    """Wait for a condition of real sockets; fails loudly when it does not come."""
-    deadline = time.monotonic() + seconds
-    while not condition():
-        assert time.monotonic() < deadline, f"did not happen in {seconds} s: {what}"
-        await asyncio.sleep(0.005)
+until = partial(async_wait_until, seconds=10, interval=0.005)
 
 
 class _Server(uvicorn.Server):

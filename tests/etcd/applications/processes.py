@@ -4,23 +4,20 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import inspect
 import subprocess
-import time
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
+
+from tests.support.waiting import async_wait_until
 
 PATIENCE_SECONDS = 120
 
 
 async def until(description: str, condition: Callable[[], Any]) -> None:
     """Polls a function or a coroutine function until its result is true."""
-    deadline = time.monotonic() + PATIENCE_SECONDS
-    while not (await result if inspect.isawaitable(result := condition()) else result):
-        assert time.monotonic() < deadline, f"timed out while waiting until {description}"
-        await asyncio.sleep(0.25)
+    await async_wait_until(condition, description, seconds=PATIENCE_SECONDS, interval=0.25)
 
 
 @dataclass(frozen=True)

@@ -20,6 +20,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from tests.etcd.restarts import programs
+from tests.support.waiting import async_wait_until
 
 GO, GO_REQUIRE_LEADER, PYTHON = CLIENTS = ("go", "go-require-leader", "python")
 REPEATED_OPERATIONS = ("put", "get", "busy event", "transaction", "grant", "revoke", "fenced put", "lock", "unlock")
@@ -66,11 +67,13 @@ class Workload:
                 self.violations.append(Violation(**record))
 
     async def until(self, description: str, condition: Callable[[], object]) -> None:
-        deadline = time.monotonic() + PATIENCE_SECONDS
-        while not condition():
-            assert not self._reader.done(), f"{self.name} exited"
-            assert time.monotonic() < deadline, f"{self.name}: timed out while waiting for {description}"
-            await asyncio.sleep(0.05)
+
+        def check() -> object:
+            result = condition()
+            assert result or not self._reader.done(), f"{self.name} exited"
+            return result
+
+        await async_wait_until(check, f"{self.name}: {description}", seconds=PATIENCE_SECONDS)
 
     async def progress(self) -> None:
         """Waits until every operation has succeeded again. After a violation, only puts are expected to continue."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from functools import partial
 from pathlib import Path
 
 import httpx
@@ -11,6 +11,7 @@ import pytest
 from tests.etcd.robustness import programs
 from tests.etcd.robustness.isolated_cluster import NAMES, PATIENCE_SECONDS, isolated_cluster
 from tests.support.process_cluster import cluster as loopback_cluster
+from tests.support.waiting import async_wait_until
 
 # Bare TCP acknowledgments still pass, so that the cut does not stall the follower's own messages.
 WITH_PAYLOAD = "meta length > 80"
@@ -18,10 +19,7 @@ WITH_PAYLOAD = "meta length > 80"
 pytestmark = pytest.mark.timeout(900)
 
 
-async def eventually(condition: Callable[[], Awaitable[object]]) -> None:
-    async with asyncio.timeout(PATIENCE_SECONDS):
-        while not await condition():  # noqa: ASYNC110
-            await asyncio.sleep(0.05)
+eventually = partial(async_wait_until, seconds=PATIENCE_SECONDS)
 
 
 @pytest.mark.parametrize(

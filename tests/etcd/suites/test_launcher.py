@@ -8,7 +8,8 @@ import dataclasses
 import os
 import signal
 import subprocess
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
+from functools import partial
 from pathlib import Path
 
 import httpx
@@ -17,6 +18,7 @@ from tests.etcd.suites import etcd_flags
 from tests.etcd.suites.catalog import GoTest, Use
 from tests.etcd.suites.runner import Outcome, loopback_address, problems
 from tests.etcd.suites.supervisor import READY, Supervisor, supervising
+from tests.support.waiting import async_wait_until
 
 HOST = loopback_address()
 URL = f"http://{HOST}:20000"
@@ -50,10 +52,7 @@ def state(process_id: int) -> str:
         return "gone"
 
 
-async def until(condition: Callable[[], bool]) -> None:
-    async with asyncio.timeout(60):
-        while not condition():  # noqa: ASYNC110
-            await asyncio.sleep(0.02)
+until = partial(async_wait_until, seconds=60, interval=0.02)
 
 
 async def test_signals_reach_the_member_and_a_restart_keeps_its_data(tmp_path: Path) -> None:

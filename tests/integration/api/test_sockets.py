@@ -7,12 +7,13 @@ import os
 import pathlib
 import random
 import socket
-import time
 from collections.abc import Iterator
+from functools import partial
 
 import httpx
 import pytest
 from tests.support.process_cluster import MemberProcess
+from tests.support.waiting import wait_until
 
 TOKEN = "a-token-that-nobody-may-see"
 PATIENCE_SECONDS = 30.0
@@ -49,16 +50,7 @@ def nothing_is_lost(member: MemberProcess) -> Iterator[None]:
     assert httpx.get(f"{member.client_url}/v1/kv/kept", trust_env=False).content == b"kept"
 
 
-def _until(true: object) -> None:
-    end = time.monotonic() + PATIENCE_SECONDS
-    while True:
-        try:
-            if true():  # type: ignore[operator]
-                return
-        except httpx.HTTPError:
-            pass
-        assert time.monotonic() < end, "not in time"
-        time.sleep(0.05)
+_until = partial(wait_until, seconds=PATIENCE_SECONDS, ignore=(httpx.HTTPError,))
 
 
 def _status(member: MemberProcess) -> dict[str, object]:

@@ -6,15 +6,14 @@ import base64
 import json
 import os
 import pathlib
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
 
 import httpx
-import pytest
 from tests.support import fork_server
 from tests.support.process_cluster import MemberProcess
+from tests.support.waiting import wait_until
 
 PATIENCE_SECONDS = 60.0
 
@@ -52,23 +51,20 @@ def running(root: pathlib.Path, count: int) -> Iterator[list[MemberProcess]]:
         for member in members:
             member.start()
         for member in members:
-            _until_answers(member)
+            wait_for_startup(member)
         yield members
     finally:
         for member in members:
             member.kill()
 
 
-def _until_answers(member: MemberProcess) -> None:
-    end = time.monotonic() + PATIENCE_SECONDS
-    while True:
-        try:
-            if httpx.get(f"{member.ops_url}/healthz/startup", trust_env=False).status_code == 200:
-                return
-        except httpx.HTTPError:
-            if time.monotonic() > end:
-                pytest.fail(f"{member.name} does not answer: {member.log.read_text()[-2000:]}")
-            time.sleep(0.05)
+def wait_for_startup(member: MemberProcess) -> None:
+    wait_until(
+        lambda: httpx.get(f"{member.ops_url}/healthz/startup", trust_env=False).status_code == 200,
+        lambda: f"{member.name} does not respond: {member.log.read_text()[-2000:]}",
+        seconds=PATIENCE_SECONDS,
+        ignore=(httpx.HTTPError,),
+    )
 
 
 TEXTS = [

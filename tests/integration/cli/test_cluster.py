@@ -13,7 +13,7 @@ from contextlib import contextmanager, suppress
 
 import httpx
 import pytest
-from tests.integration.cli.support import PATIENCE_SECONDS, Shell, _until_answers, running
+from tests.integration.cli.support import PATIENCE_SECONDS, Shell, running, wait_for_startup
 from tests.support.process_cluster import OARLOCK, free_ports
 
 BOOTSTRAP = "create one with `oarlock cluster bootstrap`, or point --peer at a member of an existing cluster"
@@ -125,7 +125,7 @@ def test_member_exits_with_0_on_sigterm_and_sigint_and_keeps_its_data(tmp_path: 
         _until_written(oarlock)
         assert members[0].stop() == 0
         members[0].start()
-        _until_answers(members[0])
+        wait_for_startup(members[0])
         assert "once" in oarlock("list")
         members[0].signal(signal.SIGINT)
         assert members[0].process is not None

@@ -19,13 +19,13 @@ import signal
 import socket
 import subprocess
 import sys
-import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
 from tests.support import manual
 from tests.support.process_cluster import OARLOCK, free_ports
+from tests.support.waiting import wait_until
 
 TIMEOUT_SECONDS = 120.0
 MAKEFILE = manual.DOCS.parent / "Makefile"
@@ -76,13 +76,15 @@ def free_first_port() -> int:
     pytest.fail("found no range of free ports")
 
 
-def wait_until(condition: Callable[[], bool], process: subprocess.Popen[bytes], log: Path, what: str) -> None:
+def wait_while_running(condition: Callable[[], bool], process: subprocess.Popen[bytes], log: Path, what: str) -> None:
     """Waits for the condition. Fails with the log if the process exits first, or if the timeout expires."""
-    deadline = time.monotonic() + TIMEOUT_SECONDS
-    while not condition():
-        assert process.poll() is None, f"exit code {process.returncode} while waiting for:\n{what}\n{log.read_text()}"
-        assert time.monotonic() < deadline, f"timed out while waiting for:\n{what}\n{log.read_text()}"
-        time.sleep(0.05)
+
+    def check() -> bool:
+        result = condition()
+        assert result or process.poll() is None, f"exit code {process.returncode} before:\n{what}\n{log.read_text()}"
+        return result
+
+    wait_until(check, lambda: f"{what}\n{log.read_text()}", seconds=TIMEOUT_SECONDS)
 
 
 class Reader:
@@ -153,7 +155,7 @@ class Reader:
         done.unlink(missing_ok=True)
         self._type(f"source {shlex.quote(str(script))} < /dev/null >> {shlex.quote(str(log))} 2>&1")
         self._type(f": > {shlex.quote(str(done))}")
-        wait_until(done.exists, self._shell, log, commands)
+        wait_while_running(done.exists, self._shell, log, commands)
         return log.read_text()
 
     def _type(self, line: str) -> None:
@@ -173,7 +175,7 @@ class Reader:
                 env=self._environment,
                 process_group=self._shell.pid,
             )
-        wait_until(lambda: " leads the cluster" in self._dev_log.read_text(), self._dev, self._dev_log, command)
+        wait_while_running(lambda: " leads the cluster" in self._dev_log.read_text(), self._dev, self._dev_log, command)
         return self._dev_log.read_text()
 
     def _stop_dev(self) -> None:
@@ -190,7 +192,7 @@ class Reader:
             return all(shows(events, line) for line in expected.splitlines())
 
         assert self._dev is not None
-        wait_until(shown, self._dev, self._dev_log, expected)
+        wait_while_running(shown, self._dev, self._dev_log, expected)
 
     def _leader_pid(self) -> str:
         return str(re.findall(r"\(pid (\d+)\) leads the cluster", self._dev_log.read_text())[-1])

@@ -8,7 +8,7 @@ import shutil
 
 import httpx
 import pytest
-from tests.integration.cli.support import Shell, _until_answers, running
+from tests.integration.cli.support import Shell, running, wait_for_startup
 from tests.support.process_cluster import MemberProcess
 
 TOKEN = {"authorization": "Bearer secret"}
@@ -39,7 +39,7 @@ def test_quorum_is_recovered_after_two_of_three_disks_are_lost(tmp_path: pathlib
             member.kill()
             member.directory.rename(tmp_path / f"{member.name}-old")
             member.start()
-            _until_answers(member)
+            wait_for_startup(member)
 
         code, why = oarlock.fails("cluster", "recover", "--yes", "--gone", ids["m2"])
         assert (code, f"--gone {ids['m3']}" in why) == (1, True), why
@@ -68,7 +68,7 @@ def test_quorum_is_recovered_after_two_of_three_disks_are_lost(tmp_path: pathlib
         shutil.rmtree(late.directory)
         (tmp_path / "m3-old").rename(late.directory)
         late.start()
-        _until_answers(late)
+        wait_for_startup(late)
         refused = httpx.put(f"{late.client_url}/v1/kv/key/old", content=b"x", timeout=20, trust_env=False)
         assert refused.status_code == 503
         assert status(late)["node_id"] == ids["m3"]

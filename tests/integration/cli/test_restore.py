@@ -7,7 +7,7 @@ import pathlib
 
 import httpx
 import pytest
-from tests.integration.cli.support import Shell, _until_answers, running
+from tests.integration.cli.support import Shell, running, wait_for_startup
 from tests.support import releases
 from tests.support.backup_files import intact_backup
 from tests.support.process_cluster import MemberProcess
@@ -20,7 +20,7 @@ def begin_anew(members: list[MemberProcess]) -> None:
         member.wipe()
         member.start()
     for member in members:
-        _until_answers(member)
+        wait_for_startup(member)
 
 
 @pytest.mark.slow

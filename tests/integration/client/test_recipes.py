@@ -16,10 +16,12 @@ import subprocess
 import sys
 import time
 from collections.abc import Iterator
+from functools import partial
 
 import pytest
 from tests.support import manual
 from tests.support.process_cluster import ProcessCluster, cluster
+from tests.support.waiting import wait_until
 
 from oarlock.client import Client, uuid7
 
@@ -124,11 +126,7 @@ def feed(store: Client, count: int) -> list[str]:
     return jobs
 
 
-def until(true: object, what: str) -> None:
-    end = time.monotonic() + PATIENCE_SECONDS
-    while not true():  # type: ignore[operator]
-        assert time.monotonic() < end, what
-        time.sleep(0.1)
+until = partial(wait_until, seconds=PATIENCE_SECONDS, interval=0.1)
 
 
 def judge(store: Client, made: Programs, jobs: list[str], file: pathlib.Path, rounds: int) -> None:

@@ -11,7 +11,14 @@ import sys
 from collections.abc import AsyncIterator
 
 import pytest
-from tests.integration.support.copied_directories import copy_directory, events, eventually, keys_of, metric, writing
+from tests.integration.support.copied_directories import (
+    copy_directory,
+    events,
+    eventually,
+    fetch_metric,
+    keys_of,
+    writing,
+)
 from tests.support import fork_server
 from tests.support.process_cluster import MemberProcess, ProcessCluster, cluster
 from tests.support.releases import python
@@ -74,7 +81,7 @@ async def test_complete_copy_on_other_ports_becomes_an_independent_cluster(
                     origin = "prod" if scoped else member.peer_url.removeprefix("http://")
                     assert (status["state"], status["copied_from"]) == ("Copied", origin)
                     assert (await original.status(name))["duplicates"] == ([] if scoped else [status["node_id"]])
-                    assert await metric(original, name, "oarlock_peer_duplicates") == (0 if scoped else 1)
+                    assert await fetch_metric(original, name, "oarlock_peer_duplicates") == (0 if scoped else 1)
                 _, shown = await oarlock(original, "member", "status", peers=urls_of(original, copy))
                 assert (shown.count(" Copied "), "rejected a duplicate of a-" in shown) == (3, not scoped), shown
 

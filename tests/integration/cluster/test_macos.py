@@ -8,13 +8,14 @@ import shutil
 import socket
 import subprocess
 import time
-from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 
 import httpx
 import pytest
 from tests import macos
 from tests.support.process_cluster import PROGRAM, ProcessCluster, cluster, free_ports
+from tests.support.waiting import wait_until
 
 ROOT = Path(__file__).parents[3]
 NAMES = ("m1", "m2", "m3")
@@ -28,11 +29,7 @@ def drive(tmp_path: Path) -> Path:
     return tmp_path / "drive"
 
 
-def wait_until(condition: Callable[[], object], what: str) -> None:
-    deadline = time.monotonic() + PATIENCE_SECONDS
-    while not condition():
-        assert time.monotonic() < deadline, f"timed out waiting for {what}"
-        time.sleep(0.05)
+until = partial(wait_until, seconds=PATIENCE_SECONDS)
 
 
 async def put(members: ProcessCluster, keys: range) -> None:
@@ -88,7 +85,7 @@ async def test_write_is_not_acknowledged_before_full_sync_returns(tmp_path: Path
         (drive / "hold").write_text("the held value")
         request = members.http.put(f"{member.client_url}/v1/kv/key", content="the held value", timeout=60)
         write = asyncio.create_task(request)
-        await asyncio.to_thread(wait_until, (drive / "held").exists, "F_FULLFSYNC of the log")
+        await asyncio.to_thread(until, (drive / "held").exists, "F_FULLFSYNC of the log")
         for _ in range(5):  # The member's event loop runs, so an early response would have been sent by now.
             await members.status("m1")
         assert not write.done()
@@ -132,12 +129,12 @@ def test_dev_serves_and_its_members_stop_when_it_is_killed(tmp_path: Path) -> No
     with log.open("wb") as out:
         dev = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=out, stderr=out)
     try:
-        wait_until(lambda: " leads the cluster" in log.read_text() or dev.poll() is not None, "a leader")
+        until(lambda: " leads the cluster" in log.read_text() or dev.poll() is not None, "a leader")
         assert dev.poll() is None, log.read_text()
         response = httpx.put(f"http://127.0.0.1:{port + 10}/v1/kv/key", content=b"value", timeout=30, trust_env=False)
         assert response.status_code == 201
     finally:
         dev.kill()
         dev.wait()
-    wait_until(lambda: not is_listening(port) and not is_listening(port + 10), "the members to stop")
+    until(lambda: not is_listening(port) and not is_listening(port + 10), "the members to stop")
     assert all((tmp_path / "dev" / name / "clean-stop").exists() for name in ("m1", "m2"))

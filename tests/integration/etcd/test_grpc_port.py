@@ -15,6 +15,7 @@ import httpx
 import pytest
 from tests.integration.support.shared_cluster import eventually
 from tests.support.etcd_client import EtcdClient, status_of
+from tests.support.metrics import metric
 from tests.support.process_cluster import MemberProcess, ProcessCluster
 
 from oarlock.cli.commands.dev_ca import DevCa
@@ -39,8 +40,7 @@ class Member:
         return EtcdClient(self.process.client_url, credentials=credentials, options=options)
 
     def metric(self, series: str) -> float:
-        lines = self.http.get(f"{self.process.ops_url}/metrics").text.splitlines()
-        return next(float(line.rpartition(" ")[2]) for line in lines if line.startswith(f"{series} "))
+        return metric(self.http.get(f"{self.process.ops_url}/metrics").text, series)
 
 
 @pytest.fixture(params=["plaintext", "tls"])

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import base64
 import json
-import re
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -12,6 +11,7 @@ from typing import Any
 import pytest
 from tests.integration.support.shared_cluster import SharedCluster, eventually, frozen, shared_cluster
 from tests.support.etcd_client import EtcdClient, Stream, status_of
+from tests.support.metrics import metric
 from tests.support.process_cluster import MemberProcess
 
 from oarlock.api.etcd.watch_responses import FRAGMENT_BYTES
@@ -40,9 +40,8 @@ def watch(stream: Stream, prefix: bytes, **fields: Any) -> Any:
     return created
 
 
-def metric(cluster: SharedCluster, member: MemberProcess, name: str) -> float:
-    text = cluster.http.get(f"{member.ops_url}/metrics").text
-    return float(re.findall(rf"^{name}(?:{{.*}})? (\S+)$", text, re.MULTILINE)[0])
+def fetch_metric(cluster: SharedCluster, member: MemberProcess, name: str) -> float:
+    return metric(cluster.http.get(f"{member.ops_url}/metrics").text, name)
 
 
 def test_watcher_receives_writes_of_both_apis_and_then_progress(cluster: SharedCluster, client: EtcdClient) -> None:
@@ -105,7 +104,7 @@ def test_huge_revision_is_one_response_and_does_not_hold_up_heartbeats(cluster: 
             response = stream.receive(seconds=60)
             assert (len(response.events), response.header.revision) == (20_000, deleted.header.revision)
             assert response.ByteSize() > FRAGMENT_BYTES
-    assert [metric(cluster, member, "oarlock_raft_term") for member in (leader, *followers)] == [term] * 3
+    assert [fetch_metric(cluster, member, "oarlock_raft_term") for member in (leader, *followers)] == [term] * 3
 
 
 def test_watcher_that_stops_reading_keeps_its_position_until_compaction(cluster: SharedCluster) -> None:
@@ -119,7 +118,7 @@ def test_watcher_that_stops_reading_keeps_its_position_until_compaction(cluster:
         for _ in range(20):
             revisions.append(client.call("Put", key=b"slow/a", value=bytes(200_000)).header.revision)
             assert reading.receive().events[0].kv.mod_revision == revisions[-1]
-        assert metric(cluster, member, "oarlock_watchers_stalled") == 2
+        assert fetch_metric(cluster, member, "oarlock_watchers_stalled") == 2
 
         received: list[int] = []
         while len(received) < len(revisions):
@@ -131,7 +130,7 @@ def test_watcher_that_stops_reading_keeps_its_position_until_compaction(cluster:
         while not (response := overtaken.receive()).canceled:
             received += [event.kv.mod_revision for event in response.events]
         assert (received, response.compact_revision) == (revisions[: len(received)], revisions[-1])
-    eventually(lambda: metric(cluster, member, "oarlock_watchers") == 0)
+    eventually(lambda: fetch_metric(cluster, member, "oarlock_watchers") == 0)
 
 
 def test_a_watch_that_requires_a_leader_can_resume_just_after_the_leader_was_killed(tmp_path: Path) -> None:

@@ -8,7 +8,6 @@ import shlex
 import shutil
 import signal
 import subprocess
-import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -17,6 +16,7 @@ from typing import Any
 import httpx
 import pytest
 from tests.support.process_cluster import OARLOCK, free_ports
+from tests.support.waiting import wait_until
 
 PATIENCE_SECONDS = 90.0
 RESTARTED = "m1 restarted with the new code"
@@ -59,11 +59,12 @@ class Dev:
         return self.output[start:]
 
     def until(self, condition: Callable[[], bool]) -> None:
-        deadline = time.monotonic() + PATIENCE_SECONDS
-        while not condition():
-            assert self.process.poll() is None, self.output
-            assert time.monotonic() < deadline, self.output
-            time.sleep(0.05)
+        def check() -> bool:
+            result = condition()
+            assert result or self.process.poll() is None, self.output
+            return result
+
+        wait_until(check, lambda: self.output, seconds=PATIENCE_SECONDS)
 
     def save(self, name: str, text: str) -> None:
         """Replaces a file by renaming, as many editors do."""

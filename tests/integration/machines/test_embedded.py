@@ -25,6 +25,7 @@ from examples.counter import Counter
 from fastapi import FastAPI
 from tests.integration.support.threaded_members import Tally, configured, local_urls
 from tests.support.process_cluster import OARLOCK, free_ports
+from tests.support.waiting import wait_until
 
 import oarlock
 from oarlock import Member
@@ -75,15 +76,12 @@ class Programs:
         return answer.json() if answer.status_code == 200 else (answer.status_code, answer.json()["code"])
 
     def until(self, true: Callable[[], object], what: str) -> None:
-        end = time.monotonic() + PATIENCE_SECONDS
-        while True:
-            try:
-                if true():
-                    return
-            except httpx.HTTPError:
-                pass
-            assert time.monotonic() < end, what + "".join(self.log(n).read_text()[-3000:] for n in self.running)
-            time.sleep(0.05)
+        wait_until(
+            true,
+            lambda: what + "".join(self.log(n).read_text()[-3000:] for n in self.running),
+            seconds=PATIENCE_SECONDS,
+            ignore=(httpx.HTTPError,),
+        )
 
     def voters(self, number: int) -> list[str]:
         return sorted(one[0].partition("-")[0] for one in self.ask(number, "GET", "/members") if one[2])

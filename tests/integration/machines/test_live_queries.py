@@ -110,7 +110,7 @@ def test_client_resumes_on_another_member_without_repeating_a_result(shared: Sha
             serving.kill()
 
             def change_after_the_reconnect() -> None:
-                eventually(lambda: any(open_queries(shared, member) for member in others), 60)
+                eventually(lambda: any(open_queries(shared, member) for member in others), seconds=60)
                 client.do("set", player=40, points=1)
 
             writer = threading.Thread(target=change_after_the_reconnect)

@@ -6,14 +6,16 @@ import asyncio
 import itertools
 import pathlib
 import sys
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
+from functools import partial
 from typing import Any
 
 import httpx
 import pytest
 from tests.support import releases
 from tests.support.process_cluster import OARLOCK, PROGRAM, MemberProcess, ProcessCluster, cluster
+from tests.support.waiting import async_wait_until
 
 pytestmark = pytest.mark.slow
 
@@ -31,10 +33,7 @@ def machine(name: str, file: str = "ledger.py") -> list[str]:
     return ["--machine", f"{SUPPORT / file}:{name}"]
 
 
-async def until(condition: Callable[[], Awaitable[object]]) -> None:
-    async with asyncio.timeout(PATIENCE_SECONDS):
-        while not await condition():  # noqa: ASYNC110
-            await asyncio.sleep(0.1)
+until = partial(async_wait_until, seconds=PATIENCE_SECONDS, interval=0.1)
 
 
 async def logged(member: MemberProcess, event: str) -> dict[str, Any]:

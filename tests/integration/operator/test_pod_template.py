@@ -9,14 +9,15 @@ import re
 import socket
 import subprocess
 import sys
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
+from functools import partial
 
 import httpx
 import pytest
 from tests.operator.resources.support import cluster
 from tests.support import releases
 from tests.support.process_cluster import PROGRAM, free_ports
+from tests.support.waiting import wait_until
 
 from oarlock_operator import names
 from oarlock_operator.resources.statefulset import template
@@ -75,11 +76,7 @@ class Pod:
         return False
 
 
-def eventually(condition: Callable[[], bool]) -> None:
-    deadline = time.monotonic() + 60
-    while not condition():
-        assert time.monotonic() < deadline
-        time.sleep(0.1)
+eventually = partial(wait_until, seconds=60, interval=0.1)
 
 
 VERSIONS = [releases.RELEASED[0], releases.V0_2_0, releases.NEWEST, CURRENT]

@@ -10,6 +10,7 @@ from time import monotonic
 
 import pytest
 from tests.support.counter_machine import CounterMachine
+from tests.support.node_control import settled, stop_housekeeping
 
 from oarlock.kv import KvMachine, encode_put
 from oarlock.kv.metadata import REVISIONS
@@ -128,13 +129,7 @@ class Store:
         await run_housekeeping(self.node)
         assert self.node.reported.failures == {}
         async with asyncio.timeout(PATIENCE):
-            while (  # noqa: ASYNC110
-                not driver.housekeeping_result.done()
-                or driver.environment.applied.index < self.last_index
-                or driver.snapshots._taking is not None
-                or driver.snapshots._checking is not None
-            ):
-                await asyncio.sleep(0.001)
+            await settled(self.node, PATIENCE)
             await driver.in_log_thread(Wal.bytes)  # what was let go of is gone
 
     async def fill(self) -> int:
@@ -161,8 +156,7 @@ async def store(path: Path, told: NodeSettings | None = None, files: FileSystem 
     node = await Node.start(told or settings(path), KvMachine(), never, host)
     try:
         await founded(node)
-        assert node._running is not None
-        node._running.cancel()
+        stop_housekeeping(node)
         yield Store(node, clock)
     finally:
         await node.stop()

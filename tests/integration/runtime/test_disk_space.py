@@ -21,6 +21,7 @@ from tests.integration.runtime.support import (
     store,
     until,
 )
+from tests.support.node_control import stop_housekeeping
 
 from oarlock.kv import compaction, encode_put
 from oarlock.kv.retention import RETAIN_MS
@@ -197,8 +198,7 @@ async def test_quarantines_of_removed_members_are_deleted_before_puts_are_reject
                 node.participation.stale = "it is of another cluster"
             await node.reset(f"reset {life}", node.node_id)
             await founded(node, f"life {life}")
-            assert node._running is not None
-            node._running.cancel()
+            stop_housekeeping(node)
 
         async def left() -> list[str]:
             await m.keep_house()

@@ -15,6 +15,7 @@ import msgspec
 import pytest
 from tests.integration.runtime.support import PATIENCE, add, count, founded, handshake, never, running, settings, until
 from tests.support.counter_machine import CounterMachine
+from tests.support.node_control import crash, stop_housekeeping
 
 from oarlock.api.http.errors import to_problem
 from oarlock.peers.handshake import HandshakeResult
@@ -37,18 +38,6 @@ from oarlock.storage.identity import Identity
 from oarlock.storage.log_dump import scan
 from oarlock.storage.segment import segment_path
 from oarlock.storage.wal import Wal
-
-
-async def drop(node: Node) -> None:
-    """As kill -9 would, as far as one process can: nothing is handed over, settled, synced or marked."""
-    assert node.driver is not None
-    assert node._running is not None
-    node._running.cancel()
-    await asyncio.gather(node._running, return_exceptions=True)
-    node.driver.halt()
-    await node.driver.close()
-    await node.transport.close()
-    node.directory.close()
 
 
 def failing(error: Exception) -> Callable[..., None]:
@@ -85,7 +74,7 @@ async def test_acknowledged_writes_survive_a_restart(tmp_path: Path, clean: bool
     assert cluster_id.startswith("main+")
     await until(node, "Participating")
     assert [await add(node, b"x") for _ in range(3)] == [1, 2, 3]
-    await (node.stop() if clean else drop(node))
+    await (node.stop() if clean else crash(node))
     async with running(tmp_path) as node:
         await until(node, "Participating")
         assert await count(node, b"x") == 3
@@ -176,7 +165,7 @@ async def test_interrupted_bootstrap_is_finished_by_the_next_start(tmp_path: Pat
     with pytest.raises(asyncio.CancelledError):
         await node.bootstrap("r1", "main", 1)
     cluster_id = node.cluster_id
-    await drop(node)
+    await crash(node)
     async with running(tmp_path) as node:
         await until(node, "Participating")
         assert await node.bootstrap("r1", "main", 1) == cluster_id
@@ -253,8 +242,7 @@ async def test_housekeeping_that_fails_is_tried_again(
     """Without a file to spare, say. The rest of the round is done all the same, and the process goes on."""
     async with running(tmp_path, dataclasses.replace(settings(tmp_path), ballast_bytes=4096)) as node:
         await founded(node)
-        assert node._running is not None
-        node._running.cancel()  # the rounds below are the only ones
+        stop_housekeeping(node)  # the rounds below are the only ones
         refusing = failing(OSError(errno.EMFILE, "too many open files"))
         with monkeypatch.context() as out_of_files:
             out_of_files.setattr(DataDirectory if what == "free_bytes" else Ballast, what, refusing)
@@ -579,7 +567,7 @@ async def test_joined_member_with_an_empty_log_is_corrupt_only_if_the_log_is_rem
     verdicts = await asyncio.gather(*(peer_admission.admit_peer(node, handshake(node, "theirs+1")) for _ in range(3)))
     assert verdicts == [HandshakeResult.OK] * 3
     assert await peer_admission.admit_peer(node, handshake(node, "others+1")) is HandshakeResult.WRONG_CLUSTER
-    await drop(node)
+    await crash(node)
     for _ in range(2):
         if wiped:
             shutil.rmtree(tmp_path / "m" / "wal")
@@ -604,7 +592,7 @@ async def test_interrupted_join_leaves_the_member_idle_and_able_to_join(
         assert await peer_admission.admit_peer(node, handshake(node, "theirs+1")) is HandshakeResult.NOT_READY
         assert (await rejection(node.bootstrap("r1", "main", 1))).code == "out_of_space"
     assert node.cluster_id is None
-    await drop(node)
+    await crash(node)
     async with running(tmp_path) as node:
         await until(node, "Idle")
         assert node.cluster_id is None

@@ -8,10 +8,13 @@ import hashlib
 import itertools
 import pathlib
 import shutil
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
+from functools import partial
 
 import httpx
+from tests.support.metrics import metric
 from tests.support.process_cluster import MemberProcess, ProcessCluster, pause, resume
+from tests.support.waiting import async_wait_until
 
 
 async def copy_directory(member: MemberProcess, to: pathlib.Path) -> None:
@@ -30,10 +33,9 @@ def digests(directory: pathlib.Path) -> dict[pathlib.Path, str]:
     return {path: hashlib.sha256(path.read_bytes()).hexdigest() for path in files}
 
 
-async def metric(running: ProcessCluster, name: str, series: str) -> float:
-    """Returns the sum of the member's series that begin with this text."""
-    text = (await running.http.get(f"{running.members[name].ops_url}/metrics")).text
-    return sum(float(line.rpartition(" ")[2]) for line in text.splitlines() if line.startswith(series))
+async def fetch_metric(running: ProcessCluster, name: str, series: str) -> float:
+    """Returns the sum of the member's matching samples, or 0 if there are none."""
+    return metric((await running.http.get(f"{running.members[name].ops_url}/metrics")).text, series, required=False)
 
 
 async def keys_of(running: ProcessCluster, name: str) -> set[str]:
@@ -85,10 +87,7 @@ async def writing(running: ProcessCluster) -> AsyncIterator[Writes]:
         await asyncio.gather(*tasks)
 
 
-async def eventually(condition: Callable[[], object]) -> None:
-    async with asyncio.timeout(60):
-        while not condition():  # noqa: ASYNC110
-            await asyncio.sleep(0.05)
+eventually = partial(async_wait_until, seconds=60)
 
 
 def events(member: MemberProcess, name: str) -> list[dict[str, object]]:

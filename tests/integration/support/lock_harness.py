@@ -17,24 +17,21 @@ import signal
 import subprocess
 import sys
 import termios
-import time
 from collections.abc import Callable, Iterator
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import httpx
 import pytest
 from tests.support.process_cluster import OARLOCK, cluster
+from tests.support.waiting import wait_until
 
 PATIENCE_SECONDS = 40.0
 PROBE = Path(__file__).with_name("lock_probe.py")
 
 
-def until(condition: Callable[[], object], describe: Callable[[], object] = str) -> None:
-    deadline = time.monotonic() + PATIENCE_SECONDS
-    while not condition():
-        assert time.monotonic() < deadline, f"the condition was not met in time: {describe()}"
-        time.sleep(0.02)
+until = partial(wait_until, seconds=PATIENCE_SECONDS, interval=0.02)
 
 
 def all_processes() -> list[int]:

@@ -5,13 +5,15 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import pathlib
-import re
 import uuid
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator
+from functools import partial
 from typing import Any
 
 import httpx
+from tests.support.metrics import metric
 from tests.support.process_cluster import ProcessCluster, cluster
+from tests.support.waiting import async_wait_until
 
 PATIENCE_SECONDS = 90.0
 NAMES = ("a", "b", "c")
@@ -22,10 +24,7 @@ def machine_option(machine: str) -> list[str]:
     return ["--machine", f"{pathlib.Path(__file__).parent}/{machine}"]
 
 
-async def until(condition: Callable[[], Awaitable[object]]) -> None:
-    async with asyncio.timeout(PATIENCE_SECONDS):
-        while not await condition():  # noqa: ASYNC110
-            await asyncio.sleep(0.05)
+until = partial(async_wait_until, seconds=PATIENCE_SECONDS)
 
 
 class MachineCluster:
@@ -65,10 +64,7 @@ class MachineCluster:
         return response.json()["result"]
 
     async def metric(self, member: str, series: str) -> float:
-        text = (await self.running.http.get(f"{self.members[member].ops_url}/metrics")).text
-        found = re.search(rf"^{re.escape(series)} (\S+)$", text, re.M)
-        assert found is not None, f"{series} is not exported"
-        return float(found[1])
+        return metric((await self.running.http.get(f"{self.members[member].ops_url}/metrics")).text, series)
 
     async def reported(self, field: str) -> set[Any]:
         """Returns the distinct values of a status field among the members that respond."""

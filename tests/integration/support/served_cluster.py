@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import dataclasses
 import gc
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
+from functools import partial
 from pathlib import Path
 
 import httpx
 from tests.support.in_process_member import TOKEN, settings
 from tests.support.process_cluster import free_ports
+from tests.support.waiting import async_wait_until
 
 from oarlock.api.http.limits import Limits
 from oarlock.api.server import Listeners, Servers, bind
@@ -20,11 +21,7 @@ from oarlock.raft.types import Member
 from oarlock.runtime.client_lifecycle import Phase
 from oarlock.runtime.node import Node
 
-
-async def eventually(condition: Callable[[], object]) -> None:
-    async with asyncio.timeout(30):
-        while not condition():  # noqa: ASYNC110
-            await asyncio.sleep(0.01)
+eventually = partial(async_wait_until, seconds=30, interval=0.01)
 
 
 class ServedMember:

@@ -4,14 +4,15 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import httpx
 from tests.support.process_cluster import MemberProcess, ProcessCluster, pause, resume
+from tests.support.waiting import wait_until
 
 
 @dataclass
@@ -65,8 +66,4 @@ def frozen(*members: MemberProcess) -> Iterator[None]:
             resume(member)
 
 
-def eventually(condition: Callable[[], object], seconds: float = 30) -> None:
-    deadline = time.monotonic() + seconds
-    while not condition():
-        assert time.monotonic() < deadline, f"the condition was not met within {seconds} s"
-        time.sleep(0.02)
+eventually = partial(wait_until, seconds=30, interval=0.02)

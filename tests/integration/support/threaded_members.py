@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import contextlib
 import threading
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 from tests.support.process_cluster import free_ports
+from tests.support.waiting import wait_until
 
 from oarlock import Machine, Member, Rejected, Table, Value, command, query
 from oarlock.embedded import ThreadedMember
@@ -106,8 +107,4 @@ def paused(member: ThreadedMember[Any]) -> Iterator[None]:
         resume.set()
 
 
-def until(condition: Callable[[], object], describe: Callable[[], str] = str) -> None:
-    deadline = time.monotonic() + PATIENCE_SECONDS
-    while not condition():
-        assert time.monotonic() < deadline, describe()
-        time.sleep(0.05)
+until = partial(wait_until, seconds=PATIENCE_SECONDS)

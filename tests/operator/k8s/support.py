@@ -9,6 +9,7 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
+from tests.support.waiting import async_wait_until
 
 from oarlock_operator import names
 from oarlock_operator.k8s import kubeconfig as access
@@ -57,9 +58,7 @@ async def operator() -> AsyncIterator[tuple[KubeClient, set[str]]]:
 
 
 async def until(name: str, seen: set[str]) -> None:
-    async with asyncio.timeout(5):
-        while name not in seen:  # noqa: ASYNC110  # nobody tells when kopf has handled an event
-            await asyncio.sleep(0.02)
+    await async_wait_until(lambda: name in seen, lambda: f"{name} is not in {seen}", seconds=5, interval=0.02)
 
 
 async def listed(kube: KubeClient) -> list[str]:

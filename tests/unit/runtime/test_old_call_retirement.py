@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from tests.support.node_control import snapshot_tasks
 from tests.support.state_machine_driver import Driver
 from tests.unit.runtime.support import bank
 
@@ -56,7 +57,7 @@ class Owner:
         """Runs three rounds of housekeeping, and returns the indices of the snapshots."""
         for _ in range(3):
             self.snapshots.run_schedule(LogBytes(0, 0, 0), 1 << 40, accepts_puts=True)
-            await asyncio.gather(*filter(None, (self.snapshots._taking, self.snapshots._checking)))
+            await asyncio.gather(*snapshot_tasks(self.snapshots))
         return [meta.index for meta in self.store.metas()]
 
 

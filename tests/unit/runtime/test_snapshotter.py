@@ -12,6 +12,8 @@ from typing import Any
 
 import pytest
 from tests.support.counter_machine import CounterMachine
+from tests.support.node_control import snapshot_tasks
+from tests.support.waiting import async_wait_until
 from tests.unit.runtime.support import apply, entries, rot
 
 from oarlock.api.http.errors import to_problem
@@ -253,9 +255,7 @@ async def test_advertised_snapshot_digest_matches_the_file_on_disk(bench: Bench)
 
 
 async def until_checked(bench: Bench) -> None:
-    async with asyncio.timeout(PATIENCE):
-        while bench.snapshots._checking is not None or bench.snapshots._taking is not None:  # noqa: ASYNC110
-            await asyncio.sleep(0.001)
+    await async_wait_until(lambda: not snapshot_tasks(bench.snapshots), seconds=PATIENCE, interval=0.001)
 
 
 async def test_intact_snapshot_is_kept_after_a_peer_rejects_it(bench: Bench) -> None:

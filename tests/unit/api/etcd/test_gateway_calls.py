@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
+from functools import partial
 from typing import Any
 
 import pytest
+from tests.support.waiting import async_wait_until
 
 from oarlock.api.etcd.gateway import responder
 from oarlock.api.etcd.gateway.app import Gateway
@@ -130,9 +132,7 @@ async def server() -> AsyncIterator[Server]:
     assert made.counts.reading_bytes == 0
 
 
-async def until(condition: Callable[[], object]) -> None:
-    while not condition():  # noqa: ASYNC110
-        await asyncio.sleep(0.005)
+until = partial(async_wait_until, seconds=300, interval=0.005)
 
 
 async def test_a_call_gets_its_metadata_and_its_error_sets_the_status(server: Server) -> None:

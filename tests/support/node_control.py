@@ -1,0 +1,44 @@
+"""Stops and awaits the private background tasks of a Node that runs in the process of the test."""
+
+from __future__ import annotations
+
+import asyncio
+
+from tests.support.waiting import async_wait_until
+
+from oarlock.runtime.node import Node
+from oarlock.runtime.snapshots.snapshotter import Snapshotter
+
+
+def stop_housekeeping(node: Node) -> asyncio.Task[None]:
+    """Cancels and returns the node's background task, so that only the test starts rounds of housekeeping."""
+    assert node._running is not None
+    node._running.cancel()
+    return node._running
+
+
+async def crash(node: Node) -> None:
+    """Imitates `kill -9`: the node does not transfer its leadership, sync its files or record a clean shutdown."""
+    assert node.driver is not None
+    await asyncio.gather(stop_housekeeping(node), return_exceptions=True)
+    node.driver.halt()
+    await node.driver.close()
+    await node.transport.close()
+    node.directory.close()
+
+
+def snapshot_tasks(snapshots: Snapshotter) -> list[asyncio.Task[object]]:
+    """Returns the tasks that are taking or verifying a snapshot."""
+    return [task for task in (snapshots._taking, snapshots._checking) if task is not None]
+
+
+async def settled(node: Node, seconds: float) -> None:
+    """Waits until the node has applied its log, and the last round of housekeeping has no work in progress."""
+    driver = node.driver
+    assert driver is not None
+
+    def is_settled() -> bool:
+        applied = driver.environment.applied.index >= driver.core.last_index
+        return applied and driver.housekeeping_result.done() and not snapshot_tasks(driver.snapshots)
+
+    await async_wait_until(is_settled, node.status, seconds=seconds, interval=0.001)
