@@ -17,7 +17,7 @@ def test_seeded_log_gives_the_results_and_state_hashes_of_the_release(tmp_path: 
     def output(python: list[str], name: str) -> list[Any]:
         (tmp_path / name).mkdir()
         # With -P, the modules next to the program cannot hide those of the standard library.
-        program = [*python, "-P", releases.ROOT / "tests/support/seeded_old_log.py", tmp_path / name, *"12345"]
+        program = [*python, "-P", releases.ROOT / "tests/support/seeded_legacy_log.py", tmp_path / name, *"12345"]
         done = subprocess.run(program, capture_output=True, text=True, check=False)
         assert done.returncode == 0, done.stderr
         return [json.loads(line) for line in done.stdout.splitlines()]

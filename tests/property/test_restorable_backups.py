@@ -15,7 +15,7 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 from tests.support.backup_files import intact_backup
-from tests.support.replaying_member import ReplayingMember
+from tests.support.legacy_member import LegacyMember
 from tests.support.state_machine_driver import Driver
 
 from oarlock import Machine, Table, command
@@ -65,7 +65,7 @@ def test_backup_of_a_custom_machine_restores_the_same_rows(history: History) -> 
         for batch in history:
             driver.commands(*(payload_of(call_of(Notes, Notes.write), write, {}) for write in batch))
 
-    with ReplayingMember(Notes) as member:
+    with LegacyMember(Notes) as member:
         apply(member.driver)
         with closing(restored_copy(member.driver)) as new:
             with new.environment.reader() as trees:

@@ -12,7 +12,7 @@ from tests.support.state_machine_driver import Driver
 
 from oarlock.api.http import header_cache
 from oarlock.api.kv.parameters import MAX_ETAGS
-from oarlock.codec import pack
+from oarlock.codec.legacy.encoding import pack
 from oarlock.kv import KvMachine, apply_session
 from oarlock.kv.commands import DeleteKeys, Enter, GrantLease, PutKey, RevokeLease, Txn, encode
 from oarlock.machine import Command, Status, idempotency

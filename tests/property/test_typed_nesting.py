@@ -8,9 +8,12 @@ from typing import Annotated, Any, NamedTuple, NewType
 
 import msgspec
 import pytest
-from tests.support.replaying_member import ReplayingMember
+from tests.support.legacy_member import LegacyMember
 
-from oarlock.codec import DEEPEST, Codec, has_grown, pack, schema_of
+from oarlock.codec import Codec, schema_of
+from oarlock.codec.legacy.encoding import pack
+from oarlock.codec.legacy.schema import has_grown
+from oarlock.codec.wire import MAX_DEPTH
 from oarlock.errors import MachineError, Rejected
 from oarlock.testing import LocalMember
 from oarlock.typed import Machine, Table, Value, command, key_codec, log_entries
@@ -117,7 +120,7 @@ def machine_of(layer: Layer, leaf: Leaf) -> Any:
     return Nested
 
 
-@pytest.mark.parametrize("member_of", [LocalMember, ReplayingMember])
+@pytest.mark.parametrize("member_of", [LocalMember, LegacyMember])
 def test_a_change_in_place_is_stored_however_the_value_is_nested(member_of: Any) -> None:
     rng = random.Random(0)
     cases = [(shape, leaf) for shape in SHAPES for leaf in (LEAVES if len(shape) < 2 else [rng.choice(LEAVES)])]
@@ -180,7 +183,7 @@ def test_a_nested_type_may_only_gain_fields_with_a_default() -> None:
         assert pack(old.wrap(Old("x"))) == pack(grown.wrap(Grown("x"))), shape
 
 
-@pytest.mark.parametrize("member_of", [LocalMember, ReplayingMember])
+@pytest.mark.parametrize("member_of", [LocalMember, LegacyMember])
 def test_a_nested_value_of_the_wrong_type_is_not_stored(member_of: Any) -> None:
     for shape in SHAPES[: 1 + len(LAYERS)]:
         leaf = Leaf(list[int], list, lambda one, number: one.append(number and "text"), lambda one: [1])
@@ -195,7 +198,7 @@ def test_a_nested_value_of_the_wrong_type_is_not_stored(member_of: Any) -> None:
 def test_every_kind_of_nesting_counts_towards_the_depth_limit(name: str) -> None:
     wrap = LAYERS[name](Any).wrap if name in LAYERS else lambda value: frozenset({value})
     value: Any = 1
-    for _ in range(DEEPEST):
+    for _ in range(MAX_DEPTH):
         value = wrap(value)
     assert pack(value)
     with pytest.raises(ValueError, match="nested"):

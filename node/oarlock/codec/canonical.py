@@ -1,8 +1,8 @@
 """Encodes values deterministically for comparisons and fingerprints. Fields that have their default are omitted.
 
-The encoding gives the same bytes as `legacy.pack` for every value that `legacy.pack` accepts, and also supports the
-storable types that `legacy.pack` rejects. If a class gains a field with a default, the bytes of existing values stay
-the same, even if `legacy.pack` does not support the new field's type. An attrs class is an exception, because its
+The encoding gives the same bytes as the legacy `pack` for every value that `pack` accepts, and also supports the
+storable types that `pack` rejects. If a class gains a field with a default, the bytes of existing values stay
+the same, even if `pack` does not support the new field's type. An attrs class is an exception, because its
 encoding includes the fields that have their default.
 """
 
@@ -18,11 +18,11 @@ import msgspec
 from msgspec import Raw
 
 from oarlock.codec import classes, wire
-from oarlock.codec.legacy import DEEPEST
 from oarlock.codec.node import Node, Sent, core_of, is_record, too_deep
 from oarlock.codec.records import MISSING, Record
 from oarlock.codec.scalars import SCALARS, constant_of
 from oarlock.codec.unions import Union
+from oarlock.codec.wire import MAX_DEPTH
 
 # MessagePack never uses this byte. It marks content that release 0.2.0 could not encode, so that the decoder of that
 # release fails instead of misreading the content.
@@ -48,7 +48,7 @@ def named_classes(nodes: list[Node]) -> frozenset[type]:
     return frozenset(core.cls for group in groups for one in group[1:] if isinstance(core := core_of(one), Record))
 
 
-def canonical(value: Any, options: Options, depth: int = DEEPEST) -> bytes:
+def canonical(value: Any, options: Options, depth: int = MAX_DEPTH) -> bytes:
     """Returns the deterministic encoding of a value.
 
     Raises Mismatch if the value is nested too deeply, and UnicodeEncodeError for a lone surrogate.
@@ -132,7 +132,7 @@ def _declarations(cls: type) -> Iterator[classes.Declaration]:
 
 def _default(cls: type, declaration: classes.Declaration) -> Any:
     if hasattr(cls, "__attrs_attrs__") or declaration.default is msgspec.UNSET:
-        return MISSING  # `legacy.pack` never omits a field of an attrs class.
+        return MISSING  # `pack` never omits a field of an attrs class.
     if declaration.factory is None:
         return declaration.default
     try:

@@ -10,12 +10,12 @@ from oarlock.codec import wire
 from oarlock.codec.containers import Collection, Dict, FixedTuple
 from oarlock.codec.evolution import Alternative, Schema, alternatives_of
 from oarlock.codec.json_schema import LENGTH_SUFFIXES, NUMBER_KEYWORDS, definition_name
-from oarlock.codec.legacy import DEEPEST
 from oarlock.codec.limits import violation
 from oarlock.codec.node import Mode, Node, Wrapper, core_of
 from oarlock.codec.records import Field, Fielded
 from oarlock.codec.scalars import Binary, Constants, constant_of
 from oarlock.codec.unions import Union, identifies_itself
+from oarlock.codec.wire import MAX_DEPTH
 
 _CAREFUL = Mode()
 
@@ -55,7 +55,7 @@ class Older:
             if isinstance(node, Wrapper):
                 value, node = node.unwrap(value), node.inner
             else:
-                node, _, rank = node.choose(value, DEEPEST, _CAREFUL)
+                node, _, rank = node.choose(value, MAX_DEPTH, _CAREFUL)
         groups, is_ranked = alternatives_of(schema, self._definitions)
         if groups is None:
             return node.kinds == wire.KINDS
@@ -99,7 +99,7 @@ class Older:
         # The schema omits the type of the keys, so a class is found by its name.
         node = core_of(node)
         if isinstance(node, Union):
-            alternative, _, rank = node.choose(key, DEEPEST, _CAREFUL)
+            alternative, _, rank = node.choose(key, MAX_DEPTH, _CAREFUL)
             return not rank and self._fits_key(alternative, key, {})
         if isinstance(node, FixedTuple):
             return all(self._fits_key(one, part, {}) for one, part in zip(node.items, key, strict=True))

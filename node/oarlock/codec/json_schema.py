@@ -29,16 +29,16 @@ from typing import Any
 
 import msgspec
 
-from oarlock.codec import legacy_schema
 from oarlock.codec.compiler import compiled, crashes_msgspec
 from oarlock.codec.containers import Collection, Dict, FixedTuple
-from oarlock.codec.legacy import DEEPEST
+from oarlock.codec.legacy import schema as legacy_schema
 from oarlock.codec.limits import Constrained, Limited
 from oarlock.codec.node import RESPONSE, STORED, Mismatch, Mode, Node, Wrapper, core_of, walk
 from oarlock.codec.records import MISSING, Field, Fielded
 from oarlock.codec.scalars import NONE, STRING, Binary, Constants
 from oarlock.codec.unions import Union
 from oarlock.codec.untyped import ANY
+from oarlock.codec.wire import MAX_DEPTH
 
 Schema = dict[str, Any]
 
@@ -163,7 +163,7 @@ class Generator:
                 return schema
             for node in (field.node, ANY):
                 try:
-                    data = node.write(field.default, DEEPEST, RESPONSE)
+                    data = node.write(field.default, MAX_DEPTH, RESPONSE)
                 except Mismatch:
                     continue
                 return schema | {"default": json.loads(msgspec.json.encode(data))}

@@ -17,7 +17,6 @@ from pydantic.fields import FieldInfo
 
 from oarlock.codec import wire
 from oarlock.codec.classes import CONSTANT_FACTORIES, Declaration
-from oarlock.codec.legacy import DEEPEST
 from oarlock.codec.node import (
     RESPONSE,
     TYPE_KEY,
@@ -36,6 +35,7 @@ from oarlock.codec.records import MISSING, Field, Record
 from oarlock.codec.scalars import Constants
 from oarlock.codec.untyped import ANY, EXTRA_KEY, MASK, PRIVATE_KEY, RESPONSE_KEY, UNSET_KEY, with_floats
 from oarlock.codec.validators import Validated, pydantic_code
+from oarlock.codec.wire import MAX_DEPTH
 
 _encode_json = msgspec.json.Encoder(decimal_format="number").encode
 
@@ -166,7 +166,7 @@ class Model(Record):
             return self._response(value, written, depth, mode)
         if mode.loose and (self._serializes or any(field.response_key is None for field in self.fields)):
             response = msgspec.json.encode(self.write(value, depth, RESPONSE))
-            written[RESPONSE_KEY] = ANY.write(msgspec.json.decode(response), DEEPEST, mode)
+            written[RESPONSE_KEY] = ANY.write(msgspec.json.decode(response), MAX_DEPTH, mode)
         if self._is_dataclass:
             return written
         extra = ANY.write(value.__pydantic_extra__, depth, mode) if value.__pydantic_extra__ else {}
@@ -358,7 +358,7 @@ class Hidden(Node):
             raise self.unexpected(value)
         if mode.json and not mode.request:
             return MASK
-        data = self.content.write(value, DEEPEST, mode)
+        data = self.content.write(value, MAX_DEPTH, mode)
         return data if mode.json else wire.extension(wire.Code.SECRET, data)
 
     def read(self, data: Any, mode: Mode) -> Any:

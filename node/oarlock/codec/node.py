@@ -18,7 +18,8 @@ from typing import Any, Self
 import msgspec
 
 from oarlock.codec import wire
-from oarlock.codec.legacy import DEEPEST, pack
+from oarlock.codec.legacy.encoding import pack
+from oarlock.codec.wire import MAX_DEPTH
 from oarlock.errors import Error
 
 TYPE_KEY, VALUE_KEY = "$type", "$value"  # In JSON, these keys identify an ambiguous alternative of a union.
@@ -47,7 +48,7 @@ class Mismatch(Exception):
 
 
 def too_deep() -> Mismatch:
-    return Mismatch(f"A value can be nested in at most {DEEPEST} levels, and cannot contain itself")
+    return Mismatch(f"A value can be nested in at most {MAX_DEPTH} levels, and cannot contain itself")
 
 
 def item_step(key: Any) -> str:

@@ -18,7 +18,6 @@ from typing import Any
 import msgspec
 from msgspec import UNSET
 
-from oarlock.codec.legacy import DEEPEST
 from oarlock.codec.node import (
     TYPE_KEY,
     Mismatch,
@@ -32,6 +31,7 @@ from oarlock.codec.node import (
 )
 from oarlock.codec.scalars import Constants
 from oarlock.codec.untyped import ANY
+from oarlock.codec.wire import MAX_DEPTH
 from oarlock.errors import Error
 
 MISSING: Any = msgspec.NODEFAULT
@@ -224,7 +224,7 @@ class Record(Fielded):
                     if self.as_array or not field.holds_default(item, self.values_of(value)):
                         raise error.at(f".{field.name}") from None
                     if mode.json and not mode.request:
-                        written[key] = ANY.write(item, DEEPEST, mode)
+                        written[key] = ANY.write(item, MAX_DEPTH, mode)
         return tuple(written.values()) if self.as_array else written
 
     def is_variant(self, value: Any) -> bool:

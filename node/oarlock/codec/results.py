@@ -8,10 +8,10 @@ from typing import Any
 import msgspec
 
 from oarlock.codec import wire
-from oarlock.codec.legacy import DEEPEST
 from oarlock.codec.node import RESPONSE, Mismatch, Mode, Node, too_deep
 from oarlock.codec.untyped import ANY, content_of
 from oarlock.codec.values import Converter
+from oarlock.codec.wire import MAX_DEPTH
 
 _RETURNING = Mode(quick=True, lenient=True, loose=True)
 _SIMPLE = frozenset({type(None), bool, int, str})
@@ -37,7 +37,7 @@ class Results:
         try:
             body = self._converter.encode(value, _RETURNING)
             if self._converter.is_hooked:  # A computed field or a serializer may fail.
-                self.root.write(self._converter.decode(body), DEEPEST, RESPONSE)
+                self.root.write(self._converter.decode(body), MAX_DEPTH, RESPONSE)
         except Mismatch as error:
             raise ValueError(error.describe(self._name)) from None
         return body
@@ -58,7 +58,7 @@ class Results:
         try:
             return self.value_json(self._converter.decode(body))
         except BaseException:  # The command has taken effect, so a failing validator must not hide its result.
-            return _encode_json(ANY.write(content_of(wire.decode(body)), 3 * DEEPEST, RESPONSE))
+            return _encode_json(ANY.write(content_of(wire.decode(body)), 3 * MAX_DEPTH, RESPONSE))
 
     def value_json(self, value: Any) -> bytes:
         """Returns the JSON for a value, which need not have the declared type.
@@ -75,9 +75,9 @@ class Results:
                 pass
         try:
             try:
-                return _encode_json(self.root.write(value, DEEPEST, RESPONSE))
+                return _encode_json(self.root.write(value, MAX_DEPTH, RESPONSE))
             except Mismatch:
-                return _encode_json(ANY.write(value, DEEPEST, RESPONSE))
+                return _encode_json(ANY.write(value, MAX_DEPTH, RESPONSE))
         except (Mismatch, RecursionError) as error:
             failure = error if isinstance(error, Mismatch) else too_deep()
         try:

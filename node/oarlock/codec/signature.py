@@ -19,13 +19,14 @@ from oarlock.codec.classes import Declaration
 from oarlock.codec.compiler import Compiler, compiled, crashes_msgspec, finish
 from oarlock.codec.fitting import older
 from oarlock.codec.json_schema import Generator, Schema, canonical_schema
-from oarlock.codec.legacy import DEEPEST, LegacySignature, is_immutable, pack
+from oarlock.codec.legacy.encoding import LegacySignature, is_immutable, pack
 from oarlock.codec.limits import Constrained, Limited
 from oarlock.codec.node import REQUEST, RESPONSE, Mismatch, Mode, Sent, changed, too_deep, walk
 from oarlock.codec.records import MISSING, Field, Fielded, TypedMapping
 from oarlock.codec.results import Results
 from oarlock.codec.unions import parse_request
 from oarlock.codec.values import Converter
+from oarlock.codec.wire import MAX_DEPTH
 
 Arguments: TypeAlias = dict[str, Any]
 """The validated arguments of a call. Parameters that the caller omitted are not included."""
@@ -196,7 +197,7 @@ class Signature:
         Raises InvalidArguments if the second validation would change an argument, or if an argument cannot be encoded.
         """
         try:
-            body = msgspec.json.encode(self._root.write(arguments, DEEPEST, REQUEST))
+            body = msgspec.json.encode(self._root.write(arguments, MAX_DEPTH, REQUEST))
             if self._is_validated:
                 options, received = canonical.Options(self._named), self.from_json(body)
                 for name, value in arguments.items():
@@ -270,7 +271,7 @@ class Signature:
         for field in self._root.fields:
             if field.name in given:
                 try:
-                    data = canonical.canonical(given[field.name], options, DEEPEST - 1)
+                    data = canonical.canonical(given[field.name], options, MAX_DEPTH - 1)
                 except (Mismatch, UnicodeEncodeError) as error:
                     raise InvalidArguments(f"{error} - at `{field.name}`") from None
                 has_default = not field.required and not field.is_volatile

@@ -14,13 +14,15 @@ from typing import Any, Generic, TypeVar
 
 import msgspec
 
-from oarlock.codec import canonical, legacy_schema, wire
+from oarlock.codec import canonical, wire
 from oarlock.codec.compiler import compiled, crashes_msgspec
 from oarlock.codec.fitting import older
 from oarlock.codec.json_schema import canonical_schema
-from oarlock.codec.legacy import DEEPEST, LegacyCodec, pack
+from oarlock.codec.legacy import schema as legacy_schema
+from oarlock.codec.legacy.encoding import LegacyCodec, pack
 from oarlock.codec.node import STORED, Mismatch, Mode, Node, changed, item_step, too_deep, walk
 from oarlock.codec.records import Record
+from oarlock.codec.wire import MAX_DEPTH
 
 T = TypeVar("T")
 
@@ -60,9 +62,11 @@ class Converter:
     def write(self, value: Any, mode: Mode) -> bytes:
         try:
             try:
-                return wire.encode(value if type(value) in self.root.passes else self.root.write(value, DEEPEST, mode))
+                return wire.encode(
+                    value if type(value) in self.root.passes else self.root.write(value, MAX_DEPTH, mode)
+                )
             except (OverflowError, UnicodeEncodeError):
-                return wire.encode(self.root.write(value, DEEPEST, changed(mode, quick=False)))
+                return wire.encode(self.root.write(value, MAX_DEPTH, changed(mode, quick=False)))
         except RecursionError:
             raise too_deep() from None
 

@@ -21,6 +21,7 @@ import msgspec
 from msgspec.msgpack import Ext
 
 SMALLEST_INT, LARGEST_INT = -(1 << 63), (1 << 64) - 1  # MessagePack itself supports only this range.
+MAX_DEPTH = 100  # The nesting limit of a value. The legacy encoding has the same limit, and must keep it.
 
 
 class Code(enum.IntEnum):

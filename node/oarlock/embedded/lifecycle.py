@@ -28,7 +28,7 @@ from oarlock.runtime.node import Node
 from oarlock.runtime.settings import NodeSettings
 from oarlock.storage.errors import DirectoryInUse, StorageError
 from oarlock.typed import TypedMachine
-from oarlock.typed.watchdog import start_watching
+from oarlock.typed.legacy.watchdog import start_watchdog
 
 POLL_SECONDS = 0.05
 
@@ -68,7 +68,7 @@ class Lifecycle:
         except Exception as error:
             self._start_error = error if isinstance(error, Error) else Error(str(error), code="member_failed")
             raise
-        start_watching(self.machine, self.settings.data_dir, self._over)
+        start_watchdog(self.machine, self.settings.data_dir, self._over)
         self._app = PeerApp(node, Limits(), HttpCounts())
         self._tasks = [asyncio.create_task(self._find_cluster(node))]
         if server is not None:

@@ -33,7 +33,7 @@ _CONFIGURATION = b"placed"
 _RESULT_BYTES = b"kept"
 _ORIGIN = b"origin"
 _LAST_WRITE = b"written"
-_OLD_CALLS_END = b"old calls end"
+_LEGACY_CALLS_END = b"old calls end"
 
 
 class Applied(Struct, frozen=True, gc=False):
@@ -148,7 +148,7 @@ def write_last_write_ms(txn: lmdb.Transaction[bytes], tree: Tree, wall_ms: int) 
     txn.put(_LAST_WRITE, wall_ms.to_bytes(8, "big"), db=tree)
 
 
-def read_old_calls_end(txn: lmdb.Transaction[bytes], tree: Tree) -> int:
+def read_legacy_calls_end(txn: lmdb.Transaction[bytes], tree: Tree) -> int:
     """Returns the log index at which the cluster switched to executing commands only on the leader.
 
     Before that index, every member executed each command itself. Returns 0 if the cluster has never made this switch,
@@ -157,11 +157,11 @@ def read_old_calls_end(txn: lmdb.Transaction[bytes], tree: Tree) -> int:
 
     The index is not part of the state hash.
     """
-    return int.from_bytes(txn.get(_OLD_CALLS_END, b"", db=tree), "big")
+    return int.from_bytes(txn.get(_LEGACY_CALLS_END, b"", db=tree), "big")
 
 
-def write_old_calls_end(txn: lmdb.Transaction[bytes], tree: Tree, index: int) -> None:
-    txn.put(_OLD_CALLS_END, index.to_bytes(8, "big"), db=tree)
+def write_legacy_calls_end(txn: lmdb.Transaction[bytes], tree: Tree, index: int) -> None:
+    txn.put(_LEGACY_CALLS_END, index.to_bytes(8, "big"), db=tree)
 
 
 def read_origin(txn: lmdb.Transaction[bytes], tree: Tree) -> ClassOrigin:

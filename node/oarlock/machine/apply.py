@@ -51,7 +51,7 @@ class AppliedState(NamedTuple):
     head: StateSummary
     origin: applied_metadata.ClassOrigin
     access: AuthState
-    old_calls_end: int
+    legacy_calls_end: int
 
 
 class ApplyJob:
@@ -158,16 +158,16 @@ class ApplyJob:
                     before = applied_metadata.state_hash(self._before.position, b"", self._before.head)
                     origin = applied_metadata.ClassOrigin(head.class_version, before)
                     applied_metadata.write_origin(self._txn, self._own.state, origin)
-                old_calls_end = self._before.old_calls_end
+                legacy_calls_end = self._before.legacy_calls_end
                 if self._activation_index and head.class_version:
-                    old_calls_end = self._activation_index
-                    applied_metadata.write_old_calls_end(self._txn, self._own.state, old_calls_end)
+                    legacy_calls_end = self._activation_index
+                    applied_metadata.write_legacy_calls_end(self._txn, self._own.state, legacy_calls_end)
                 self._txn.commit()
         except BaseException:
             self.abort()
             raise
         self._state = "committed"
-        self._on_end(AppliedState(self._position, self._placed, head, origin, self._access.state, old_calls_end))
+        self._on_end(AppliedState(self._position, self._placed, head, origin, self._access.state, legacy_calls_end))
         return self._results
 
     def abort(self) -> None:

@@ -107,8 +107,8 @@ class Environment:
             origin = applied_metadata.read_origin(txn, own.state)
             access = read_auth_state(txn, own.state)
             position = applied_metadata.read_position(txn, own.state)
-            old_calls_end = applied_metadata.read_old_calls_end(txn, own.state)
-            self._committed = AppliedState(position, placed, machine.head(trees), origin, access, old_calls_end)
+            legacy_calls_end = applied_metadata.read_legacy_calls_end(txn, own.state)
+            self._committed = AppliedState(position, placed, machine.head(trees), origin, access, legacy_calls_end)
         self._configuration_digest = applied_metadata.configuration_digest(placed)
         self.revision = self._committed.head.revision  # Every response reads this value, so it is a plain attribute.
         if self.cluster_version > machine.version:
@@ -198,13 +198,13 @@ class Environment:
         return self._committed.origin
 
     @property
-    def old_calls_end(self) -> int:
+    def legacy_calls_end(self) -> int:
         """The log index at which the cluster switched to executing commands only on the leader.
 
         Before that index, every member executed every command. The value is 0 if the cluster has never made this
         switch, or if no class version was active before the switch.
         """
-        return self._committed.old_calls_end
+        return self._committed.legacy_calls_end
 
     @property
     def access(self) -> AuthState:

@@ -178,7 +178,7 @@ async def _dry_run_migration(reported: ReportedProblems, driver: Driver) -> None
     would succeed on any member that replays the entry. The members would then have different states.
     """
     replica, due = driver.replica, driver.replica.pending_class_version
-    if not due or not replica.replays_migration or not replica.active_class_version:
+    if not due or not replica.legacy_migration or not replica.active_class_version:
         return
     if due in (replica.dry_run_class_version, reported.failed_migration):
         return
@@ -270,7 +270,7 @@ def _report_upgrade(reported: ReportedProblems, driver: Driver) -> None:
     reported.delayed_rounds = reported.delayed_rounds + 1 if why else 0
     if reported.delayed_rounds == DELAYED_ROUNDS:
         log.warning("cluster_version_delayed", why=why)
-    end = driver.environment.old_calls_end
+    end = driver.environment.legacy_calls_end
     if end and not reported.has_retired_calls and driver.snapshots.has_only_snapshots_from(end):
         reported.has_retired_calls = True
         log.info("old_calls_retired", index=end)

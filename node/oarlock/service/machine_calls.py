@@ -24,7 +24,7 @@ from oarlock.service.errors import ServiceError, invalid_argument
 from oarlock.service.types import PreparedWrite
 from oarlock.typed import Machine, TypedMachine
 from oarlock.typed.active_version import ActiveVersion
-from oarlock.typed.call_encoding import canonical_call, fingerprint_of, submitted_call
+from oarlock.typed.call_encoding import encode_legacy_call, fingerprint_of, submitted_call
 from oarlock.typed.calls import Call
 from oarlock.typed.errors import VersionNotActive
 from oarlock.typed.log_entries import Wait, decode_failure
@@ -83,7 +83,7 @@ class MachineCalls:
                 if environment.cluster_version >= self.machine.executes_since:
                     payload = submitted_call(call, arguments, keyed=bool(key), wait=wait)
                 elif wait is None:
-                    payload = canonical_call(call, arguments, keyed=bool(key))
+                    payload = encode_legacy_call(call, arguments, keyed=bool(key))
                 else:
                     raise VersionNotActive("waiting requires cluster version 3; upgrade Oarlock on every member first")
                 fingerprint = fingerprint_of(call, arguments) if key else b""

@@ -14,9 +14,9 @@ from oarlock.typed.command_context import Context
 from oarlock.typed.compatibility import check_version
 from oarlock.typed.definition import Machine
 from oarlock.typed.execution.executor import TypedExecutor
+from oarlock.typed.legacy.context import LegacyContext
+from oarlock.typed.legacy.migration import run_migration
 from oarlock.typed.log_entries import VersionEntry, encode
-from oarlock.typed.replay.context import OldContext
-from oarlock.typed.replay.migration import migrated
 from oarlock.typed.rows.buffer import Rows
 from oarlock.typed.rows.source import RowSource
 from oarlock.typed.rows.stored import StoredRows
@@ -48,7 +48,6 @@ class TypedMachine(RuntimeState):
         """
         super().__init__(cls, skip, work_clock)
         self.name = cls.__name__
-        self.hold = ""
 
     @property
     def class_version(self) -> int:
@@ -61,7 +60,7 @@ class TypedMachine(RuntimeState):
         If this member's class has that version number, the payload also contains the schema of the class. This method
         is used only before cluster version 3.
         """
-        return encode(VersionEntry(version, self.cls._replayed_schema() if version == self.cls.version else {}))
+        return encode(VersionEntry(version, self.cls._legacy_schema() if version == self.cls.version else {}))
 
     def leader_state(self) -> None:
         """Returns None, because a custom state machine has no `LeaderState`, which holds data such as lease timers."""
@@ -83,10 +82,10 @@ class TypedMachine(RuntimeState):
         now = metadata.read_metadata(trees)
 
         def state() -> Machine:
-            context = OldContext(now.commands + 1, time_ms / 1000, 0.0, self.cls.version, str(now.commands))
-            return self.cls._at(Rows(StoredRows(trees), writable=True, replaying=True), context)
+            context = LegacyContext(now.commands + 1, time_ms / 1000, 0.0, self.cls.version, str(now.commands))
+            return self.cls._at(Rows(StoredRows(trees), writable=True, legacy=True), context)
 
-        steps = migrated(state, now.version, self.cls.version)
+        steps = run_migration(state, now.version, self.cls.version)
         while True:
             with contained_exits:
                 if next(steps) is not None:

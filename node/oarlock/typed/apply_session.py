@@ -20,18 +20,18 @@ from oarlock.machine.command import Result, Status
 from oarlock.machine.interface import ApplyContext, Trees
 from oarlock.typed import metadata
 from oarlock.typed.compatibility import check_version
+from oarlock.typed.legacy.session import LegacySession
 from oarlock.typed.log_entries import Base, Executed, Part, decode_execution, decode_version_entry
 from oarlock.typed.parts import StagedParts
-from oarlock.typed.replay.session import ReplaySession
 from oarlock.typed.runtime_state import RuntimeState
 
 ROWS_PER_STEP = 256  # the number of rows between two points at which the event loop may run
 
 
-class TypedSession(ReplaySession):
+class TypedSession(LegacySession):
     """Applies a custom state machine's log entries in one write transaction, as `machine.interface.Session` specifies.
 
-    The base class `ReplaySession` handles the entries that were written before cluster version 3.
+    The base class `LegacySession` handles the entries that were written before cluster version 3.
     """
 
     def __init__(self, machine: RuntimeState, trees: Trees) -> None:
@@ -41,7 +41,7 @@ class TypedSession(ReplaySession):
 
     def apply(self, payload: bytes, context: ApplyContext) -> Result | Generator[None, None, Result]:
         if context.cluster_version < EXECUTES_SINCE:
-            return self.replay_call(payload, context)
+            return self.apply_legacy_call(payload, context)
         executed = decode_execution(payload)
         # The leader did not execute this call, because it expected the token or the idempotency key to determine the
         # result.
@@ -67,7 +67,7 @@ class TypedSession(ReplaySession):
         entry = decode_version_entry(data)
         self._changed.everything = True  # A query can read the active version.
         if context.cluster_version < EXECUTES_SINCE:
-            yield from self.replay_upgrade(entry, context)
+            yield from self.apply_legacy_upgrade(entry, context)
         elif entry.migration is not None and self._follows(entry.migration):
             check_version(self._machine.cls, entry.version, entry.schema)
             yield from self._write_in_steps(entry.migration)

@@ -45,7 +45,7 @@ def submitted_call(call: Call, arguments: dict[str, Any], *, keyed: bool, wait: 
     return encode(SubmittedCall(call.name, call.signature.encode(arguments), keyed, wait))
 
 
-def canonical_call(call: Call, arguments: dict[str, Any], *, keyed: bool) -> bytes:
+def encode_legacy_call(call: Call, arguments: dict[str, Any], *, keyed: bool) -> bytes:
     """Encodes a call in the log format of cluster versions 1 and 2.
 
     Raises InvalidArguments if an argument cannot be encoded.
@@ -73,7 +73,7 @@ def fingerprint_of(call: Call, arguments: dict[str, Any]) -> bytes:
 
 def payload_of(call: Call, arguments: tuple[Any, ...], named: Mapping[str, Any], *, keyed: bool = False) -> bytes:
     """Encodes a call in a format that every cluster version accepts. Raises TypeError if the arguments do not match."""
-    return canonical_call(call, call.signature.bind(arguments, named), keyed=keyed)
+    return encode_legacy_call(call, call.signature.bind(arguments, named), keyed=keyed)
 
 
 def value_of(call: Call, result: Result) -> Any:

@@ -34,7 +34,7 @@ class GuardedAttribute:
         self.name, self.value = name, value
 
     def __get__(self, machine: Any, owner: type) -> Any:
-        if machine is None or machine._rows.replaying:
+        if machine is None or machine._rows.legacy:
             return self.value
         own = machine.__dict__[self.name] = _copy_containers(self.value)
         return own

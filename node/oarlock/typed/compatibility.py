@@ -19,7 +19,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final, Literal
 
-from oarlock.codec import can_read, has_grown, is_same
+from oarlock.codec import can_read
+from oarlock.codec.legacy.schema import has_grown, is_same
 from oarlock.machine.errors import CannotApply
 from oarlock.typed.definition import Machine
 from oarlock.typed.tables import Field
@@ -78,7 +79,7 @@ def check_version(cls: type[Machine], version: int, schema: Mapping[str, str]) -
         )
     if version == cls.version and schema:
         active = {name: one for name, one in schema.items() if not name.startswith("!")}
-        _check_same(cls, active, cls._schema() if EXECUTED in schema else cls._replayed_schema())
+        _check_same(cls, active, cls._schema() if EXECUTED in schema else cls._legacy_schema())
         _check_same_exact_types(cls, schema)
     elif EXECUTED in schema:
         _check_stored_types(cls, version, schema)
@@ -120,7 +121,7 @@ def _check_stored_types(cls: type[Machine], version: int, schema: Mapping[str, s
 
 
 def _check_grown(cls: type[Machine], version: int, schema: Mapping[str, str]) -> None:
-    mine = cls._replayed_schema()
+    mine = cls._legacy_schema()
     remedy = f"first upgrade Oarlock on every member, keeping version {version} of the class, and then make this change"
     for name, old in sorted(schema.items()):
         if name not in mine:

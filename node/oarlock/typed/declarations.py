@@ -34,7 +34,7 @@ class Declarations(NamedTuple):
     guarded: dict[str, GuardedAttribute]
 
 
-class Replayed(NamedTuple):
+class LegacyDeclarations(NamedTuple):
     """The subset of a class's tables, values and commands that Oarlock 0.2.0 recognized.
 
     That release looked only at the class itself and at its first `Machine` base. Log entries from before cluster
@@ -44,10 +44,10 @@ class Replayed(NamedTuple):
     fields: dict[str, Field]
     commands: dict[str, Call]
 
-    def extended(self, own: Mapping[str, Declaration]) -> Replayed:
+    def extended(self, own: Mapping[str, Declaration]) -> LegacyDeclarations:
         fields = {name: one for name, one in own.items() if isinstance(one, Field)}
         commands = {name: one for name, one in own.items() if isinstance(one, Call) and one.mark.kind == "command"}
-        return Replayed(self.fields | fields, self.commands | commands)
+        return LegacyDeclarations(self.fields | fields, self.commands | commands)
 
 
 def own_declarations(cls: type, scope: Mapping[str, Any], *, in_mixin: bool) -> dict[str, Declaration]:

@@ -8,7 +8,7 @@ from typing import Any, ClassVar, Self
 from oarlock.typed.calls import Call
 from oarlock.typed.class_constants import GuardedAttribute
 from oarlock.typed.command_context import Context
-from oarlock.typed.declarations import Declaration, Replayed, own_declarations, resolve
+from oarlock.typed.declarations import Declaration, LegacyDeclarations, own_declarations, resolve
 from oarlock.typed.indexes import IndexBuffer, IndexField
 from oarlock.typed.rows.buffer import Rows
 from oarlock.typed.tables import Field, ValueField
@@ -35,7 +35,7 @@ class Machine:
     _commands: ClassVar[dict[str, Call]] = {}
     _queries: ClassVar[dict[str, Call]] = {}
     _guarded: ClassVar[dict[str, GuardedAttribute]] = {}
-    _replayed: ClassVar[Replayed] = Replayed({}, {})
+    _legacy_declarations: ClassVar[LegacyDeclarations] = LegacyDeclarations({}, {})
     _rows: Rows
     _index_buffer: IndexBuffer | None
 
@@ -47,7 +47,7 @@ class Machine:
         if not isinstance(cls.version, int) or cls.version < 1:
             raise TypeError(f"{cls.__name__}.version must be a positive integer, not {cls.version!r}")
         cls._own = own_declarations(cls, scope, in_mixin=False)
-        cls._replayed = cls._replayed.extended(cls._own)
+        cls._legacy_declarations = cls._legacy_declarations.extended(cls._own)
         layers = [
             (base, base._own if issubclass(base, Machine) else own_declarations(base, scope, in_mixin=True))
             for base in reversed(cls.__mro__[:-1])
@@ -72,7 +72,7 @@ class Machine:
         raise AttributeError(f"{type(self).__name__} has no table or value {name!r}, and nothing else is replicated")
 
     def __delattr__(self, name: str) -> None:
-        # Replayed commands can store this message in their results, so its wording must stay as in release 0.2.0.
+        # Legacy calls can store this message in their results, so its wording must stay as in release 0.2.0.
         raise AttributeError(f"{name} cannot be deleted")
 
     def migrate(self, from_version: int) -> Any:
@@ -97,7 +97,7 @@ class Machine:
         return stored | {name: call.signature.schema for name, call in cls._commands.items()}
 
     @classmethod
-    def _replayed_schema(cls) -> dict[str, str]:
+    def _legacy_schema(cls) -> dict[str, str]:
         """Returns the schema of each table, value and command, exactly as release 0.2.0 computes it."""
-        fields = {name: field.schema for name, field in cls._replayed.fields.items()}
-        return fields | {name: call.signature.schema for name, call in cls._replayed.commands.items()}
+        fields = {name: field.schema for name, field in cls._legacy_declarations.fields.items()}
+        return fields | {name: call.signature.schema for name, call in cls._legacy_declarations.commands.items()}

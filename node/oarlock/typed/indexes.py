@@ -153,7 +153,7 @@ class IndexField:
             return self
         buffer: IndexBuffer | None = machine._index_buffer
         if buffer is None:
-            if machine._rows.replaying:
+            if machine._rows.legacy:
                 raise VersionNotActive("indexes require cluster version 3; upgrade Oarlock on every member first")
             raise TypeError(f"a migration cannot read the index {self.name}, which is built after the migration")
         buffer.check(self)

@@ -76,7 +76,7 @@ def encode(key: object) -> bytes:
         return b"\x30" + key.bytes
     if isinstance(key, datetime):
         if key.tzinfo is None:
-            # Replayed commands can store this message in their results, so its wording must stay as in release 0.2.0.
+            # Legacy calls can store this message in their results, so its wording must stay as in release 0.2.0.
             raise ValueError("a datetime needs a time zone to be a key: datetime.now(UTC)")
         return b"\x31" + ((key.astimezone(UTC) - _EPOCH) // _MICROSECOND + _SHIFT).to_bytes(8, "big")
     if isinstance(key, date):
@@ -111,7 +111,7 @@ def between(table: bytes, prefix: object) -> tuple[bytes, bytes]:
     The range excludes `high`. `prefix` must be a str, bytes or a tuple.
     """
     if not isinstance(prefix, (str, bytes, tuple)):
-        # Replayed commands can store this message in their results, so its wording must stay as in release 0.2.0.
+        # Legacy calls can store this message in their results, so its wording must stay as in release 0.2.0.
         raise TypeError(f"a prefix is a str, bytes or a tuple, not {type(prefix).__name__}")
     low = table + encode(prefix)[:-1]
     # In a matching key, a tuple prefix is followed by a new element or by the end of the tuple. The range excludes
@@ -165,7 +165,7 @@ def _encode_int(number: int) -> bytes:
     magnitude = abs(number)
     length = (magnitude.bit_length() + 7) // 8
     if length > 255:
-        # Replayed commands can store this message in their results, so its wording must stay as in release 0.2.0.
+        # Legacy calls can store this message in their results, so its wording must stay as in release 0.2.0.
         raise KeyTooLong("a number of more than 255 bytes is no key")
     if number >= 0:
         head = bytes([ZERO + length]) if length <= 8 else bytes([LARGE, length])

@@ -48,7 +48,8 @@ class RuntimeState:
         self.activation_failures = 0
         self.activation_failure = ""  # why the last attempt to activate this member's version failed
         # This holds the name, the index and the start time of the running call from before cluster version 3.
-        self.replaying: tuple[str, int, float] | None = None
+        self.running_legacy_call: tuple[str, int, float] | None = None
+        self.hold = ""  # why the member pauses before it replays its log (legacy/watchdog.py)
         self.on_changes: list[Callable[[ChangedKeys], None]] = []  # called just before a transaction commits
 
     def record_time(self, name: str, index: int, seconds: float) -> None:

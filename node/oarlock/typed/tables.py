@@ -12,8 +12,8 @@ from collections.abc import Iterator, MutableMapping
 from typing import Any, Generic, TypeAlias, TypeVar, overload
 
 from oarlock.codec import Codec, exact_schema_of, schema_of
+from oarlock.codec.legacy.fallback import LegacyFallbackCodec
 from oarlock.typed import key_codec
-from oarlock.typed.old_encoding import OldEncodingCodec
 from oarlock.typed.rows.buffer import ABSENT, RowCodec, Rows
 from oarlock.typed.rows.source import end_of_table
 
@@ -47,7 +47,7 @@ class Table(MutableMapping[K, V]):
 
     def __init__(self, field: TableField, rows: Rows) -> None:
         self._field, self._rows = field, rows
-        self._codec = field.replay_codec if rows.replaying else field.codec
+        self._codec = field.legacy_codec if rows.legacy else field.codec
 
     def __getitem__(self, key: K) -> V:
         value = self._find(key)
@@ -73,7 +73,7 @@ class Table(MutableMapping[K, V]):
             return ABSENT
 
     def _key(self, key: object) -> bytes:
-        return self._field.key(key, replaying=self._rows.replaying)
+        return self._field.key(key, legacy=self._rows.legacy)
 
     def __setitem__(self, key: K, value: V) -> None:
         self._rows.put(self._field.prefix, self._key(key), value, self._codec)
@@ -106,7 +106,7 @@ class Table(MutableMapping[K, V]):
         version 3 that used such an operation failed on that release. When the command is replayed, it must fail with
         the same error.
         """
-        if self._rows.is_old_class:
+        if self._rows.is_legacy_class:
             raise TypeError(message)
 
     def _end(self, method: str, prefix: Prefix | None, start: K | None, stop: K | None) -> tuple[K, V] | None:
@@ -148,7 +148,7 @@ class Table(MutableMapping[K, V]):
         self, prefix: Prefix | None, start: K | None, stop: K | None, limit: int | None, *, reverse: bool
     ) -> Iterator[tuple[K, V]]:
         field, rows = self._field, self._rows
-        if rows.replaying and isinstance(prefix, tuple) and not key_codec.is_legacy(prefix):
+        if rows.legacy and isinstance(prefix, tuple) and not key_codec.is_legacy(prefix):
             raise key_codec.legacy_error(prefix)
         low, high = range_of(field.prefix, prefix)
         if start is not None:
@@ -220,8 +220,8 @@ class Value(Generic[T]):
         If a command modifies the returned object in place, the change is written when the command succeeds.
         """
         field = self._field
-        if self._rows.replaying:
-            return typing.cast(T, self._rows.get(field.prefix, field.replay_codec, field.replay_default))
+        if self._rows.legacy:
+            return typing.cast(T, self._rows.get(field.prefix, field.legacy_codec, field.legacy_default))
         return typing.cast(T, self._rows.get(field.prefix, field.codec, field.default))
 
     def set(self, value: T) -> None:
@@ -230,7 +230,7 @@ class Value(Generic[T]):
         Raises `TypeError` outside of a command or a migration.
         """
         field = self._field
-        self._rows.put(field.prefix, field.prefix, value, field.replay_codec if self._rows.replaying else field.codec)
+        self._rows.put(field.prefix, field.prefix, value, field.legacy_codec if self._rows.legacy else field.codec)
 
     def __bool__(self) -> bool:
         return bool(self.get()) if self._stands_for_value else True
@@ -244,7 +244,7 @@ class Value(Generic[T]):
 
     @property
     def _stands_for_value(self) -> bool:
-        return hasattr(self, "_rows") and not self._rows.replaying
+        return hasattr(self, "_rows") and not self._rows.legacy
 
     def __repr__(self) -> str:
         return f"<Value {self._field.name}: {self.get()!r}>" if hasattr(self, "_field") else f"Value({self.default!r})"
@@ -266,13 +266,14 @@ class Field:
         self.prefix = name.encode() + b"\0"
         self.codec: Codec[Any] = Codec(value_type, name)
         self.is_legacy = self.codec.legacy is not self.codec  # whether release 0.2.0 supports the type
-        self.replay_codec: RowCodec = self.codec.legacy if self.is_legacy else OldEncodingCodec(self.codec)
+        fallback = LegacyFallbackCodec(self.codec.encode, self.codec.decode, mutable=self.codec.mutable)
+        self.legacy_codec: RowCodec = self.codec.legacy if self.is_legacy else fallback
 
     def __get__(self, machine: Any, owner: type) -> Any:
         """Creates the `Table` or `Value` of an instance on first access."""
         if machine is None:
             return self
-        if self._in_mixin and machine._rows.replaying:  # Release 0.2.0 saw only the declarations of Machine classes.
+        if self._in_mixin and machine._rows.legacy:  # Release 0.2.0 saw only the declarations of Machine classes.
             for base in owner.__mro__:
                 if isinstance(declared := vars(base).get("_own", {}).get(self.name), Field):
                     return declared.__get__(machine, owner)
@@ -295,18 +296,18 @@ class TableField(Field):
         self.decode_key = key_codec.decoder(key_type)
         self._key_type = key_type
 
-    def key(self, key: object, *, replaying: bool = False) -> bytes:
+    def key(self, key: object, *, legacy: bool = False) -> bytes:
         """Returns the LMDB key of a row, which is the table's prefix followed by the encoded `key`.
 
         Raises an error if `key` has the wrong type or is too long. A command can catch that error and put the message
-        into its stored result. If `replaying` is True, the messages must therefore keep the wording of release 0.2.0.
+        into its stored result. If `legacy` is True, the messages must therefore keep the wording of release 0.2.0.
         """
         if not self._fits(key):
             given = type(key).__name__
-            if type(key) is tuple and not replaying:
+            if type(key) is tuple and not legacy:
                 given = f"tuple[{', '.join(type(element).__name__ for element in key) or '()'}]"
             raise TypeError(f"{self.name} has keys of type {show(self._key_type)}, not {given}")
-        if replaying and not key_codec.is_legacy(key):
+        if legacy and not key_codec.is_legacy(key):
             raise key_codec.legacy_error(key)
         whole = self.prefix + key_codec.encode(key)
         if len(whole) > key_codec.MAX_BYTES:
@@ -336,12 +337,12 @@ class ValueField(Field):
         that type."""
         (value_type,) = typing.get_args(declared) or (Any,)
         super().__init__(name, value_type, in_mixin=in_mixin)
-        self.replay_default = self.replay_codec.encode(default)
+        self.legacy_default = self.legacy_codec.encode(default)
         try:
             self.default = self.codec.encode(default)
         except ValueError:  # Release 0.2.0 converted such a default to the declared type.
-            self.default = self.codec.encode(self.codec.decode(self.replay_default))
-        first = self.replay_default if self.is_legacy else self.codec.canonical(default)
+            self.default = self.codec.encode(self.codec.decode(self.legacy_default))
+        first = self.legacy_default if self.is_legacy else self.codec.canonical(default)
         self.schema = json.dumps({"first": first.hex(), "value": json.loads(self.codec.schema)})
         self.exact_schema = json.dumps({"first": first.hex(), "value": json.loads(exact_schema_of(value_type))})
 

@@ -13,7 +13,8 @@ import msgspec
 import pydantic
 import pytest
 
-from oarlock.codec import Codec, Signature, can_read, exact_schema_of, has_grown, same_defaults, schema_of
+from oarlock.codec import Codec, Signature, can_read, exact_schema_of, same_defaults, schema_of
+from oarlock.codec.legacy.schema import has_grown
 
 
 def record(name: str, *fields: Any) -> Any:

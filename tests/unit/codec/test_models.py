@@ -12,7 +12,8 @@ import pydantic
 import pytest
 from pydantic import BaseModel, ConfigDict, Field, PrivateAttr, SecretStr
 
-from oarlock.codec import Codec, InvalidArguments, Signature, documented_schemas, pack
+from oarlock.codec import Codec, InvalidArguments, Signature, documented_schemas
+from oarlock.codec.legacy.encoding import pack
 
 T = TypeVar("T")
 

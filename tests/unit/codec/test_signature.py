@@ -15,7 +15,8 @@ import msgspec
 import pydantic
 import pytest
 
-from oarlock.codec import InvalidArguments, Signature, pack
+from oarlock.codec import InvalidArguments, Signature
+from oarlock.codec.legacy.encoding import pack
 
 
 def echo(declared: Any) -> Signature:

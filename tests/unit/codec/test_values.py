@@ -21,7 +21,9 @@ import msgspec
 import pytest
 from typing_extensions import TypeAliasType
 
-from oarlock.codec import DEEPEST, Codec, pack
+from oarlock.codec import Codec
+from oarlock.codec.legacy.encoding import pack
+from oarlock.codec.wire import MAX_DEPTH
 
 T = TypeVar("T")
 BERLIN = ZoneInfo("Europe/Berlin")
@@ -248,7 +250,7 @@ def test_equal_sets_have_equal_bytes() -> None:
 @pytest.mark.parametrize("declared", [Any, Tree])
 def test_nesting_is_limited(declared: Any) -> None:
     value: Any = 1
-    for _ in range(DEEPEST):
+    for _ in range(MAX_DEPTH):
         value = [value]
     assert read_back(declared, value) == value
     with pytest.raises(ValueError, match="nested in at most 100"):

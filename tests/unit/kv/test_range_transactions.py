@@ -88,7 +88,7 @@ def test_a_fence_does_not_admit_a_range_transaction_before_version_4(driver: Dri
 def test_version_4_activates_nothing_that_belongs_to_custom_state_machines(driver: Driver) -> None:
     driver.version(4)
     driver.command(encode_put(b"a", b""))
-    assert (driver.environment.old_calls_end, KvMachine.executes_since) == (0, 0)
+    assert (driver.environment.legacy_calls_end, KvMachine.executes_since) == (0, 0)
 
 
 def test_the_encoding_in_the_log_is_stable() -> None:

@@ -8,12 +8,12 @@ from pathlib import Path
 
 import pytest
 from tests.support.counter_machine import CounterMachine
-from tests.support.replaying_member import ReplayingMember
+from tests.support.legacy_member import LegacyMember
 from tests.support.state_machine_driver import Driver
 from tests.unit.machine.support import OLD
 
 from oarlock import Machine, Table, command
-from oarlock.codec import pack
+from oarlock.codec.legacy.encoding import pack
 from oarlock.kv import KvMachine, encode_put
 from oarlock.kv.commands import CheckpointLeases, Enter, Fenced, GrantLease, Leave, PutKey, Txn, encode, numbers_of
 from oarlock.kv.leases import keys_of, list_leases, queue_of
@@ -207,7 +207,7 @@ def test_retry_of_a_command_in_the_backup_is_not_applied_twice(kv: Driver, opene
 
 def test_restored_custom_state_machine_continues_after_the_revision_jump(tmp_path: Path) -> None:
     path = tmp_path / "backup"
-    with ReplayingMember(Shop) as member:
+    with LegacyMember(Shop) as member:
         assert [member.do(Shop.add, "tea") for _ in range(3)] == [1, 2, 3]
         member.driver.environment.copy_to(path)
     before = inspect(path, TypedMachine(Shop))

@@ -1,4 +1,4 @@
-"""Tests the startup check that replaying old calls reproduces the previous state file."""
+"""Tests the startup check that replaying legacy calls reproduces the previous state file."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ SEGMENT_BYTES = 1 << 16
 
 
 class Crashed:
-    """A data directory whose member applies old calls and then stops without marking the stop as clean."""
+    """A data directory whose member applies legacy calls and then stops without marking the stop as clean."""
 
     def __init__(self, root: Path) -> None:
         self.directory = DataDirectory.open(root, "a", RealFiles())
@@ -129,7 +129,7 @@ def test_damaged_state_file_never_prevents_a_start(member: Crashed) -> None:
 
 def test_damaged_snapshot_does_not_cause_retired_calls_to_be_replayed(member: Crashed) -> None:
     member.driver.version(3)
-    assert member.driver.environment.old_calls_end == 4
+    assert member.driver.environment.legacy_calls_end == 4
     snapshot = member.snapshot()
     member.crash()
     snapshot.write_bytes(b"damaged")
@@ -141,4 +141,4 @@ def test_damaged_snapshot_does_not_cause_retired_calls_to_be_replayed(member: Cr
 def test_cluster_without_old_calls_has_none_to_retire(tmp_path: Path) -> None:
     with closing(Driver(tmp_path / "state.mdb", bank())) as driver:
         driver.version(3)
-        assert driver.environment.old_calls_end == 0
+        assert driver.environment.legacy_calls_end == 0

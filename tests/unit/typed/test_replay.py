@@ -10,12 +10,13 @@ from typing import Any
 
 import msgspec
 import pytest
-from tests.support.replaying_member import ReplayingMember
+from tests.support.legacy_member import LegacyMember
 from tests.support.state_machine_driver import Driver
 
 import oarlock
 from oarlock import Machine, MachineError, Table, Value, command
-from oarlock.codec import has_grown, schema_of
+from oarlock.codec import schema_of
+from oarlock.codec.legacy.schema import has_grown
 from oarlock.machine import Command
 from oarlock.raft.types import EntryKind
 from oarlock.typed import TypedMachine
@@ -37,7 +38,7 @@ def test_recursion_limit_is_independent_of_the_callers_stack_depth() -> None:
 
                 fall(0)
 
-        with ReplayingMember(Deep) as member, pytest.raises(MachineError):
+        with LegacyMember(Deep) as member, pytest.raises(MachineError):
             member.do(Deep.fall)
         return depths[-1]
 
@@ -95,7 +96,7 @@ def test_newer_class_produces_the_same_state_under_the_old_version() -> None:
     payload = payload_of(new._commands["write"], ("a", "text"), {"author": "ann"}, keyed=True)
     hashes = set()
     for machine in (old, new):
-        with ReplayingMember(old) as member:
+        with LegacyMember(old) as member:
             member.restart(machine)
             assert member.driver.command(Command(payload, "key", b"f")).status == 0
             hashes.add(member.driver.environment.state_hash)
@@ -152,7 +153,7 @@ def _versions() -> tuple[type[Machine], type[Machine]]:
 
 def test_a_new_version_migrates_once() -> None:
     first, second = _versions()
-    with ReplayingMember(first) as member:
+    with LegacyMember(first) as member:
         member.do(first.write, "a", "four")  # type: ignore[attr-defined]
         member.upgrade(second)
         assert member.do(second.size, "a") == 4  # type: ignore[attr-defined]
@@ -195,7 +196,7 @@ def test_version_upgrade_records_the_origin_state_regardless_of_batching(tmp_pat
 
 def test_a_migration_that_fails_changes_nothing_and_is_not_tried_again() -> None:
     first, second = _versions()
-    with ReplayingMember(first) as member:
+    with LegacyMember(first) as member:
         for name, text in (("a", "four"), ("b", "bad")):
             member.do(first.write, name, text)  # type: ignore[attr-defined]
         member.upgrade(second)

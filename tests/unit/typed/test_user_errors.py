@@ -3,8 +3,8 @@
 from dataclasses import dataclass
 
 import pytest
+from tests.support.legacy_member import LegacyMember
 from tests.support.raising_machine import NAMES, REJECTIONS, Raising, throw
-from tests.support.replaying_member import ReplayingMember
 
 from oarlock import Index, Machine, MachineError, Rejected, Table, command
 from oarlock.testing import LocalMember
@@ -22,7 +22,7 @@ def raised_by(function, *arguments) -> type[BaseException] | None:
     return None
 
 
-@pytest.mark.parametrize("kind", [LocalMember, ReplayingMember])
+@pytest.mark.parametrize("kind", [LocalMember, LegacyMember])
 def test_a_command_fails_and_changes_nothing(name, kind):
     with kind(Raising) as member:
         assert raised_by(member.do, Raising.now, name) is (Rejected if name in REJECTIONS else MachineError)
@@ -46,7 +46,7 @@ def test_a_migration_leaves_the_previous_version_active(name):
     Next.__name__ = "Raising"
     with LocalMember(Raising) as member:
         assert raised_by(member.upgrade, Next) is MachineError
-    with ReplayingMember(Raising) as member:
+    with LegacyMember(Raising) as member:
         with member.driver.environment.reader() as trees:
             assert issubclass(raised_by(list, TypedMachine(Next).dry_run_migration(trees, 0)), Exception)
         assert raised_by(member.upgrade, Next) is None

@@ -34,10 +34,10 @@ def load_machine(given: str | None, skip: frozenset[int] = frozenset()) -> State
 def watch_commands(machine: StateMachine, data_dir: Path) -> None:
     """Starts the watchdog that detects stuck commands, if the member runs a user's state machine."""
     from oarlock.typed import TypedMachine
-    from oarlock.typed.watchdog import start_watching
+    from oarlock.typed.legacy.watchdog import start_watchdog
 
     if isinstance(machine, TypedMachine):
-        start_watching(machine, data_dir, threading.Event())  # The watchdog runs until the process exits.
+        start_watchdog(machine, data_dir, threading.Event())  # The watchdog runs until the process exits.
 
 
 def suspend_frozen(machine: StateMachine, stacks: str) -> None:

@@ -50,7 +50,7 @@ class Replica:
         # On the leader, this lists the members whose state hashes are not known to match, which delays
         # `executes_since`.
         self.unmatched: list[NodeId] = []
-        self.replays_migration = True  # whether every member would run the migration to `pending_class_version` itself
+        self.legacy_migration = True  # whether every member would run the migration to `pending_class_version` itself
         self.dry_run_class_version = 0  # the class version whose trial migration succeeded on this member
         self.declaration: Callable[[int], bytes] = msgspec.msgpack.encode  # encodes the entry for a class version
         self.peer_versions: dict[NodeId, tuple[int, int]] = {}  # cluster version, class version
@@ -250,9 +250,9 @@ class Replica:
         # Once the leader executes commands, it also activates class versions by executing their migrations. If all
         # members support that mode but it is not active yet, a new class version is postponed until it is. The
         # exception is a class version that is needed to repair diverged states.
-        self.replays_migration = not self.writes.executes and (not can_execute or bool(self.reports.finding.differing))
+        self.legacy_migration = not self.writes.executes and (not can_execute or bool(self.reports.finding.differing))
         rehearsed = not self.active_class_version or self.dry_run_class_version == self.pending_class_version
-        if self.pending_class_version and self.replays_migration and rehearsed:
+        if self.pending_class_version and self.legacy_migration and rehearsed:
             self._propose_version(EntryKind.MACHINE, self.pending_class_version, self.declaration, now)
 
     def _states_match(self, everyone: Iterable[NodeId]) -> bool:

@@ -145,10 +145,10 @@ class Snapshotter:
             return  # Wait for the sweep to shrink the state, because only one snapshot can be taken per index.
         entries = owner.environment.applied.index - (newest.index if newest is not None else 0)
         is_due = is_snapshot_due(log.since, entries, newest, settings.snapshot_wal_bytes, settings.snapshot_entries)
-        if (end := owner.environment.old_calls_end) and (newest is None or newest.index < end):
+        if (end := owner.environment.legacy_calls_end) and (newest is None or newest.index < end):
             is_due = self._lacks_fallback = True
         elif end and any(meta.index < end for meta in self._metas):
-            self._checking = asyncio.get_running_loop().create_task(self._retire_old_calls(end))
+            self._checking = asyncio.get_running_loop().create_task(self._retire_legacy_calls(end))
             return
         elif self._lacks_fallback:
             self._lacks_fallback = len(self._metas) < 2
@@ -201,7 +201,7 @@ class Snapshotter:
         finally:
             self._checking = None
 
-    async def _retire_old_calls(self, end: int) -> None:
+    async def _retire_legacy_calls(self, end: int) -> None:
         """Deletes the snapshots from before cluster version 3. That version became active at the log index `end`.
 
         Before that version, every member executed the commands of a custom state machine itself. A member that started
@@ -555,7 +555,7 @@ class Snapshotter:
             return None
         core = owner.core
         trailing = trailing_index(core, min(newest.index, core.applied_index), owner.settings.trailing_bytes)
-        if (end := owner.environment.old_calls_end) <= min(newest.index, core.applied_index):
+        if (end := owner.environment.legacy_calls_end) <= min(newest.index, core.applied_index):
             # A peer that needs entries from before cluster version 3 receives a snapshot instead.
             trailing = max(trailing, end)
         core.compact(min(trailing, self.oldest_pin(newest.index)))

@@ -26,8 +26,9 @@ from oarlock.machine.interface import StateMachine
 from oarlock.machine.map_size import map_bytes
 from oarlock.raft.types import NOBODY, Entry, HardState, SnapshotMeta
 from oarlock.runtime.disk_space import ballast_fits
+from oarlock.runtime.legacy import replay_check
 from oarlock.runtime.space_reserve import reserve_space
-from oarlock.runtime.startup import replay_check, restore_staging
+from oarlock.runtime.startup import restore_staging
 from oarlock.storage import errors as storage_errors
 from oarlock.storage.directory import DataDirectory
 from oarlock.storage.errors import Corrupt
@@ -202,7 +203,7 @@ def _open_state(
     if current is not None and _is_reusable(directory, current) and _is_confirmed_by_log(current, snapshot, entries):
         drop_states(directory, but=current)
         return Environment.open(current, machine), True
-    if machine.executes_since and replay_check.has_old_calls(machine, snapshot, entries):
+    if machine.executes_since and replay_check.has_legacy_calls(machine, snapshot, entries):
         is_reproduced = current is not None and _is_reproduced(directory, machine, store, snapshot, entries, current)
         if not is_reproduced:
             _reject_retired_calls(machine, store, entries)

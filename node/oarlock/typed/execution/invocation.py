@@ -11,7 +11,8 @@ from typing import Any
 
 from msgspec import Struct
 
-from oarlock.codec import InvalidArguments, pack
+from oarlock.codec import InvalidArguments
+from oarlock.codec.legacy.encoding import pack
 from oarlock.errors import NotYet, Rejected
 from oarlock.event_logging import log
 from oarlock.machine.command import Status

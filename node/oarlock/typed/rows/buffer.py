@@ -57,9 +57,10 @@ class Cell:
 class Rows:
     """Gives one command or query access to the rows, and buffers its writes. Keys include the table's prefix.
 
-    `writable` is False for queries. `replaying` is True if the call comes from a log entry that was written before
-    cluster version 3. `is_old_class` is True if, in addition, this member's class version is the active version. Other
-    members may then be executing the same call on release 0.2.0, so the call must behave as it does in that release.
+    `writable` is False for queries. `legacy` is True if the call comes from a log entry that was written before
+    cluster version 3. `is_legacy_class` is True if, in addition, this member's class version is the active version.
+    Other members may then be executing the same call on release 0.2.0, so the call must behave as it does in that
+    release.
     """
 
     __slots__ = (
@@ -68,17 +69,17 @@ class Rows:
         "_owner",
         "cells",
         "failure",
-        "is_old_class",
+        "is_legacy_class",
+        "legacy",
         "on_assign",
         "over",
-        "replaying",
         "source",
         "writable",
     )
 
-    def __init__(self, source: RowSource, *, writable: bool, replaying: bool = False) -> None:
-        self.source, self.writable, self.replaying = source, writable, replaying
-        self.is_old_class = False
+    def __init__(self, source: RowSource, *, writable: bool, legacy: bool = False) -> None:
+        self.source, self.writable, self.legacy = source, writable, legacy
+        self.is_legacy_class = False
         self.failure: lmdb.Error | None = None
         self.over = ""  # the error message for reads after the transaction has been closed
         # This callback receives the table, the key and the new value of each assignment.

@@ -14,14 +14,14 @@ import time
 from pathlib import Path
 
 from oarlock.event_logging import log
-from oarlock.typed.adapter import TypedMachine
+from oarlock.typed.runtime_state import RuntimeState
 
 STUCK_SECONDS = 10.0
 LOOK_SECONDS = 1.0
 NOTE = "stuck-command"
 
 
-def start_watching(machine: TypedMachine, data_dir: Path, over: threading.Event) -> None:
+def start_watchdog(machine: RuntimeState, data_dir: Path, over: threading.Event) -> None:
     """Starts a thread that watches for stuck commands until the event `over` is set.
 
     A command may have been recorded as stuck before the member restarted. In that case, this function first sets
@@ -32,7 +32,7 @@ def start_watching(machine: TypedMachine, data_dir: Path, over: threading.Event)
     threading.Thread(target=_watch, args=(machine, note, over), name="commands", daemon=True).start()
 
 
-def _noted(note: Path, machine: TypedMachine) -> str:
+def _noted(note: Path, machine: RuntimeState) -> str:
     try:
         said = json.loads(note.read_text())
         command, index = str(said["command"]), int(said["index"])
@@ -46,10 +46,10 @@ def _noted(note: Path, machine: TypedMachine) -> str:
     )
 
 
-def _watch(machine: TypedMachine, note: Path, over: threading.Event) -> None:
+def _watch(machine: RuntimeState, note: Path, over: threading.Event) -> None:
     told = 0
     while not over.wait(LOOK_SECONDS):
-        running = machine.replaying
+        running = machine.running_legacy_call
         if told and (running is None or running[1] != told):
             note.unlink(missing_ok=True)  # The command has finished after all.
             told = 0

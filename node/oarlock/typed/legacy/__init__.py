@@ -1,4 +1,4 @@
-"""Applies log entries from before cluster version 3. For these entries, every member executes every command.
+"""Applies legacy calls, which are the commands logged before cluster version 3. Every member executes such a call.
 
 This code must behave exactly like release 0.2.0, down to the bytes of each row and the text of each result. Members
 of both releases form one cluster during an upgrade, and compare their state hashes.

@@ -16,7 +16,7 @@ from oarlock.typed import TypedMachine
 from oarlock.typed.call_encoding import call_of, payload_of, value_of
 
 
-class ReplayingMember:
+class LegacyMember:
     """Has the methods `do`, `read` and `upgrade` of `LocalMember`."""
 
     def __init__(self, cls: type[Machine]) -> None:

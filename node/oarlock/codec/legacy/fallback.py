@@ -2,7 +2,7 @@
 
 A new version of a class can add a field of such a type while some members still run the old class on release 0.2.0. All
 members apply the same commands and compare their state hashes. A member with the new class must therefore encode a
-value exactly as a member on release 0.2.0 would, whenever the old format can represent that value.
+value exactly as a member on release 0.2.0 would, whenever the legacy format can represent that value.
 """
 
 from __future__ import annotations
@@ -11,10 +11,10 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Any
 
-from oarlock.codec import Codec, pack
+from oarlock.codec.legacy.encoding import pack
 
 
-def old_bytes(value: Any, encode: Callable[[Any], bytes], decode: Callable[[bytes], Any]) -> bytes:
+def encode_legacy_if_lossless(value: Any, encode: Callable[[Any], bytes], decode: Callable[[bytes], Any]) -> bytes:
     """Returns the value in the format of release 0.2.0, or `encode(value)` if that format would lose information."""
     data = encode(value)
     with suppress(TypeError, ValueError, OverflowError):
@@ -23,12 +23,14 @@ def old_bytes(value: Any, encode: Callable[[Any], bytes], decode: Callable[[byte
     return data
 
 
-class OldEncodingCodec:
-    def __init__(self, codec: Codec[Any]) -> None:
-        self._codec, self.mutable = codec, codec.mutable
+class LegacyFallbackCodec:
+    """Wraps the functions of a current codec, and uses its encoding only for values that need it."""
+
+    def __init__(self, encode: Callable[[Any], bytes], decode: Callable[[bytes], Any], *, mutable: bool) -> None:
+        self._encode, self._decode, self.mutable = encode, decode, mutable
 
     def encode(self, value: Any, /) -> bytes:
-        return old_bytes(value, self._codec.encode, self._codec.decode)
+        return encode_legacy_if_lossless(value, self._encode, self._decode)
 
     def decode(self, data: bytes, /) -> Any:
-        return self._codec.decode(data)
+        return self._decode(data)

@@ -17,7 +17,10 @@ from typing import Any
 
 import msgspec
 
-from oarlock.codec import InvalidArguments, pack, parameters
+from oarlock.codec import InvalidArguments
+from oarlock.codec.legacy.encoding import pack
+from oarlock.codec.legacy.fallback import encode_legacy_if_lossless
+from oarlock.codec.legacy.schema import parameters
 from oarlock.errors import Rejected
 from oarlock.event_logging import log
 from oarlock.machine.command import Result, Status
@@ -26,12 +29,11 @@ from oarlock.typed import metadata
 from oarlock.typed.calls import Call
 from oarlock.typed.compatibility import check_version
 from oarlock.typed.definition import Machine
+from oarlock.typed.legacy.context import LegacyContext
+from oarlock.typed.legacy.migration import run_migration
+from oarlock.typed.legacy.recursion_limit import with_equal_frames
 from oarlock.typed.log_entries import UNDECODABLE, CommandEntry, VersionEntry, decode_command_entry, encode_failure
 from oarlock.typed.metadata import TypedMetadata
-from oarlock.typed.old_encoding import old_bytes
-from oarlock.typed.replay.context import OldContext
-from oarlock.typed.replay.migration import migrated
-from oarlock.typed.replay.recursion_limit import with_equal_frames
 from oarlock.typed.rows.buffer import Rows
 from oarlock.typed.rows.changed_keys import ChangedKeys
 from oarlock.typed.rows.source import Changes
@@ -40,7 +42,7 @@ from oarlock.typed.runtime_state import KEPT_RESULT_BYTES, RuntimeState
 from oarlock.typed.user_errors import is_a, text_attribute
 
 
-class ReplaySession:
+class LegacySession:
     def __init__(self, machine: RuntimeState, trees: Trees) -> None:
         self._machine, self._trees = machine, trees
         before = metadata.read_metadata(trees)
@@ -51,7 +53,7 @@ class ReplaySession:
         self._schema: dict[str, str] | None = None  # It is read when the first call needs it.
         self._buffer: Rows  # the rows of the current call or migration
 
-    def replay_call(self, payload: bytes, context: ApplyContext) -> Result:
+    def apply_legacy_call(self, payload: bytes, context: ApplyContext) -> Result:
         try:
             called = decode_command_entry(payload)
         except UNDECODABLE:
@@ -60,7 +62,7 @@ class ReplaySession:
             return Result(Status.NO_VERSION, self._revision)
         if self._schema is None:
             self._schema = metadata.read_schema(self._trees)
-        machine, call = self._machine, self._machine.cls._replayed.commands.get(called.name)
+        machine, call = self._machine, self._machine.cls._legacy_declarations.commands.get(called.name)
         if call is None or call.since > self._version or (self._schema and called.name not in self._schema):
             return Result(Status.UNKNOWN_COMMAND, self._revision)
         self._commands += 1
@@ -72,14 +74,14 @@ class ReplaySession:
             body = encode_failure("machine_error", "nothing, as it was skipped,", index)
             return Result(Status.FAILED, self._revision, body)
         began = machine.clock()
-        machine.replaying = (called.name, index, began)
+        machine.running_legacy_call = (called.name, index, began)
         try:
-            return self._replay(call, called, context, index)
+            return self._execute(call, called, context, index)
         finally:
-            machine.replaying = None
+            machine.running_legacy_call = None
             machine.record_time(called.name, index, machine.clock() - began)
 
-    def _replay(self, call: Call, called: CommandEntry, context: ApplyContext, index: int) -> Result:
+    def _execute(self, call: Call, called: CommandEntry, context: ApplyContext, index: int) -> Result:
         try:
             try:
                 body, changes = with_equal_frames(self._call, call, called, context, index)
@@ -96,7 +98,7 @@ class ReplaySession:
 
     def _call(self, call: Call, called: CommandEntry, context: ApplyContext, index: int) -> tuple[bytes, Changes]:
         state, signature = self._state(index, context, self._version), call.signature
-        self._buffer.is_old_class = self._version == self._machine.cls.version
+        self._buffer.is_legacy_class = self._version == self._machine.cls.version
         legacy, result = signature.legacy, None
         try:
             arguments: Any = (legacy or signature).decode(self._known(called))
@@ -108,7 +110,9 @@ class ReplaySession:
             legacy.decode_result(body)
             msgspec.json.encode(result)  # The HTTP API must be able to return the result.
         else:  # A newer version of the class uses a type that release 0.2.0 does not support.
-            body = old_bytes(signature.run(state, arguments), signature.encode_result, signature.decode_result)
+            body = encode_legacy_if_lossless(
+                signature.run(state, arguments), signature.encode_result, signature.decode_result
+            )
         if called.keyed and len(body) > KEPT_RESULT_BYTES:
             # This message is stored in the command's result, so its wording must stay as in release 0.2.0.
             why = f"a result that is kept for its Idempotency-Key has at most {KEPT_RESULT_BYTES >> 10} KiB"
@@ -143,11 +147,11 @@ class ReplaySession:
 
     def _state(self, index: int, context: ApplyContext, version: int) -> Machine:
         seed = f"{index} {context.term}.{context.index} {context.wall_ms}"
-        self._buffer = Rows(self._rows, writable=True, replaying=True)
-        inputs = OldContext(index, context.time_ms / 1000, context.wall_ms / 1000, version, seed)
+        self._buffer = Rows(self._rows, writable=True, legacy=True)
+        inputs = LegacyContext(index, context.time_ms / 1000, context.wall_ms / 1000, version, seed)
         return self._machine.cls._at(self._buffer, inputs)
 
-    def replay_upgrade(self, raised: VersionEntry, context: ApplyContext) -> Iterator[None]:
+    def apply_legacy_upgrade(self, raised: VersionEntry, context: ApplyContext) -> Iterator[None]:
         """Activates a version of the class. If its migration fails, the rows and the active version do not change."""
         if raised.version <= max(self._version, self._failed):
             return
@@ -155,7 +159,7 @@ class ReplaySession:
         if self._version:
             self._commands += 1
             index, changes = self._commands, None
-            steps = migrated(lambda: self._state(index, context, raised.version), self._version, raised.version)
+            steps = run_migration(lambda: self._state(index, context, raised.version), self._version, raised.version)
             while changes is None:
                 try:
                     changes = next(steps)

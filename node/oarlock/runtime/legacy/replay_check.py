@@ -1,7 +1,7 @@
 """Checks that executing the logged commands again reproduces the state that this member had before it stopped.
 
 Until the cluster version `StateMachine.executes_since` is active, the log of a custom state machine holds command
-calls, which every member executes. The code refers to them as old calls. Rebuilding the state runs these calls again
+calls, which every member executes. They are known as legacy calls. Rebuilding the state runs these calls again
 with the member's current state machine class. If the code of a command has changed, the replay could silently change
 acknowledged results.
 
@@ -38,7 +38,7 @@ def activation_index(machine: StateMachine, entries: Sequence[Entry]) -> int | N
     return next((e.index for e in entries if e.kind == EntryKind.VERSION and e.data == activation), None)
 
 
-def has_old_calls(machine: StateMachine, snapshot: SnapshotMeta | None, entries: Sequence[Entry]) -> bool:
+def has_legacy_calls(machine: StateMachine, snapshot: SnapshotMeta | None, entries: Sequence[Entry]) -> bool:
     """Returns True if replaying `entries` on top of `snapshot` may execute the user's commands or migrations again."""
     if (snapshot.cluster_version if snapshot is not None else 0) >= machine.executes_since:
         return False

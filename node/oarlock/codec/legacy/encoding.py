@@ -7,8 +7,8 @@ not change either.
 * Sets and dicts are sorted by the encoding of their elements or keys, because Python's order can differ by process.
 * A field of a Struct or a dataclass is omitted if it has its default value. Adding a field with a default to such a
   class therefore does not change the bytes.
-* A value is rejected if it is nested more than `DEEPEST` levels deep. This fixed limit is needed because the encoder's
-  own limit depends on the Python version.
+* A value is rejected if it is nested more than `MAX_DEPTH` levels deep. This fixed limit is needed because the
+  encoder's own limit depends on the Python version.
 """
 
 from __future__ import annotations
@@ -28,11 +28,10 @@ from typing import Any, Generic, NamedTuple, TypeVar
 
 import msgspec
 
-from oarlock.codec.legacy_schema import schema_of
+from oarlock.codec.legacy.schema import schema_of
+from oarlock.codec.wire import MAX_DEPTH
 
 T = TypeVar("T")
-
-DEEPEST = 100
 
 _encoder = msgspec.msgpack.Encoder()
 
@@ -45,7 +44,7 @@ _SCALAR = frozenset(_SCALARS)
 
 def pack(value: object) -> bytes:
     """Encodes a value. Raises TypeError, ValueError or OverflowError if it cannot be encoded."""
-    return _encoder.encode(value if type(value) in _SCALAR else _plain(value, DEEPEST))
+    return _encoder.encode(value if type(value) in _SCALAR else _plain(value, MAX_DEPTH))
 
 
 def _plain(value: Any, deeper: int) -> Any:
@@ -53,8 +52,8 @@ def _plain(value: Any, deeper: int) -> Any:
     if type(value) in _SCALAR:
         return value
     if not deeper:
-        # Replayed commands can store this message in their results, so its wording must stay as in release 0.2.0.
-        raise ValueError(f"a value is nested in at most {DEEPEST} levels")
+        # Legacy calls can store this message in their results, so its wording must stay as in release 0.2.0.
+        raise ValueError(f"a value is nested in at most {MAX_DEPTH} levels")
     deeper -= 1
     if isinstance(value, (list, tuple)):
         return [_plain(item, deeper) for item in value]

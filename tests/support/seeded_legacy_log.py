@@ -1,4 +1,6 @@
-"""Applies a seeded log of old calls, and prints each result and state hash: `python seeded_old_log.py DIR SEED...`.
+"""Applies a seeded log of legacy calls, and prints each result and state hash.
+
+Usage: `python seeded_legacy_log.py DIR SEED...`
 
 This program runs with release c3a9aec and with the current sources, so it uses only names that both have.
 """

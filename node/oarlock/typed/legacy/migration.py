@@ -7,11 +7,11 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 from oarlock.typed.definition import Machine
-from oarlock.typed.replay.recursion_limit import with_equal_frames
+from oarlock.typed.legacy.recursion_limit import with_equal_frames
 from oarlock.typed.rows.source import Changes
 
 
-def migrated(new_state: Callable[[], Machine], old: int, new: int) -> Iterator[Changes | None]:
+def run_migration(new_state: Callable[[], Machine], old: int, new: int) -> Iterator[Changes | None]:
     """Runs the migration from class version `old` to `new` as a generator.
 
     The generator yields None at each `yield` in the user's `migrate`, so that the event loop can run. The last item is

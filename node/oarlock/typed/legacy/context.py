@@ -5,7 +5,7 @@ from __future__ import annotations
 from oarlock.typed.command_context import Context, Scheduler
 
 
-class OldContext(Context):
+class LegacyContext(Context):
     __slots__ = ()
 
     def _timers(self) -> Scheduler:
