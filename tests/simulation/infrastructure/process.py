@@ -20,6 +20,7 @@ from tests.simulation.infrastructure.http_exchange import mark_writes
 from tests.simulation.infrastructure.network import Client, Network
 from tests.simulation.infrastructure.scheduler import RATES, Loop, Violated, World
 
+from oarlock.api.etcd.adapter import EtcdAdapter
 from oarlock.api.http.base_app import RawApp
 from oarlock.api.http.counters import HttpCounts
 from oarlock.api.http.limits import Limits
@@ -114,6 +115,7 @@ class Process:
         self.loop.dead = True
         self.node: Node | None = None
         self._api: RawApp | None = None
+        self._etcd: EtcdAdapter | None = None
         self.commands: SimulatedCommandThread | None = None  # only with a custom state machine
         self.command_delay: Callable[[], float] = lambda: 0.0  # draws the duration of a round of commands
         self.newer = False
@@ -156,6 +158,13 @@ class Process:
             else:
                 self._api = KvApp(self.node, LIMITS, HttpCounts())
         return self._api
+
+    @property
+    def etcd(self) -> EtcdAdapter:
+        """The running member's adapter for etcd's API, which shares its store with `api`."""
+        if self._etcd is None:
+            self._etcd = EtcdAdapter(self.api.consensus, self.api.store, LIMITS, HttpCounts())
+        return self._etcd
 
     @property
     def state(self) -> Environment | None:
@@ -272,7 +281,7 @@ class Process:
         deaths, self.deaths = self.deaths, []
         for told in deaths:
             told()
-        node, self.node, self._api = self.node, None, None
+        node, self.node, self._api, self._etcd = self.node, None, None, None
         self.loop.kill()
         self.disk.hung = False
         self.disk.waiting.clear()

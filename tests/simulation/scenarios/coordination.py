@@ -81,7 +81,7 @@ class Actor:
         if isinstance(asked, float):
             self.clients.loop.after(asked, self._heard, self._attempt, None)
         else:
-            self.clients.ask(asked, lambda said, attempt=self._attempt: self._heard(attempt, said), self.home)
+            self.clients.ask(asked, lambda answer, attempt=self._attempt: self._heard(attempt, answer), self.home)
 
     def _heard(self, attempt: int, answer: Answer | None) -> None:
         if attempt == self._attempt:
@@ -92,7 +92,7 @@ def post(path: str, body: Any, *headers: tuple[bytes, bytes]) -> Request:
     return Request("POST", path, headers, (msgspec.json.encode(body),))
 
 
-def said(answer: Answer | None, *statuses: int) -> Any:
+def body_of(answer: Answer | None, *statuses: int) -> Any:
     """The body, if it has one of these statuses."""
     return msgspec.json.decode(answer.body or b"{}") if answer and answer.status in statuses else None
 
@@ -101,7 +101,7 @@ class Mover(Actor):
     def steps(self) -> Any:
         """Reads all accounts at one revision, and moves an amount if nobody else did."""
         rng = self.world.rng
-        listed = said((yield Request("GET", "/v1/kv?prefix=acc/")), 200)
+        listed = body_of((yield Request("GET", "/v1/kv?prefix=acc/")), 200)
         if listed is None:
             return
         items = {item["key"]: item for item in listed["items"]}
@@ -112,7 +112,7 @@ class Mover(Actor):
         after = {source: -amount, target: amount}
         puts = [{"put": key, "value": str(int(items.get(key, {}).get("value", 0)) + by)} for key, by in after.items()]
         body = {"if": seen, "then": [*puts, {"get_prefix": "acc/"}], "else": [{"get_prefix": "acc/"}]}
-        told = said((yield post("/v1/txn", body)), 200)
+        told = body_of((yield post("/v1/txn", body)), 200)
         if told is not None:
             found = told["results"][-1]["items"]
             self._check({item["key"]: int(item["value"]) for item in found}, told["revision"])
@@ -129,12 +129,12 @@ class Session(Actor):
         """A service that announces itself, and dies without a word."""
         rng, world = self.world.rng, self.world
         ttl = rng.choice((1.0, 2.0, 4.0))
-        granted = said((yield post("/v1/leases", {"ttl_seconds": ttl})), 201)
+        granted = body_of((yield post("/v1/leases", {"ttl_seconds": ttl})), 201)
         if granted is None:
             return
         lease = granted["lease"]
         key = f"/v1/kv/services/{self.number}?lease={lease}"
-        if said((yield Request("PUT", key, (), (b"here",))), 200, 201) is None:
+        if body_of((yield Request("PUT", key, (), (b"here",))), 200, 201) is None:
             return
         kept_ms = 0.0
         self.home = rng.choice((None, rng.choice(self.clients.processes)))  # some know one member only
@@ -142,7 +142,7 @@ class Session(Actor):
             yield rng.choice((rng.uniform(0.1, ttl / 2), ttl * rng.uniform(0.95, 1.1)))
             sent_ms = world.most_ms()
             answer = yield Request("POST", f"/v1/leases/{lease}/keepalive")
-            if said(answer, 200) is not None:
+            if body_of(answer, 200) is not None:
                 kept_ms = sent_ms
                 self.clients.kept[int(lease, 16)] = kept_ms + ttl * 1000
                 world.reach("lease: kept alive")
@@ -160,14 +160,14 @@ class Holder(Actor):
         asked = {"ttl_seconds": ttl, "wait_seconds": rng.choice((0, 1, 3)), "owner": str(self.number)}
         key = b"lock-%d-%d" % (self.number, next(self.clients.numbers))
         answer = yield post(f"/v1/locks/{name}", asked, (b"idempotency-key", key))
-        held = said(answer, 201)
+        held = body_of(answer, 201)
         if held is None:
             world.reach(f"lock: not got, {answer.status if answer else 'no answer'}")
             return
         token, until_ms = held["token"], 0.0
         for _ in range(rng.randrange(1, 4)):
             sent_ms = world.most_ms()
-            kept = said((yield post(f"/v1/locks/{name}/keepalive", {"token": token})), 200)
+            kept = body_of((yield post(f"/v1/locks/{name}/keepalive", {"token": token})), 200)
             if kept is None:
                 return
             # No clock of a member has counted more since: so it holds at least until then.
@@ -334,14 +334,14 @@ class Coordinators:
         else:
             self.open.discard(-1)
 
-    def ask(self, request: Request, run_scenario: Callable[[Answer | None], None], home: Process | None) -> None:
+    def ask(self, request: Request, on_response: Callable[[Answer | None], None], home: Process | None) -> None:
         process = home or self.world.rng.choice(self.processes)
         over = [False]
 
         def told(answer: Answer | None) -> None:
             if not over[0]:
                 over[0] = True
-                run_scenario(answer)
+                on_response(answer)
 
         if not process.up or process.api is None:
             self.loop.after(0.01, told, None)

@@ -81,11 +81,11 @@ class RangeClients(Coordinators):
     def _is_waiting(self) -> bool:
         return self.waits_for_begin and not self.ledger.revision
 
-    def ask(self, request: Any, run_scenario: Any, home: Process | None) -> None:
+    def ask(self, request: Any, on_response: Any, home: Process | None) -> None:
         if self._is_waiting:
-            self.loop.after(0.5, run_scenario, None)
+            self.loop.after(0.5, on_response, None)
         else:
-            super().ask(request, run_scenario, home)
+            super().ask(request, on_response, home)
 
     def _propose(self) -> None:
         if self.stopped:
