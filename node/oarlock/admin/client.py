@@ -119,33 +119,34 @@ class AdminClient:
         If there is no leader, waits until one is elected or the deadline passes. Fails immediately if waiting cannot
         help, for example if the URLs are wrong or the members do not belong to a cluster.
         """
-        began, told = time.monotonic(), False
+        started_at, has_reported_wait = time.monotonic(), False
         while True:
             errors: list[CallError] = []
-            # `silent`: a member did not respond, and may still be starting. `electing`: a member may find a leader.
-            silent = electing = False
+            # `any_unreachable`: a member did not respond, and may still be starting. `electing`: a member may find a
+            # leader.
+            any_unreachable = electing = False
             for url in self._ordered_urls():
                 try:
                     status = self.status(url, self._status_timeout(url))
                 except CallError as e:
                     errors.append(e)
-                    silent = silent or not isinstance(e, WrongEndpoint)
+                    any_unreachable = any_unreachable or not isinstance(e, WrongEndpoint)
                     continue
                 if status.role is Role.LEADER:
                     return url, status
-                named = _peer_url(status, status.leader)
-                if named is not None and named != url:
-                    led = self.try_status(named, self._status_timeout(named))
-                    if led is not None and led.role is Role.LEADER:
-                        return named, led
+                leader_url = _peer_url(status, status.leader)
+                if leader_url is not None and leader_url != url:
+                    leader_status = self.try_status(leader_url, self._status_timeout(leader_url))
+                    if leader_status is not None and leader_status.role is Role.LEADER:
+                        return leader_url, leader_status
                 electing = electing or status.state not in NON_VOTING_STATES
                 errors.append(_no_leader_error(url, status))
-            mistakes = [e for e in errors if isinstance(e, WrongEndpoint)]
-            if not electing and (mistakes or not silent):
-                raise (mistakes or errors)[0]
-            if time.monotonic() - began > SILENT_SECONDS and not told:
+            wrong_endpoints = [e for e in errors if isinstance(e, WrongEndpoint)]
+            if not electing and (wrong_endpoints or not any_unreachable):
+                raise (wrong_endpoints or errors)[0]
+            if time.monotonic() - started_at > SILENT_SECONDS and not has_reported_wait:
                 self._on_waiting(f"waiting for a leader: {'; '.join(map(str, errors))}")
-                told = True
+                has_reported_wait = True
             if not self.pause():
                 raise errors[-1]
 
@@ -189,8 +190,8 @@ class AdminClient:
             configuration = status.configuration
             if configuration is None:
                 raise CallError(f"the leader at {url} reported no configuration; this is a bug in Oarlock")
-            voting = [m.peer_url for m in configuration.voters if may_follow(status.peer_url, m.peer_url)]
-            self.urls = list(dict.fromkeys([url, *voting, *self.urls]))
+            voter_urls = [m.peer_url for m in configuration.voters if may_follow(status.peer_url, m.peer_url)]
+            self.urls = list(dict.fromkeys([url, *voter_urls, *self.urls]))
             desired = edit(configuration)
             if desired is None:
                 return False
@@ -200,10 +201,12 @@ class AdminClient:
                 "learners": [m.model_dump() for m in learners],
                 "if_config": configuration.id,
             }
-            left = min(max(1.0, self.deadline - time.monotonic()), MAX_CHANGE_SECONDS)
+            remaining_seconds = min(max(1.0, self.deadline - time.monotonic()), MAX_CHANGE_SECONDS)
             try:
                 response = self.client.put(
-                    f"{url}/admin/configuration?timeout_seconds={left:.0f}", json=body, timeout=left + 2.0
+                    f"{url}/admin/configuration?timeout_seconds={remaining_seconds:.0f}",
+                    json=body,
+                    timeout=remaining_seconds + 2.0,
                 )
             except (httpx.ConnectError, httpx.ConnectTimeout) as e:  # The request was not sent.
                 if not self.pause():
@@ -216,15 +219,15 @@ class AdminClient:
             if response.status_code == 200:
                 return True
             problem = problem_of(response)
-            passing = {"not_leader", "no_leader", "precondition_failed", "overloaded", "not_ready", *wait_on}
-            if problem["code"] not in passing or problem.get("outcome") != "not_applied" or not self.pause():
+            transient_codes = {"not_leader", "no_leader", "precondition_failed", "overloaded", "not_ready", *wait_on}
+            if problem["code"] not in transient_codes or problem.get("outcome") != "not_applied" or not self.pause():
                 raise call_error(response, write=True, at=url)
 
-    def post(self, url: str, path: str, body: dict[str, Any], answer: type[Model], *, what: str) -> Model:
+    def post(self, url: str, path: str, body: dict[str, Any], response_type: type[Model], *, what: str) -> Model:
         """Sends a request that changes something, without retrying. Raises CallError, which carries the outcome."""
-        left = max(1.0, self.deadline - time.monotonic())
+        remaining_seconds = max(1.0, self.deadline - time.monotonic())
         try:
-            response = self.client.post(url + path, json=body, timeout=left)
+            response = self.client.post(url + path, json=body, timeout=remaining_seconds)
         except (httpx.ConnectError, httpx.ConnectTimeout) as e:
             raise connect_failed(url, e, write=True) from None
         except httpx.HTTPError as e:
@@ -233,29 +236,29 @@ class AdminClient:
         if response.status_code != 200:
             raise call_error(response, write=True, at=url)
         try:
-            return answer.model_validate_json(response.content)
+            return response_type.model_validate_json(response.content)
         except ValidationError:
             raise foreign_server(url, response, write=True) from None
 
-    def wait_until(self, true: Callable[[ConfigurationModel], bool], what: str) -> None:
-        """Polls the leader until it reports a committed configuration that satisfies the predicate `true`.
+    def wait_until(self, predicate: Callable[[ConfigurationModel], bool], what: str) -> None:
+        """Polls the leader until it reports a committed configuration that satisfies the predicate `predicate`.
 
         Raises CallError on timeout. The error message uses `what` to say what the client was waiting for.
         """
         while True:
             _, status = self.leader()
-            if status.configuration is not None and status.configuration.committed and true(status.configuration):
+            if status.configuration is not None and status.configuration.committed and predicate(status.configuration):
                 return
             if not self.pause():
                 raise CallError(f"timed out waiting for {what}, which continues in the background", unknown=True)
 
     def pause(self) -> bool:
         """Sleeps for one polling interval. Returns False without sleeping if the deadline has passed."""
-        left = self.deadline - time.monotonic()
-        if left <= 0:
+        remaining_seconds = self.deadline - time.monotonic()
+        if remaining_seconds <= 0:
             return False
         self._on_pause()
-        time.sleep(min(POLL_SECONDS, left))
+        time.sleep(min(POLL_SECONDS, remaining_seconds))
         return True
 
 
@@ -286,4 +289,4 @@ def _no_leader_error(url: str, status: StatusResponse) -> CallError:
 
 
 def _peer_url(status: StatusResponse, node_id: str | None) -> str | None:
-    return next((url for named, url in status.peer_urls() if named == node_id), None)
+    return next((url for member_id, url in status.peer_urls() if member_id == node_id), None)

@@ -46,13 +46,15 @@ def drained(admin: AdminClient, node_id: str) -> Iterator[None]:
 
 def wait_for_catch_up(admin: AdminClient, node_id: str) -> None:
     """Waits until the member has every entry that was committed at the previous poll. Raises CallError."""
-    wanted = None
+    target_index = None
     while True:
         _, leader = admin.leader()
         peer = leader.peers.get(node_id)
-        if leader.node_id == node_id or (peer is not None and peer.match_index >= (wanted or leader.commit_index)):
+        if leader.node_id == node_id or (
+            peer is not None and peer.match_index >= (target_index or leader.commit_index)
+        ):
             return
-        wanted = leader.commit_index
+        target_index = leader.commit_index
         if not admin.pause():
             raise CallError(f"timed out waiting for {node_id} to catch up with the leader", reason="not_caught_up")
 

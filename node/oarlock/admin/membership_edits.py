@@ -29,44 +29,44 @@ def member_of(status: StatusResponse, *, promote: bool) -> MemberModel:
 def add_learners(newcomers: Sequence[MemberModel]) -> Edit:
     """Adds members as learners. A learner that has `promote` set becomes a voter once it has caught up."""
 
-    def edit(now: ConfigurationModel) -> tuple[list[MemberModel], list[MemberModel]] | None:
-        present = {m.id for m in (*now.voters, *now.learners)}
+    def edit(current: ConfigurationModel) -> tuple[list[MemberModel], list[MemberModel]] | None:
+        present = {m.id for m in (*current.voters, *current.learners)}
         missing = [m for m in newcomers if m.id not in present]
-        return (now.voters, [*now.learners, *missing]) if missing else None
+        return (current.voters, [*current.learners, *missing]) if missing else None
 
     return edit
 
 
-def check_id(now: ConfigurationModel, given: str, kind: str = "member") -> None:
-    """Raises CallError unless `given` is the node ID of a current or removed member.
+def check_id(current: ConfigurationModel, node_id: str, kind: str = "member") -> None:
+    """Raises CallError unless `node_id` is the node ID of a current or removed member.
 
-    If `given` is a member's name or URL, the error suggests that member's node ID.
+    If `node_id` is a member's name or URL, the error suggests that member's node ID.
     """
-    present = (*now.voters, *now.learners, *now.outgoing)
-    if given in now.tombstones or any(m.id == given for m in present):
+    present = (*current.voters, *current.learners, *current.outgoing)
+    if node_id in current.tombstones or any(m.id == node_id for m in present):
         return
-    meant = [m.id for m in present if given.rstrip("/") in (m.id.rpartition("-")[0], m.peer_url, m.client_url)]
-    if meant:
+    matching_ids = [m.id for m in present if node_id.rstrip("/") in (m.id.rpartition("-")[0], m.peer_url, m.client_url)]
+    if matching_ids:
         raise CallError(
-            f"{given} is not a node ID: that member's node ID is {' or '.join(meant)}", reason="unknown_member"
+            f"{node_id} is not a node ID: that member's node ID is {' or '.join(matching_ids)}", reason="unknown_member"
         )
-    text = f"{given} is not a {kind} of this cluster: run `oarlock member list` to see the node IDs"
+    text = f"{node_id} is not a {kind} of this cluster: run `oarlock member list` to see the node IDs"
     raise CallError(text, reason="unknown_member")
 
 
 def promote_learner(node_id: str) -> Edit:
-    def edit(now: ConfigurationModel) -> tuple[list[MemberModel], list[MemberModel]] | None:
-        if any(m.id == node_id for m in now.voters):
+    def edit(current: ConfigurationModel) -> tuple[list[MemberModel], list[MemberModel]] | None:
+        if any(m.id == node_id for m in current.voters):
             return None
-        if all(m.id != node_id for m in now.learners):
-            check_id(now, node_id, "learner")
+        if all(m.id != node_id for m in current.learners):
+            check_id(current, node_id, "learner")
             raise CallError(
                 f"{node_id} was removed, and its node ID cannot be reused: run `oarlock member reset` on that member,"
                 " and then add it again",
                 reason="unknown_member",
             )
-        learners = [m.model_copy(update={"promote": True}) if m.id == node_id else m for m in now.learners]
-        return None if learners == now.learners else (now.voters, learners)
+        learners = [m.model_copy(update={"promote": True}) if m.id == node_id else m for m in current.learners]
+        return None if learners == current.learners else (current.voters, learners)
 
     return edit
 
@@ -74,24 +74,24 @@ def promote_learner(node_id: str) -> Edit:
 def update_urls(member: MemberModel) -> Edit:
     """Updates the URLs of a member. The member remains a voter or a learner as before."""
 
-    def edit(now: ConfigurationModel) -> tuple[list[MemberModel], list[MemberModel]] | None:
-        check_id(now, member.id)
+    def edit(current: ConfigurationModel) -> tuple[list[MemberModel], list[MemberModel]] | None:
+        check_id(current, member.id)
         update = {"peer_url": member.peer_url, "client_url": member.client_url}
         moved = [
             [m.model_copy(update=update) if m.id == member.id else m for m in group]
-            for group in (now.voters, now.learners)
+            for group in (current.voters, current.learners)
         ]
-        return None if moved == [now.voters, now.learners] else (moved[0], moved[1])
+        return None if moved == [current.voters, current.learners] else (moved[0], moved[1])
 
     return edit
 
 
 def remove_member(node_id: str) -> Edit:
-    def edit(now: ConfigurationModel) -> tuple[list[MemberModel], list[MemberModel]] | None:
-        voters = [m for m in now.voters if m.id != node_id]
-        learners = [m for m in now.learners if m.id != node_id]
-        if len(voters) == len(now.voters) and len(learners) == len(now.learners):
-            check_id(now, node_id)
+    def edit(current: ConfigurationModel) -> tuple[list[MemberModel], list[MemberModel]] | None:
+        voters = [m for m in current.voters if m.id != node_id]
+        learners = [m for m in current.learners if m.id != node_id]
+        if len(voters) == len(current.voters) and len(learners) == len(current.learners):
+            check_id(current, node_id)
             return None  # The member has already been removed.
         if not voters:
             raise CallError(
@@ -108,10 +108,10 @@ def swap_member(old_id: str, new: MemberModel) -> Edit:
     If the addition and the removal were separate changes, the cluster would have an even number of voters in between.
     """
 
-    def edit(now: ConfigurationModel) -> tuple[list[MemberModel], list[MemberModel]] | None:
-        if any(m.id == new.id for m in now.voters) and all(m.id != old_id for m in now.voters):
+    def edit(current: ConfigurationModel) -> tuple[list[MemberModel], list[MemberModel]] | None:
+        if any(m.id == new.id for m in current.voters) and all(m.id != old_id for m in current.voters):
             return None
-        voters = [m for m in now.voters if m.id not in (old_id, new.id)] + [new]
-        return voters, [m for m in now.learners if m.id not in (old_id, new.id)]
+        voters = [m for m in current.voters if m.id not in (old_id, new.id)] + [new]
+        return voters, [m for m in current.learners if m.id not in (old_id, new.id)]
 
     return edit

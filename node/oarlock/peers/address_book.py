@@ -26,15 +26,15 @@ class PeerAddresses:
     # the peer's advertised URL, as last reported in a handshake by the peer or by a third member
     advertised_url: str = ""
 
-    def all(self, further: Sequence[str] = ()) -> list[DialAddress]:
+    def all(self, extra_urls: Sequence[str] = ()) -> list[DialAddress]:
         """Returns the distinct addresses in the order in which to try them. Invalid URLs are skipped."""
-        found: list[DialAddress] = []
-        for url, ip in ((self.peer_url, self.ip), (self.moved_to, self.ip), *((url, "") for url in further)):
+        distinct: list[DialAddress] = []
+        for url, ip in ((self.peer_url, self.ip), (self.moved_to, self.ip), *((url, "") for url in extra_urls)):
             try:
-                found += [address for address in addresses(url, ip) if address not in found] if url else []
+                distinct += [address for address in addresses(url, ip) if address not in distinct] if url else []
             except BadHandshake:  # The configuration contains an invalid URL.
                 continue
-        return found
+        return distinct
 
     @property
     def moved_to(self) -> str:

@@ -78,7 +78,7 @@ class TransportEndpoint(Protocol):
     def local_identity(self) -> LocalIdentity: ...
     def handshake_for(self, peer: NodeId, kind: HandshakeKind) -> Handshake: ...
     async def check_handshake(self, handshake: Handshake) -> HandshakeResult: ...
-    def note_rejected(self, handshake: Handshake, verdict: HandshakeResult) -> None: ...
+    def note_rejected(self, handshake: Handshake, result: HandshakeResult) -> None: ...
     def is_removed(self, node_id: NodeId) -> bool: ...
     def open_outbox(self, handshake: Handshake, kind: StreamKind) -> Outbox: ...
     def close_outbox(self, outbox: Outbox) -> None: ...
@@ -88,8 +88,8 @@ class TransportEndpoint(Protocol):
 
 
 class RaftStreamApp:
-    def __init__(self, served: TransportEndpoint, tokens: ClusterTokens) -> None:
-        self._transport = served
+    def __init__(self, transport: TransportEndpoint, tokens: ClusterTokens) -> None:
+        self._transport = transport
         self._tokens = tokens
         self._snapshot_streams = 0
 
@@ -140,17 +140,17 @@ class RaftStreamApp:
             self._transport.counters.rejected[error.verdict.value] += 1
             await self._send_error(send, STATUS[error.verdict], error.verdict.value, str(error))
             return None
-        verdict = check_identity(self._transport.local_identity(), handshake)
-        if verdict is HandshakeResult.OK:
-            verdict = await self._transport.check_handshake(handshake)
-        elif verdict is HandshakeResult.WRONG_TARGET and self._transport.is_removed(handshake.node_id):
+        result = check_identity(self._transport.local_identity(), handshake)
+        if result is HandshakeResult.OK:
+            result = await self._transport.check_handshake(handshake)
+        elif result is HandshakeResult.WRONG_TARGET and self._transport.is_removed(handshake.node_id):
             # A removed sender must learn of its removal, even if it addresses only members that have been replaced.
-            verdict = HandshakeResult.REMOVED
-        if verdict is HandshakeResult.OK:
+            result = HandshakeResult.REMOVED
+        if result is HandshakeResult.OK:
             return handshake
-        self._transport.counters.rejected[verdict.value] += 1
-        self._transport.note_rejected(handshake, verdict)
-        await self._send_error(send, STATUS[verdict], verdict.value, _REJECTION_MESSAGES[verdict], handshake=handshake)
+        self._transport.counters.rejected[result.value] += 1
+        self._transport.note_rejected(handshake, result)
+        await self._send_error(send, STATUS[result], result.value, _REJECTION_MESSAGES[result], handshake=handshake)
         return None
 
     async def _stream(
@@ -187,22 +187,22 @@ class RaftStreamApp:
     async def _snapshot(
         self, handshake: Handshake, digest: str, headers: dict[bytes, bytes], receive: Receive, send: Send
     ) -> None:
-        served = self._transport
-        path = served.snapshot_path(digest)
+        transport = self._transport
+        path = transport.snapshot_path(digest)
         if path is None:
             why = "this member does not have the snapshot; a newer snapshot may have replaced it"
             await self._send_error(send, 404, "not_found", why, handshake=handshake)
             return
-        if self._snapshot_streams >= served.options.max_snapshot_streams:
-            served.counters.rejected[HandshakeResult.TOO_MANY.value] += 1
+        if self._snapshot_streams >= transport.options.max_snapshot_streams:
+            transport.counters.rejected[HandshakeResult.TOO_MANY.value] += 1
             await self._send_error(
                 send, 503, HandshakeResult.TOO_MANY.value, "too many snapshots are being fetched", handshake=handshake
             )
             return
 
         def on_chunk(size: int) -> None:
-            served.counters.snapshot_bytes_sent += size
-            served.snapshot_progress(handshake.node_id, digest)
+            transport.counters.snapshot_bytes_sent += size
+            transport.snapshot_progress(handshake.node_id, digest)
 
         self._snapshot_streams += 1
         watcher = asyncio.create_task(_wait_for_disconnect(receive), name=f"watch-snapshot-{handshake.node_id}")
@@ -215,7 +215,7 @@ class RaftStreamApp:
                 self._handshake_headers(handshake.node_id),
                 send,
                 watcher,
-                served.options.chunk_bytes,
+                transport.options.chunk_bytes,
                 on_chunk,
             )
         except FileNotFoundError:
@@ -229,8 +229,8 @@ class RaftStreamApp:
             self._snapshot_streams -= 1
             watcher.cancel()
 
-    def _handshake_headers(self, opener: NodeId) -> list[tuple[bytes, bytes]]:
-        handshake = self._transport.handshake_for(opener, HandshakeKind.HELLO)
+    def _handshake_headers(self, peer: NodeId) -> list[tuple[bytes, bytes]]:
+        handshake = self._transport.handshake_for(peer, HandshakeKind.HELLO)
         return [(HEADER_NAME.encode(), encode_handshake(handshake))]
 
     async def _send_error(

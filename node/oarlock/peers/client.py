@@ -148,12 +148,12 @@ class PeerClient:
                 await connection.read_headers()
             except StreamBroken as error:
                 raise PeerUnreachable(f"{address.base_url}: {error}") from error
-            answer = _decode_peer_handshake(connection.headers.get(HEADER_NAME.encode()))
+            peer_handshake = _decode_peer_handshake(connection.headers.get(HEADER_NAME.encode()))
             if connection.status != 200:
-                raise await _read_stream_rejection(connection, answer)
-            if answer is None:
+                raise await _read_stream_rejection(connection, peer_handshake)
+            if peer_handshake is None:
                 raise PeerUnreachable(f"{address.base_url} is not a member's peer port: its response has no handshake")
-            yield connection, answer
+            yield connection, peer_handshake
         finally:
             connection.close()
 
@@ -184,12 +184,12 @@ class PeerClient:
             kind = PeerDisconnected if closed else PeerUnreachable
             raise kind(f"{address.base_url}: {type(error).__name__} {error}".rstrip()) from error
         try:
-            answer = _decode_peer_handshake(response.headers.get(HEADER_NAME, "").encode("utf-8", "replace"))
+            peer_handshake = _decode_peer_handshake(response.headers.get(HEADER_NAME, "").encode("utf-8", "replace"))
             if response.status_code not in (200, 206):
-                raise await _read_rejection(response, answer)
-            if answer is None:
+                raise await _read_rejection(response, peer_handshake)
+            if peer_handshake is None:
                 raise PeerUnreachable(f"{address.base_url} is not a member's peer port: its response has no handshake")
-            yield response, answer
+            yield response, peer_handshake
         finally:
             await response.aclose()
 
@@ -204,13 +204,15 @@ class PeerClient:
         ]
         url, body = address.base_url + path, bytearray()
         try:
-            async with self._http.stream("GET", url, headers=headers, extensions={"sni_hostname": address.name}) as got:
-                if got.status_code == 401:
+            async with self._http.stream(
+                "GET", url, headers=headers, extensions={"sni_hostname": address.name}
+            ) as response:
+                if response.status_code == 401:
                     raise PeerUnreachable("it rejects the cluster token")
-                if got.status_code != 200:
-                    raise PeerUnreachable(f"it responds with status {got.status_code}")
-                async for piece in got.aiter_raw():
-                    body += piece
+                if response.status_code != 200:
+                    raise PeerUnreachable(f"it responds with status {response.status_code}")
+                async for chunk in response.aiter_raw():
+                    body += chunk
                     if len(body) > max_bytes:
                         raise PeerUnreachable(f"its response exceeds {max_bytes} bytes")
         except (httpx.HTTPError, httpx.InvalidURL, OSError) as error:
@@ -244,20 +246,22 @@ def _http(tls: ssl.SSLContext) -> httpx.AsyncClient:
     )
 
 
-def check_response(asked: Handshake, answer: Handshake) -> None:
+def check_response(sent: Handshake, peer_handshake: Handshake) -> None:
     """Checks that a successful response comes from the intended member.
 
     If it does not, raises HandshakeRejected (wrong_scope or wrong_target). The requesting member has to check the scope
     too, because a peer that runs an older release accepts requests from any scope.
     """
-    if in_other_scope(asked, answer):
-        raise HandshakeRejected(409, HandshakeResult.WRONG_SCOPE, f"{answer.peer_url} is in a different scope", answer)
-    if answer.node_id != asked.target_node_id:
-        why = f"the response came from {answer.node_id} instead of {asked.target_node_id}"
-        raise HandshakeRejected(409, "wrong_target", why, answer)
+    if in_other_scope(sent, peer_handshake):
+        raise HandshakeRejected(
+            409, HandshakeResult.WRONG_SCOPE, f"{peer_handshake.peer_url} is in a different scope", peer_handshake
+        )
+    if peer_handshake.node_id != sent.target_node_id:
+        why = f"the response came from {peer_handshake.node_id} instead of {sent.target_node_id}"
+        raise HandshakeRejected(409, "wrong_target", why, peer_handshake)
 
 
-def removed_by(asked: Handshake, rejection: HandshakeRejected) -> NodeId | None:
+def removed_by(sent: Handshake, rejection: HandshakeRejected) -> NodeId | None:
     """Returns the node ID of the member that reported this member's removal, or None if there is no valid report.
 
     Any member of the same cluster and scope may report the removal, even a member that is not in this member's
@@ -268,20 +272,20 @@ def removed_by(asked: Handshake, rejection: HandshakeRejected) -> NodeId | None:
     handshake = rejection.handshake
     if rejection.status != 410 or rejection.code != "removed" or handshake is None:
         return None
-    if not asked.cluster_id or handshake.cluster_id != asked.cluster_id or in_other_scope(asked, handshake):
+    if not sent.cluster_id or handshake.cluster_id != sent.cluster_id or in_other_scope(sent, handshake):
         return None
     return handshake.node_id
 
 
-def is_cluster_mismatch(asked: Handshake, rejection: HandshakeRejected) -> bool:
+def is_cluster_mismatch(sent: Handshake, rejection: HandshakeRejected) -> bool:
     """Returns True if the request's target member rejected the request because the two cluster IDs differ."""
     handshake = rejection.handshake
     return (
         rejection.code == HandshakeResult.WRONG_CLUSTER
         and handshake is not None
-        and handshake.node_id == asked.target_node_id
-        and handshake.cluster_id not in ("", asked.cluster_id)
-        and not in_other_scope(asked, handshake)
+        and handshake.node_id == sent.target_node_id
+        and handshake.cluster_id not in ("", sent.cluster_id)
+        and not in_other_scope(sent, handshake)
     )
 
 
@@ -295,8 +299,8 @@ def _decode_peer_handshake(value: bytes | None) -> Handshake | None:
 async def _read_rejection(response: httpx.Response, handshake: Handshake | None) -> HandshakeRejected:
     body = bytearray()
     with suppress(httpx.HTTPError):  # A response with a truncated body is still a rejection.
-        async for piece in response.aiter_raw():
-            body += piece
+        async for chunk in response.aiter_raw():
+            body += chunk
             if len(body) > _MAX_ERROR_BYTES:
                 break
     return _decode_rejection(response.status_code, bytes(body), handshake)
@@ -305,13 +309,13 @@ async def _read_rejection(response: httpx.Response, handshake: Handshake | None)
 async def _read_stream_rejection(connection: StreamConnection, handshake: Handshake | None) -> HandshakeRejected:
     body = bytearray()
 
-    def keep(piece: bytes) -> None:
-        body.extend(piece)
+    def append_chunk(chunk: bytes) -> None:
+        body.extend(chunk)
         if len(body) > _MAX_ERROR_BYTES:
             raise StreamBroken("the body of the error response is too long")
 
     with suppress(StreamBroken):
-        await connection.read(keep)
+        await connection.read(append_chunk)
     return _decode_rejection(connection.status, bytes(body), handshake)
 
 

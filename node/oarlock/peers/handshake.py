@@ -209,8 +209,11 @@ def decode_handshake(value: bytes) -> Handshake:
         handshake = _handshake_decoder.decode(value)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
         raise BadHandshake(HandshakeResult.BAD_HELLO, f"the handshake is missing or malformed: {error}") from error
-    named = [("node_id", handshake.node_id), ("target_node_id", handshake.target_node_id)]
-    for name, node_id in [*named, *(("known or moved", node_id) for node_id in (*handshake.known, *handshake.moved))]:
+    id_fields = [("node_id", handshake.node_id), ("target_node_id", handshake.target_node_id)]
+    for name, node_id in [
+        *id_fields,
+        *(("known or moved", node_id) for node_id in (*handshake.known, *handshake.moved)),
+    ]:
         if not 0 < len(node_id) <= _MAX_ID or not node_id.isascii() or not node_id.isprintable() or " " in node_id:
             raise BadHandshake(
                 HandshakeResult.BAD_HELLO, f"{name} must be 1 to {_MAX_ID} printable ASCII characters without spaces"

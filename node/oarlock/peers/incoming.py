@@ -46,12 +46,12 @@ class LinkOwner(Protocol):
     def handshake_for(self, peer: NodeId, kind: HandshakeKind) -> Handshake: ...
     def addresses_of(self, peer: NodeId) -> list[DialAddress]: ...
     def deliver(self, message: PeerMessage) -> None: ...
-    def admit_response(self, answer: Handshake) -> None: ...
+    def admit_response(self, response: Handshake) -> None: ...
     def received_handshake(self, handshake: Handshake) -> None: ...
     def stream_closed(self, peer: NodeId, kind: StreamKind) -> None: ...
     def connections_refused(self, addresses: Collection[DialAddress], peer: NodeId) -> None: ...
-    def reported_removed(self, by: NodeId) -> None: ...
-    def reported_stale(self, by: NodeId) -> None: ...
+    def reported_removed(self, reporter: NodeId) -> None: ...
+    def reported_stale(self, reporter: NodeId) -> None: ...
 
 
 class Link:
@@ -151,9 +151,9 @@ class Link:
             except HandshakeRejected as rejection:
                 self.last_failure = str(rejection)
                 self._owner.counters.refused[rejection.code] += 1
-                by = removed_by(handshake, rejection)
-                if by is not None:
-                    self._owner.reported_removed(by)
+                reporter = removed_by(handshake, rejection)
+                if reporter is not None:
+                    self._owner.reported_removed(reporter)
                 elif is_cluster_mismatch(handshake, rejection):
                     self._owner.reported_stale(self.peer)
             except PeerUnreachable as error:
@@ -172,13 +172,13 @@ class Link:
                 timeout,
                 self._owner.client.open_stream(address, f"/raft/stream?kind={self.kind}", handshake) as (
                     stream,
-                    answer,
+                    response,
                 ),
             ):
-                check_response(handshake, answer)
-                self._owner.admit_response(answer)
+                check_response(handshake, response)
+                self._owner.admit_response(response)
                 opened = True
-                self._opened(timeout, answer)
+                self._opened(timeout, response)
                 await stream.read(self._receive_chunk)
                 self.last_failure = "the peer ended the stream"
         except TimeoutError:
@@ -198,17 +198,17 @@ class Link:
                 self._owner.stream_closed(self.peer, self.kind)
         return opened
 
-    def _opened(self, timeout: asyncio.Timeout, answer: Handshake) -> None:
+    def _opened(self, timeout: asyncio.Timeout, response: Handshake) -> None:
         timeout.reschedule(None)  # From here on, `tick` decides when the timeout expires.
         self._dial_timeout, self._silence_timeout = None, timeout
         self._reader = FrameReader()
         self._received_data = True
         self._quiet_ticks = 0
         self._opened_at = asyncio.get_running_loop().time()
-        self.connected, self.process = True, answer.process
+        self.connected, self.process = True, response.process
         self.last_failure = ""
         self._owner.counters.streams_opened += 1
-        self._owner.received_handshake(answer)
+        self._owner.received_handshake(response)
 
     def _receive_chunk(self, chunk: bytes) -> None:
         """Delivers the messages in `chunk` immediately, within the same event loop iteration. Raises FrameError."""

@@ -64,32 +64,34 @@ async def fetch_file(
     loop = asyncio.get_running_loop()
     descriptor = await loop.run_in_executor(None, os.open, destination, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     try:
-        held = os.fstat(descriptor).st_size
-        if held > meta.size_bytes:
+        stored_bytes = os.fstat(descriptor).st_size
+        if stored_bytes > meta.size_bytes:
             os.ftruncate(descriptor, 0)
-            held = 0
-        moved_at = loop.time()
+            stored_bytes = 0
+        progress_at = loop.time()
         attempt = 0
 
-        async def keep(piece: bytearray) -> None:
-            nonlocal held, moved_at
+        async def write_piece(piece: bytearray) -> None:
+            nonlocal stored_bytes, progress_at
             if piece:
-                await loop.run_in_executor(None, _write_all, descriptor, piece, held)
-                held += len(piece)
-                moved_at = loop.time()
+                await loop.run_in_executor(None, _write_all, descriptor, piece, stored_bytes)
+                stored_bytes += len(piece)
+                progress_at = loop.time()
                 counters.snapshot_bytes_received += len(piece)
-                on_progress(held)
+                on_progress(stored_bytes)
 
-        while held < meta.size_bytes:
-            before = held
+        while stored_bytes < meta.size_bytes:
+            before = stored_bytes
             try:
-                await _fetch_range(client, addresses[attempt % len(addresses)], handshake, meta, held, options, keep)
+                await _fetch_range(
+                    client, addresses[attempt % len(addresses)], handshake, meta, stored_bytes, options, write_piece
+                )
             except (_RangeInterrupted, PeerUnreachable) as error:
-                if loop.time() - moved_at > options.fetch_stall_seconds:
+                if loop.time() - progress_at > options.fetch_stall_seconds:
                     why = f"no snapshot data arrived for {options.fetch_stall_seconds} s: {error}"
                     raise SnapshotFetchFailed("stalled", why) from error
                 attempt += 1
-                if held == before:
+                if stored_bytes == before:
                     await asyncio.sleep(options.backoff_max_seconds / 2)
         digest = await loop.run_in_executor(None, _digest, descriptor)
     finally:
@@ -106,12 +108,12 @@ async def _fetch_range(
     meta: SnapshotMeta,
     start: int,
     options: PeerOptions,
-    keep: Callable[[bytearray], Awaitable[None]],
+    write_piece: Callable[[bytearray], Awaitable[None]],
 ) -> None:
-    """Downloads the range that begins at `start`, and passes it to `keep` in pieces of about _WRITE_BYTES.
+    """Downloads the range that begins at `start`, and passes it to `write_piece` in pieces of about _WRITE_BYTES.
 
-    If the download is interrupted, `keep` still gets the data that has arrived. Raises _Broken, PeerUnreachable or
-    SnapshotFetchFailed.
+    If the download is interrupted, `write_piece` still gets the data that has arrived. Raises _Broken, PeerUnreachable
+    or SnapshotFetchFailed.
     """
     loop = asyncio.get_running_loop()
     end = min(start + options.range_bytes, meta.size_bytes)
@@ -122,12 +124,12 @@ async def _fetch_range(
     try:
         async with (
             timeout,
-            client.open(address, f"/raft/snapshot/{meta.digest}", handshake, headers) as (response, answer),
+            client.open(address, f"/raft/snapshot/{meta.digest}", handshake, headers) as (response, peer_handshake),
         ):
-            check_response(handshake, answer)
-            wanted, got = f"bytes {start}-{end - 1}/{meta.size_bytes}", response.headers.get("content-range")
-            if response.status_code != 206 or got != wanted:
-                raise SnapshotFetchFailed("mismatch", f"requested the range {wanted!r}, but the peer sent {got!r}")
+            check_response(handshake, peer_handshake)
+            expected, actual = f"bytes {start}-{end - 1}/{meta.size_bytes}", response.headers.get("content-range")
+            if response.status_code != 206 or actual != expected:
+                raise SnapshotFetchFailed("mismatch", f"requested the range {expected!r}, but the peer sent {actual!r}")
             timeout.reschedule(loop.time() + options.silence_seconds)
             async for chunk in response.aiter_raw():
                 missing -= len(chunk)
@@ -136,7 +138,7 @@ async def _fetch_range(
                 buffer += chunk
                 if len(buffer) >= _WRITE_BYTES:
                     timeout.reschedule(None)  # Waiting for the local disk does not count as silence of the peer.
-                    await keep(buffer)
+                    await write_piece(buffer)
                     buffer = bytearray()
                 timeout.reschedule(loop.time() + options.silence_seconds)
     except HandshakeRejected as rejection:
@@ -147,18 +149,18 @@ async def _fetch_range(
             raise _RangeInterrupted(str(rejection)) from rejection
         raise SnapshotFetchFailed("refused", str(rejection)) from rejection
     except (TimeoutError, httpx.HTTPError) as error:
-        await keep(buffer)
+        await write_piece(buffer)
         raise _RangeInterrupted(f"{type(error).__name__} {error}".rstrip()) from error
-    await keep(buffer)
+    await write_piece(buffer)
     if missing:
         raise _RangeInterrupted(f"the range ended {missing} bytes early")
 
 
-def _write_all(descriptor: int, piece: bytearray, at: int) -> None:
+def _write_all(descriptor: int, piece: bytearray, offset: int) -> None:
     view = memoryview(piece)
     while view:
-        written = os.pwrite(descriptor, view, at)
-        view, at = view[written:], at + written
+        written = os.pwrite(descriptor, view, offset)
+        view, offset = view[written:], offset + written
 
 
 def _digest(descriptor: int) -> str:

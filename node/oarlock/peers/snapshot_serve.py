@@ -58,22 +58,22 @@ async def send_file(
     range_header: str | None,
     headers: list[tuple[bytes, bytes]],
     send: Send,
-    gone: asyncio.Future[None],
+    disconnected: asyncio.Future[None],
     chunk_bytes: int,
     on_chunk: Callable[[int], None],
 ) -> int:
     """Responds to one request for a file, and returns the HTTP status.
 
-    `on_chunk` receives the size of each chunk that was sent. The future `gone` completes when the peer disconnects. If
-    the file does not exist, raises FileNotFoundError before anything is sent. If the file ends early, raises OSError,
-    which breaks the connection.
+    `on_chunk` receives the size of each chunk that was sent. The future `disconnected` completes when the peer
+    disconnects. If the file does not exist, raises FileNotFoundError before anything is sent. If the file ends early,
+    raises OSError, which breaks the connection.
     """
     loop = asyncio.get_running_loop()
     descriptor = await loop.run_in_executor(None, os.open, path, os.O_RDONLY | os.O_CLOEXEC)
     try:
         size = os.fstat(descriptor).st_size
-        answer = evaluate_range(size, digest, if_match, range_header)
-        length = answer.end - answer.start
+        response = evaluate_range(size, digest, if_match, range_header)
+        length = response.end - response.start
         headers = [
             *headers,
             (b"content-type", b"application/octet-stream"),
@@ -81,21 +81,23 @@ async def send_file(
             (b"etag", b'"%s"' % digest.encode()),
             (b"accept-ranges", b"bytes"),
         ]
-        if answer.partial:
-            headers.append((b"content-range", b"bytes %d-%d/%d" % (answer.start, answer.end - 1, size)))
-        elif answer.status == 416:
+        if response.partial:
+            headers.append((b"content-range", b"bytes %d-%d/%d" % (response.start, response.end - 1, size)))
+        elif response.status == 416:
             headers.append((b"content-range", b"bytes */%d" % size))
-        await send({"type": "http.response.start", "status": answer.status, "headers": headers})
-        at = answer.start
-        while at < answer.end and not gone.done():
-            chunk = await loop.run_in_executor(None, os.pread, descriptor, min(chunk_bytes, answer.end - at), at)
+        await send({"type": "http.response.start", "status": response.status, "headers": headers})
+        offset = response.start
+        while offset < response.end and not disconnected.done():
+            chunk = await loop.run_in_executor(
+                None, os.pread, descriptor, min(chunk_bytes, response.end - offset), offset
+            )
             if not chunk:
-                raise OSError(f"{path} ended at byte {at}, but {answer.end} bytes were expected")
+                raise OSError(f"{path} ended at byte {offset}, but {response.end} bytes were expected")
             await send({"type": "http.response.body", "body": chunk, "more_body": True})
-            at += len(chunk)
+            offset += len(chunk)
             on_chunk(len(chunk))
-        if not gone.done():
+        if not disconnected.done():
             await send({"type": "http.response.body", "body": b"", "more_body": False})
-        return answer.status
+        return response.status
     finally:
         os.close(descriptor)

@@ -111,10 +111,10 @@ class StreamConnection(asyncio.Protocol):
     def _deliver_chunks(self) -> None:
         """Passes the parsed data to `on_chunk`. If that raises, the stream ends and `read` raises the exception."""
         assert self._on_chunk is not None
-        pieces, self._chunks = self._chunks, []
+        chunks, self._chunks = self._chunks, []
         try:
-            for piece in pieces:
-                self._on_chunk(piece)
+            for chunk in chunks:
+                self._on_chunk(chunk)
         except Exception as error:
             self._finish(error)
 

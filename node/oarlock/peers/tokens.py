@@ -29,5 +29,6 @@ class ClusterTokens:
         self._accepted = [f"Bearer {token}".encode() for token in known]
 
     def admits(self, authorization: bytes) -> bool:
-        found = [hmac.compare_digest(authorization, one) for one in self._accepted]  # no early exit, for constant time
-        return any(found)
+        # no early exit, for constant time
+        matches = [hmac.compare_digest(authorization, accepted) for accepted in self._accepted]
+        return any(matches)

@@ -285,11 +285,11 @@ class Transport:
             try:
                 async with (
                     asyncio.timeout(self.options.dial_timeout_seconds),
-                    self.client.open(address, "/raft/hello", handshake) as (_, answer),
+                    self.client.open(address, "/raft/hello", handshake) as (_, response),
                 ):
-                    check_response(handshake, answer)
-                    self.received_handshake(answer)
-                    return answer
+                    check_response(handshake, response)
+                    self.received_handshake(response)
+                    return response
             except TimeoutError:
                 failure = PeerUnreachable(
                     f"{address.base_url}: no response within {self.options.dial_timeout_seconds} s"
@@ -332,21 +332,24 @@ class Transport:
     # --- called by links (incoming.LinkOwner) -----------------------------------------------------------------------
 
     def handshake_for(self, peer: NodeId, kind: HandshakeKind) -> Handshake:
-        hearing = [p for p in self._peers.values() if p.outboxes and p.node_id != peer]
-        known = {p.node_id: p.addresses.ip for p in hearing if p.addresses.ip}
-        moved = {p.node_id: p.addresses.moved_to for p in hearing if p.addresses.moved_to}
+        connected = [p for p in self._peers.values() if p.outboxes and p.node_id != peer]
+        known = {p.node_id: p.addresses.ip for p in connected if p.addresses.ip}
+        moved = {p.node_id: p.addresses.moved_to for p in connected if p.addresses.moved_to}
         return make_handshake(self.local_identity(), peer, kind, known, moved)
 
-    def admit_response(self, answer: Handshake) -> None:
+    def admit_response(self, response: Handshake) -> None:
         """Raises HandshakeRejected if the response is from a second process that uses the peer's node ID.
 
         This check ensures that a peer's control stream and data stream always come from the same process.
         """
-        if self.duplicates.rejects(answer):
+        if self.duplicates.rejects(response):
             raise HandshakeRejected(
-                409, HandshakeResult.DUPLICATE, f"{answer.peer_url} is a second process with the peer's node ID", answer
+                409,
+                HandshakeResult.DUPLICATE,
+                f"{response.peer_url} is a second process with the peer's node ID",
+                response,
             )
-        if (peer := self._peers.get(answer.node_id)) is not None and peer.process != answer.process:
+        if (peer := self._peers.get(response.node_id)) is not None and peer.process != response.process:
             self._drop_outboxes(peer)
 
     def received_handshake(self, handshake: Handshake) -> None:
@@ -360,19 +363,19 @@ class Transport:
             if peer is None or peer.outboxes or self._receives_from(node_id):
                 continue
             ip = handshake.known.get(node_id, peer.addresses.ip)
-            news = peer.addresses.ip != ip
+            has_moved = peer.addresses.ip != ip
             peer.addresses.ip = ip
             if node_id in handshake.moved:
-                news |= peer.addresses.record_advertised(handshake.moved[node_id])
-            if news:
+                has_moved |= peer.addresses.record_advertised(handshake.moved[node_id])
+            if has_moved:
                 for link in peer.links.values():
                     link.retry_soon(moved=True)
         self._on_handshake(handshake)
 
     def addresses_of(self, peer: NodeId) -> list[DialAddress]:
         """Returns the peer's addresses in the order in which to try them. The list is empty if no URL is valid."""
-        known = self._peers[peer]
-        return known.addresses.all(self._extra_urls if known.configured else ())
+        entry = self._peers[peer]
+        return entry.addresses.all(self._extra_urls if entry.configured else ())
 
     def deliver(self, message: PeerMessage) -> None:
         if message.to != self._local_id():
@@ -385,10 +388,10 @@ class Transport:
             self._on_reply_stream_closed(peer)
 
     def connections_refused(self, addresses: Collection[DialAddress], peer: NodeId) -> None:
-        known = self._peers[peer]
-        own = known.addresses.all()  # excludes `extra_urls`, because other members may listen at those URLs
-        heard = [link for link in known.links.values() if link.connected]
-        if own and not heard and all(address in addresses for address in own):
+        entry = self._peers[peer]
+        peer_addresses = entry.addresses.all()  # excludes `extra_urls`, because other members may listen at those URLs
+        open_links = [link for link in entry.links.values() if link.connected]
+        if peer_addresses and not open_links and all(address in addresses for address in peer_addresses):
             self._on_gone(peer)
 
     # --- called by the ASGI application (asgi.TransportEndpoint) ----------------------------------------------------
@@ -398,18 +401,18 @@ class Transport:
             return HandshakeResult.NOT_READY
         if self.duplicates.rejects(handshake):
             return HandshakeResult.DUPLICATE
-        verdict = await self._admit(handshake)
-        if verdict is not HandshakeResult.OK:
-            return verdict
+        result = await self._admit(handshake)
+        if result is not HandshakeResult.OK:
+            return result
         if self._closed:
             return HandshakeResult.NOT_READY
         if handshake.kind in (HandshakeKind.CONTROL, HandshakeKind.DATA) and handshake.node_id not in self._peers:
-            guests = sum(not peer.configured for peer in self._peers.values())
-            if guests >= self.options.max_unconfigured_peers:
+            unconfigured = sum(not peer.configured for peer in self._peers.values())
+            if unconfigured >= self.options.max_unconfigured_peers:
                 return HandshakeResult.TOO_MANY
         return HandshakeResult.OK
 
-    def note_rejected(self, handshake: Handshake, verdict: HandshakeResult) -> None:
+    def note_rejected(self, handshake: Handshake, result: HandshakeResult) -> None:
         """Records a rejected sender as a duplicate if its handshake shows that it runs on a copy of a member's data.
 
         That is the case if the sender has this member's cluster ID, and also has either a different scope or this
@@ -417,7 +420,7 @@ class Transport:
         """
         own = self.local_identity()
         of_this_cluster = bool(own.cluster_id) and handshake.cluster_id == own.cluster_id
-        if of_this_cluster and (verdict is HandshakeResult.WRONG_SCOPE or is_duplicate(own, handshake)):
+        if of_this_cluster and (result is HandshakeResult.WRONG_SCOPE or is_duplicate(own, handshake)):
             self.duplicates.report(handshake)
 
     def open_outbox(self, handshake: Handshake, kind: StreamKind) -> Outbox:
@@ -436,12 +439,12 @@ class Transport:
         peer = self._peers.get(handshake.node_id)
         if peer is None:
             peer = self._peers[handshake.node_id] = _Peer(handshake.node_id, PeerAddresses(handshake.peer_url))
-        places, previous = peer.addresses, peer.outboxes.get(kind)
-        moved = places.ip not in ("", handshake.ip)
-        places.ip = handshake.ip
+        addresses, previous = peer.addresses, peer.outboxes.get(kind)
+        moved = addresses.ip not in ("", handshake.ip)
+        addresses.ip = handshake.ip
         if not peer.configured:
-            places.peer_url = handshake.peer_url
-        moved |= places.record_advertised(handshake.peer_url)
+            addresses.peer_url = handshake.peer_url
+        moved |= addresses.record_advertised(handshake.peer_url)
         self.counters.streams_accepted += 1
         if peer.process != handshake.process:
             self._drop_outboxes(peer)

@@ -189,11 +189,11 @@ class Core(Views):
         if state.transferring != NOBODY:
             raise Busy("a leadership transfer is in progress; retry shortly")
         if kind == EntryKind.COMMANDS:
-            room = state.options.max_uncommitted_bytes - size_of(Entry(0, 0, kind, 0, data))
-            if 0 < state.uncommitted_bytes > room:
+            byte_limit = state.options.max_uncommitted_bytes - size_of(Entry(0, 0, kind, 0, data))
+            if 0 < state.uncommitted_bytes > byte_limit:
                 raise Busy("too much data is waiting to be committed; retry shortly")
             # Followers with faster disks may have committed these entries.
-            if 0 < state.durability.pending_bytes > room:
+            if 0 < state.durability.pending_bytes > byte_limit:
                 raise Busy("too much data is waiting to be written to the leader's disk; retry shortly")
         entry = replication.append_entry(state, kind, data)
         self._settle()
@@ -227,9 +227,9 @@ class Core(Views):
         """
         state = self._state
         state.now = now
-        place = membership.change(state, voters, learners, if_config)
+        position = membership.change(state, voters, learners, if_config)
         self._settle()
-        return place
+        return position
 
     def transfer(self, target: NodeId, now: float) -> None:
         """Starts a leadership transfer to `target`. The transfer is aborted if it takes more than one election timeout.

@@ -87,14 +87,14 @@ class Durability:
         self._completed_at = now
         if token.term < term:
             return False
-        news = False
+        advanced = False
         while self._outstanding and self._outstanding[0].token.sequence <= token.sequence:
             done = self._outstanding.popleft()
             self.pending_bytes -= done.size_bytes
             self.durable_index = max(self.durable_index, done.last_index)
             self.durable_sequence = done.token.sequence
-            news = True
-        return news
+            advanced = True
+        return advanced
 
     def cap(self, last_index: int) -> None:
         """Records that the entries after `last_index` were discarded.

@@ -70,10 +70,10 @@ class Log:
         Like etcd's findConflictByTerm, this method lets a leader repair a follower's log with one probe per term
         instead of one per entry. For example, if the log has the terms 1 1 2 2 2, then the result for (5, 1) is (2, 1).
         """
-        place = min(index, self.last_index)
-        while place > self.start_index and self._entries[place - self.start_index - 1].term > term:
-            place -= 1
-        return place, self.term_at(place) or 0
+        candidate = min(index, self.last_index)
+        while candidate > self.start_index and self._entries[candidate - self.start_index - 1].term > term:
+            candidate -= 1
+        return candidate, self.term_at(candidate) or 0
 
     def entries(self, low: int, high: int) -> list[Entry]:
         """Returns the entries from `low` to `high` inclusive. Raises LocalError if any of them is not in the log."""
@@ -91,10 +91,10 @@ class Log:
         if low == self.last_index:  # The common case is a single new entry.
             return (self._entries[offset],)
         taken: list[Entry] = []
-        room = max_bytes
+        remaining_bytes = max_bytes
         for entry in self._entries[offset:]:
-            room -= size_of(entry)
-            if room < 0 and taken:
+            remaining_bytes -= size_of(entry)
+            if remaining_bytes < 0 and taken:
                 break
             taken.append(entry)
         return tuple(taken)

@@ -132,10 +132,10 @@ def _shared_addresses(voters: Iterable[Member], learners: Iterable[Member]) -> s
     One process cannot serve as two voters. A replacement learner may share the URL of the voter that it will replace,
     as long as the learner is not marked for promotion.
     """
-    at: dict[str, list[NodeId]] = {}
+    ids_by_url: dict[str, list[NodeId]] = {}
     for member in (*voters, *(learner for learner in learners if learner.promote)):
-        at.setdefault(member.peer_url.lower(), []).append(member.id)
-    return {frozenset(pair) for ids in at.values() for pair in combinations(ids, 2)}
+        ids_by_url.setdefault(member.peer_url.lower(), []).append(member.id)
+    return {frozenset(pair) for ids in ids_by_url.values() for pair in combinations(ids, 2)}
 
 
 def _check_addresses(old: Configuration, voters: Sequence[Member], learners: Sequence[Member]) -> None:
@@ -149,11 +149,11 @@ def _check_addresses(old: Configuration, voters: Sequence[Member], learners: Seq
     for pair in _shared_addresses(voters, learners) - _shared_addresses(old.voters, old.learners):
         if pair <= present:
             continue
-        newcomer, there = sorted(pair, key=lambda id: id in _ids(old.voters))
-        url = next(member.peer_url for member in (*voters, *learners) if member.id == there)
+        newcomer, existing = sorted(pair, key=lambda id: id in _ids(old.voters))
+        url = next(member.peer_url for member in (*voters, *learners) if member.id == existing)
         why = (
-            f"{there} already has the peer URL {url}. If {newcomer} replaces that member, for example after a disk"
-            f" failure, run: oarlock member replace {there} {url}"
+            f"{existing} already has the peer URL {url}. If {newcomer} replaces that member, for example after a disk"
+            f" failure, run: oarlock member replace {existing} {url}"
         )
         raise ConfigurationRefused("address_taken", why)
 
@@ -213,7 +213,7 @@ def advance(state: RaftState) -> bool:
     promote learners.
 
     The core calls this function after every input, so that a blocked step is retried. The calls stop when this function
-    sets `at_rest`, which means that no step remains.
+    sets `membership_is_stable`, which means that no step remains.
     """
     latest = state.configurations.latest
     _drop_removed_peers(state)

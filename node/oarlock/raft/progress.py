@@ -89,13 +89,13 @@ class PeerProgress:
         """Records an acknowledgment up to `index`. Returns whether `match` advanced; a stale reply changes nothing."""
         while self.inflight and self.inflight[0][0] <= index:
             self.inflight_bytes -= self.inflight.popleft()[1]
-        news = index > self.match
-        if news:
+        advanced = index > self.match
+        if advanced:
             self.match = index
             self.stalled = False
         if index >= self.next:
             self.next = index + 1
-        return news
+        return advanced
 
     def refused(self, index: int, try_at: int) -> bool:
         """Handles the rejection of an append whose `prev_index` was `index`. Returns False if the rejection is stale.

@@ -90,8 +90,8 @@ def fail_all(state: RaftState) -> None:
     waiting = [*(state.read_round.reads if state.read_round else ()), *state.queued_reads]
     state.read_round = None
     state.queued_reads = []
-    for one in waiting:
-        _respond(state, one, FAILED)
+    for pending in waiting:
+        _respond(state, pending, FAILED)
     _fail_forwarded(state, list(state.forwarded_reads))
 
 
@@ -102,8 +102,8 @@ def expire(state: RaftState) -> None:
     """
     if state.forwarded_reads:
         # This uses the same sum as `Core.deadline`, so that rounding cannot leave a request unexpired at its deadline.
-        patience = state.options.election_timeout_seconds
-        _fail_forwarded(state, [context for context, at in state.forwarded_reads.items() if state.now >= at + patience])
+        timeout = state.options.election_timeout_seconds
+        _fail_forwarded(state, [context for context, at in state.forwarded_reads.items() if state.now >= at + timeout])
 
 
 def _fail_forwarded(state: RaftState, contexts: list[int]) -> None:

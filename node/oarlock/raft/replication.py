@@ -66,11 +66,11 @@ def _send_append(state: RaftState, peer: PeerProgress, *, with_entries: bool) ->
     if with_entries and peer.next <= state.log.last_index:
         entries = state.log.batch(peer.next, state.options.max_append_bytes)
     state.send(Append(state.id, peer.id, state.term, previous, previous_term, state.commit, entries))
-    told = entries[-1].index if entries else previous
-    if told > state.commit:
-        told = state.commit
-    if told > peer.sent_commit:
-        peer.sent_commit = told
+    sent_commit = entries[-1].index if entries else previous
+    if sent_commit > state.commit:
+        sent_commit = state.commit
+    if sent_commit > peer.sent_commit:
+        peer.sent_commit = sent_commit
     if entries and peer.state is ProgressState.REPLICATE:
         peer.sent(entries[-1].index, sum(map(size_of, entries)))
     return True
@@ -119,14 +119,14 @@ def notice_commit(state: RaftState) -> None:
 def advance_commit(state: RaftState) -> None:
     """Commits the entries that are durable on a majority. The leader counts itself only up to its own durable index."""
     commit = state.commit
-    held = {state.id: state.durability.durable_index}
-    further = int(held[state.id] > commit)
+    match_indices = {state.id: state.durability.durable_index}
+    ahead_count = int(match_indices[state.id] > commit)
     for peer in state.peers.values():
-        held[peer.id] = peer.match
-        further += peer.match > commit
-    if further < state.smallest_majority:
+        match_indices[peer.id] = peer.match
+        ahead_count += peer.match > commit
+    if ahead_count < state.smallest_majority:
         return  # Too few members are past the commit index. The shortcut saves time on every input.
-    index = quorum.agreed_value(state.halves, held)
+    index = quorum.agreed_value(state.halves, match_indices)
     if index > commit and state.log.term_at(index) == state.term:
         state.commit_to(index)
 
@@ -161,8 +161,8 @@ def on_append_reply(state: RaftState, message: AppendReply) -> None:
         try_at, _ = state.log.last_not_above(message.hint_index, message.hint_term)
         peer.refused(message.index, try_at)
         return
-    news = peer.accepted(message.index)
-    found = peer.state is ProgressState.PROBE and (news or message.index == peer.match)
+    advanced = peer.accepted(message.index)
+    found = peer.state is ProgressState.PROBE and (advanced or message.index == peer.match)
     # The peer does not have to reach the offered snapshot. The leader resumes sending appends as soon as its log has
     # all entries after the peer's match index.
     arrived = peer.state is ProgressState.SNAPSHOT and peer.match >= state.log.start_index

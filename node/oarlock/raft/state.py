@@ -165,8 +165,8 @@ class RaftState:
     @property
     def disk_hangs(self) -> bool:
         """Whether the disk has made no progress for an election timeout. If so, this member must not lead."""
-        owed_since = self.durability.pending_since
-        return owed_since is not None and not self.within_election_timeout(owed_since)
+        pending_since = self.durability.pending_since
+        return pending_since is not None and not self.within_election_timeout(pending_since)
 
     @property
     def has_leader_lease(self) -> bool:

@@ -56,7 +56,7 @@ class Applier:
     """Applies queued entries and snapshots in order.
 
     `on_applied(entries, results, seconds)` is called after each transaction commits. `swap(meta)` opens a snapshot as
-    the new state (an LMDB environment), and `clear` deletes the files of the previous states.
+    the new state (an LMDB environment), and `delete_old_states` deletes the files of the previous states.
     """
 
     def __init__(
@@ -65,7 +65,7 @@ class Applier:
         loop: asyncio.AbstractEventLoop,
         on_applied: Callable[[Sequence[Entry], Sequence[Sequence[Result]], float], None],
         swap: Callable[[SnapshotMeta], Awaitable[Environment]],
-        clear: Callable[[], Awaitable[None]],
+        delete_old_states: Callable[[], Awaitable[None]],
         on_swapped: Callable[[SnapshotMeta], None],
         on_failure: Callable[[BaseException], None],
         work_clock: Callable[[], float] = time.perf_counter,
@@ -74,7 +74,7 @@ class Applier:
         self._loop = loop
         self._work_clock = work_clock
         self._on_applied, self._on_failure = on_applied, on_failure
-        self._swap, self._delete_old_states, self._on_swapped = swap, clear, on_swapped
+        self._swap, self._delete_old_states, self._on_swapped = swap, delete_old_states, on_swapped
         self._queue: deque[list[Entry] | StateSwap] = deque()
         self._job: ApplyJob | None = None
         self._entries: list[Entry] = []
@@ -178,12 +178,12 @@ class Applier:
         if not (self.idle or only_delayed) or self._closed:
             return False
         try:
-            more = self.environment.maintain(MAINTAIN_SECONDS, self._work_clock, limits)
+            has_more = self.environment.maintain(MAINTAIN_SECONDS, self._work_clock, limits)
         except StateOutOfSpace:
             self.no_space_to_maintain = True
             return False
         self.no_space_to_maintain = False
-        return more
+        return has_more
 
     def halt(self) -> None:
         """Permanently stops applying log entries."""
@@ -217,12 +217,12 @@ class Applier:
             results = self._job.commit()
             self.out_of_space = ""
             entries, self._entries, self._job = self._entries, [], None
-            done = len(results)
+            applied_count = len(results)
             # A job ends early before an entry that this version cannot apply. The next job starts with that entry and
             # fails. The failure stops the member, as safety rule 34 (mixed versions) requires.
-            if rest := entries[done:]:
+            if rest := entries[applied_count:]:
                 self._queue.appendleft(rest)
-            self._on_applied(entries[:done], results, self._work_clock() - self._job_started_at)
+            self._on_applied(entries[:applied_count], results, self._work_clock() - self._job_started_at)
 
     def _take_job_entries(self, head: list[Entry]) -> list[Entry]:
         """Returns the entries to apply in one transaction. They come from `head` first, and then from the queue.
@@ -231,25 +231,25 @@ class Applier:
         ends once the entries total JOB_BYTES.
         """
         job: list[Entry] = []
-        room, most = JOB_BYTES, job_length(head[0].index)
+        remaining_bytes, max_entries = JOB_BYTES, job_length(head[0].index)
         while True:
-            for at, entry in enumerate(head):
-                if room <= 0 or len(job) == most:
-                    self._queue.appendleft(head[at:])
+            for offset, entry in enumerate(head):
+                if remaining_bytes <= 0 or len(job) == max_entries:
+                    self._queue.appendleft(head[offset:])
                     return job
                 job.append(entry)
-                room -= len(entry.data)
-            if not self._queue or isinstance(more := self._queue[0], StateSwap):
+                remaining_bytes -= len(entry.data)
+            if not self._queue or isinstance(next_item := self._queue[0], StateSwap):
                 return job
-            head = more
+            head = next_item
             self._queue.popleft()
 
     async def _run_swap(self, meta: SnapshotMeta) -> None:
         """Replaces the state with a snapshot. The old state is closed last, so readers never see a closed state."""
         try:
             environment = await self._swap_with_space(meta)
-            before, self.environment = self.environment, environment
-            before.close()
+            previous, self.environment = self.environment, environment
+            previous.close()
             self._on_swapped(meta)
             await self._delete_old_states()
         except Exception as e:

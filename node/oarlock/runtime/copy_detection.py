@@ -36,11 +36,11 @@ async def check_before_opening(node: NodeState) -> LogSummary | None:
     needs_binding = identity.cluster_id is not None and not identity.scope and node.settings.effective_scope
     if node.participation.copied_from is None and not needs_binding:
         return None
-    held = await asyncio.to_thread(peek_log_summary, node.directory)
+    summary = await asyncio.to_thread(peek_log_summary, node.directory)
     node.participation.copied_from = node.participation.copied_from or foreign_origin(
-        identity, node.settings, held.configurations
+        identity, node.settings, summary.configurations
     )
-    return held if node.participation.copied_from is not None else None
+    return summary if node.participation.copied_from is not None else None
 
 
 async def detect_copy(node: NodeState, configurations: Sequence[PlacedConfiguration]) -> None:
@@ -69,20 +69,22 @@ def unbound_scope(node: NodeState, configurations: Sequence[PlacedConfiguration]
     return scope if scope and scope != identity.scope and identity.cluster_id and configurations else None
 
 
-def as_reported(node: NodeState, held: LogSummary) -> LogSummary:
+def as_reported(node: NodeState, summary: LogSummary) -> LogSummary:
     """Returns the log summary as the member reports it. A copy reports its own URLs instead of the original's URLs."""
     if node.participation.copied_from is None:
-        return held
-    configurations = tuple(without_original_urls(one, node.node_id, node.settings) for one in held.configurations)
-    return dataclasses.replace(held, configurations=configurations)
+        return summary
+    configurations = tuple(
+        without_original_urls(placed, node.node_id, node.settings) for placed in summary.configurations
+    )
+    return dataclasses.replace(summary, configurations=configurations)
 
 
-def disable_copy(node: NodeState, held: LogSummary) -> None:
+def disable_copy(node: NodeState, summary: LogSummary) -> None:
     """Puts the member into the state Copied, or into Corrupt or Outdated if the copy cannot be read."""
     scope = node.settings.effective_scope
-    here = f"in the scope {scope}" if scope else "without a scope"
+    scope_text = f"in the scope {scope}" if scope else "without a scope"
     origin = node.participation.copied_from
-    cause = f"its data directory is a copy from {origin}; this member now runs at {node.settings.peer_url} {here}"
+    cause = f"its data directory is a copy from {origin}; this member now runs at {node.settings.peer_url} {scope_text}"
     remedy = (
         f"{DETACH}. If the data directory is not a copy, restart the member with its previous scope, and make sure that"
         " no other process uses its node ID"
@@ -90,12 +92,12 @@ def disable_copy(node: NodeState, held: LogSummary) -> None:
     log.error(
         "member_copied", copied_from=node.participation.copied_from, scope=scope or None, why=cause, remedy=remedy
     )
-    if (failure := node.directory.identity.diverged or held.failure) is not None:
-        held = dataclasses.replace(held, failure=failure)
-        node.participation.disabled = Disabled("Outdated" if held.outdated else "Corrupt", failure)
+    if (failure := node.directory.identity.diverged or summary.failure) is not None:
+        summary = dataclasses.replace(summary, failure=failure)
+        node.participation.disabled = Disabled("Outdated" if summary.outdated else "Corrupt", failure)
     else:
         node.participation.disabled = Disabled(
             "Copied", f"{cause}. A copied member contacts no peer and serves no client. {remedy}"
         )
-    node.participation.log_summary = as_reported(node, held)
+    node.participation.log_summary = as_reported(node, summary)
     node.notify_changed()

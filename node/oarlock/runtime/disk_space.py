@@ -4,10 +4,10 @@ The functions are pure. They implement safety rules 5 (disk failures and full di
 (snapshot scheduling).
 
 Invariants:
-* If the free space exceeds the threshold `bound_bytes`, the disk is never reported as low on space.
+* If the free space exceeds the threshold `low_space_bytes`, the disk is never reported as low on space.
 * A member keeps an older snapshot, and the part of the log before the newest snapshot. These files are a reserve that
   can be deleted when the disk is full. They are deleted only if the disk will then have enough space for the next
-  snapshot, or if the deletion leads to a smaller snapshot (see `Snapshotter.keep_house`).
+  snapshot, or if the deletion leads to a smaller snapshot (see `Snapshotter.run_schedule`).
 """
 
 from __future__ import annotations
@@ -19,21 +19,21 @@ SLACK_BYTES = 1 << 20  # added to a snapshot's size for directory entries, its m
 STATE_SHARE = 8  # See `state_budget`.
 
 
-def is_low(free_bytes: int, spare_bytes: int, needed_bytes: int, bound_bytes: int, *, was_low: bool) -> bool:
+def is_low(free_bytes: int, spare_bytes: int, needed_bytes: int, low_space_bytes: int, *, was_low: bool) -> bool:
     """Returns whether the disk is low on space.
 
-    The result turns True when the free space falls below `bound_bytes`. To avoid flapping, it turns False again only
-    when the free space exceeds 1.5 times that value. `needed_bytes` is the space that the log and the snapshots will
-    need. `spare_bytes` is the unused space inside the state file. That unused space counts as free only if `free_bytes`
-    is at least `needed_bytes`.
+    The result turns True when the free space falls below `low_space_bytes`. To avoid flapping, it turns False again
+    only when the free space exceeds 1.5 times that value. `needed_bytes` is the space that the log and the snapshots
+    will need. `spare_bytes` is the unused space inside the state file. That unused space counts as free only if
+    `free_bytes` is at least `needed_bytes`.
     """
 
-    def enough(have: int, least: int) -> bool:
-        return have > least * 3 // 2 if was_low else have >= least
+    def is_enough(available: int, minimum: int) -> bool:
+        return available > minimum * 3 // 2 if was_low else available >= minimum
 
-    if enough(free_bytes, bound_bytes):
+    if is_enough(free_bytes, low_space_bytes):
         return False
-    return not (enough(free_bytes + spare_bytes, bound_bytes) and enough(free_bytes, needed_bytes))
+    return not (is_enough(free_bytes + spare_bytes, low_space_bytes) and is_enough(free_bytes, needed_bytes))
 
 
 def ballast_fits(free_bytes: int, ballast_bytes: int, segment_bytes: int, copy_bytes: int) -> bool:
@@ -44,20 +44,20 @@ def ballast_fits(free_bytes: int, ballast_bytes: int, segment_bytes: int, copy_b
     return free_bytes >= ballast_bytes + segment_bytes + copy_bytes + SLACK_BYTES
 
 
-def state_budget(free_bytes: int, own_bytes: int, bound_bytes: int) -> int:
+def state_budget(free_bytes: int, own_bytes: int, low_space_bytes: int) -> int:
     """Returns this member's state budget: the largest state size that still leaves disk space for a long history.
 
     If the state grows beyond this budget, the leader compacts all history older than five minutes. Without that
     compaction, the history could make the state file (which never shrinks) or the snapshots outgrow the volume.
 
-    The sizing guide recommends a volume of five times the state size plus about three times `bound_bytes`. This
+    The sizing guide recommends a volume of five times the state size plus about three times `low_space_bytes`. This
     function solves that formula for the state size, but with the larger factor STATE_SHARE instead of five. The larger
     factor leaves space for the writes that arrive before the history has been deleted.
 
     The function treats `free_bytes + own_bytes` as the size of the volume. `own_bytes` is the size of the state file
     and the log, and does not include the existing snapshots.
     """
-    return max(0, free_bytes + own_bytes - 3 * bound_bytes) // STATE_SHARE
+    return max(0, free_bytes + own_bytes - 3 * low_space_bytes) // STATE_SHARE
 
 
 class SpaceFigures(NamedTuple):
@@ -76,24 +76,27 @@ class SpaceAction(Enum):
     PRUNE_AND_TAKE = auto()  # Do both in one step, because puts would otherwise fill the freed space.
 
 
-def next_step(room: SpaceFigures, *, due: bool, accepts_puts: bool, worth_bytes: int, bound_bytes: int) -> SpaceAction:
+def next_step(
+    space: SpaceFigures, *, due: bool, accepts_puts: bool, min_gain_bytes: int, low_space_bytes: int
+) -> SpaceAction:
     """Decides whether to take a snapshot, delete the older snapshots, do both, or do nothing.
 
     `due` means that the log is long enough to require a snapshot.
 
     If the disk is short of space, a snapshot may be taken even though it is not due. The new snapshot makes the
     previous snapshot and the log between the two unnecessary, so they can be deleted. The gain is the size of those
-    files minus the size of the new snapshot. It must be at least `worth_bytes`, and at least a quarter of the new
+    files minus the size of the new snapshot. It must be at least `min_gain_bytes`, and at least a quarter of the new
     snapshot's size. These minimums keep the member from repeatedly taking snapshots that free almost nothing.
     """
-    well = bound_bytes * 3 // 2
-    short = room.free <= well or not accepts_puts
-    need = room.copy + SLACK_BYTES
-    if due or (short and room.newest - room.copy >= max(worth_bytes, room.copy // 4)):
-        grows = bound_bytes if accepts_puts else 0  # an allowance for puts that arrive before the snapshot is taken
-        if room.free < need and room.free + room.older >= need + grows:
+    ample_bytes = low_space_bytes * 3 // 2
+    is_short = space.free <= ample_bytes or not accepts_puts
+    needed_bytes = space.copy + SLACK_BYTES
+    if due or (is_short and space.newest - space.copy >= max(min_gain_bytes, space.copy // 4)):
+        # an allowance for puts that arrive before the snapshot is taken
+        growth_bytes = low_space_bytes if accepts_puts else 0
+        if space.free < needed_bytes and space.free + space.older >= needed_bytes + growth_bytes:
             return SpaceAction.PRUNE_AND_TAKE
-        return SpaceAction.TAKE if due or need <= room.free else SpaceAction.NOTHING
-    if short and room.older >= worth_bytes and room.free + room.older >= need + well:
+        return SpaceAction.TAKE if due or needed_bytes <= space.free else SpaceAction.NOTHING
+    if is_short and space.older >= min_gain_bytes and space.free + space.older >= needed_bytes + ample_bytes:
         return SpaceAction.PRUNE
     return SpaceAction.NOTHING

@@ -81,7 +81,7 @@ class Driver:
         transport: Transport,
         metrics: Counters,
         recovered: StartupState,
-        events: DriverCallbacks,
+        callbacks: DriverCallbacks,
         host: Host,
     ) -> None:
         self.settings, self.machine, self.directory, self.metrics = settings, machine, directory, metrics
@@ -96,7 +96,7 @@ class Driver:
         self.snapshots = Snapshotter(self, recovered.store, recovered.snapshot)
         self.state_repair = StateRepair(self)
         self._leader_requests = LeaderRequests(self, machine.leader_state())
-        self._transport, self._callbacks = transport, events
+        self._transport, self._callbacks = transport, callbacks
         self._access = recovered.environment.access
         self._applier = Applier(
             recovered.environment,
@@ -117,7 +117,7 @@ class Driver:
         self._iteration_scheduled = False
         self._timer = Timer(self.loop, host.monotonic, self._deadline, self._tick)
         self.history = EventHistory(host.monotonic, host.wall_ms())
-        self._changes = ChangeNotifier(transport, metrics, events, host.monotonic, self.history)
+        self._changes = ChangeNotifier(transport, metrics, callbacks, host.monotonic, self.history)
         core = self._create_core(recovered.hard_state, recovered.entries, recovered.snapshot)
         self.last_index_at_start = core.last_index
         self.replica = self._create_replica(core)
@@ -156,45 +156,45 @@ class Driver:
         elif not self._iteration_scheduled:
             self.wake()
 
-    def submit_leader_request(self, question: bytes, waiter: ResultWaiter, by: int = MEMBER) -> None:
+    def submit_leader_request(self, payload: bytes, waiter: ResultWaiter, by: int = MEMBER) -> None:
         """Queues a request that the leader serves from memory, such as a lease keepalive. Raises RequestError.
 
         See `machine.interface.LeaderState`.
         """
         writes, now = self.replica.writes, self.now()
-        writes.submit(Command(question, by=by), waiter, now, grows=False, asks=True)
+        writes.submit(Command(payload, by=by), waiter, now, grows=False, is_leader_request=True)
         wait = writes.leader_requests_due_at - now
         if wait <= 0:
             self.wake()
         elif len(writes.leader_requests) == 1:
             self.loop.call_later(wait, self.wake)  # Any request that arrives in the meantime joins the same batch.
 
-    def reject(self, asked: PendingWrite | Forward, refused: RequestError) -> None:
+    def reject(self, request: PendingWrite | Forward, error: RequestError) -> None:
         """Rejects one leader-only request, or all the requests that another member forwarded in one message."""
-        for pending in (asked,) if isinstance(asked, PendingWrite) else leader_requests_of(asked):
-            self.respond(pending, refused)
+        for pending in (request,) if isinstance(request, PendingWrite) else leader_requests_of(request):
+            self.respond(pending, error)
 
     def reply(self, message: ForwardReply) -> None:
         self.replica.outputs.send(message)
         self.wake()
 
-    def respond(self, pending: PendingWrite, said: Result | RequestError) -> None:
+    def respond(self, pending: PendingWrite, outcome: Result | RequestError) -> None:
         """Delivers the outcome of a request to a local client, or to the member that forwarded the request."""
         waiter, outputs = pending.waiter, self.replica.outputs
         if isinstance(waiter, ForwardSlot):
-            if isinstance(said, RequestError):
-                outputs.reject(waiter, said)
+            if isinstance(outcome, RequestError):
+                outputs.reject(waiter, outcome)
             else:
-                outputs.resolve(waiter, said)
+                outputs.resolve(waiter, outcome)
             self.wake()
         elif waiter.done():
             return
-        elif not isinstance(said, RequestError):
-            waiter.set_result(said)
-        elif said.code == "no_leader" and self.replica.writes.requeue_leader_request(pending, self.now()):
+        elif not isinstance(outcome, RequestError):
+            waiter.set_result(outcome)
+        elif outcome.code == "no_leader" and self.replica.writes.requeue_leader_request(pending, self.now()):
             self.wake()
         else:
-            waiter.set_exception(said)
+            waiter.set_exception(outcome)
 
     def read(self, waiter: ReadWaiter) -> None:
         self.replica.read(waiter, self.now())
@@ -260,8 +260,8 @@ class Driver:
 
     def participant(self, node_id: NodeId) -> Member | None:
         """Looks up `node_id` among the voters, learners and outgoing voters of the latest configuration."""
-        placed = self.core.placed.configuration
-        for group in (placed.voters, placed.learners, placed.outgoing):
+        configuration = self.core.placed.configuration
+        for group in (configuration.voters, configuration.learners, configuration.outgoing):
             for participant in group:
                 if participant.id == node_id:
                     return participant
@@ -345,10 +345,10 @@ class Driver:
         if self.execution is not None:
             self.execution.step()
         now = self.now()
-        turn = replica.iterate(now, self.host.wall_ms)
-        ready = turn.ready
+        work = replica.iterate(now, self.host.wall_ms)
+        ready = work.ready
         send = self._transport.send
-        for message in turn.messages:  # Send first, because a follower's write takes longer than the local write.
+        for message in work.messages:  # Send first, because a follower's write takes longer than the local write.
             if not send(message):
                 replica.not_sent(message)
             if message.__class__ is Forward:
@@ -375,33 +375,33 @@ class Driver:
             self.fetch(*ready.fetch)
         if ready.suspect_snapshot is not None:
             self.snapshots.reverify(ready.suspect_snapshot)
-        if turn.results or turn.rejections or turn.readable:
-            self._deliver(turn)
+        if work.results or work.rejections or work.readable:
+            self._deliver(work)
         self._changes.check_for_changes(replica.core)
         if replica.has_work():
             self.wake()
         self._timer.arm(replica.deadline)
 
-    def _deliver(self, turn: IterationWork) -> None:
-        for waiter, result in turn.results:
+    def _deliver(self, work: IterationWork) -> None:
+        for waiter, result in work.results:
             if waiter is not None and not waiter.done():
                 waiter.set_result(result)
-        for waiter, refused in turn.rejections:
-            if refused.outcome == "not_applied":
+        for waiter, error in work.rejections:
+            if error.outcome == "not_applied":
                 self.metrics.commands_refused += 1
             if waiter is not None and not waiter.done():
-                waiter.set_exception(refused)
-        if turn.readable:
+                waiter.set_exception(error)
+        if work.readable:
             index = self.environment.applied.index
-            questions = []
+            leader_requests = []
             with self.environment.share_reader():
-                for waiter in turn.readable:
+                for waiter in work.readable:
                     if waiter.__class__ is PendingLeaderRequest:
-                        questions.append(waiter.request)
+                        leader_requests.append(waiter.request)
                     elif not waiter.done():
                         waiter.set_result(index)
-            if questions:
-                self._leader_requests.serve(questions)
+            if leader_requests:
+                self._leader_requests.serve(leader_requests)
 
     def _deadline(self) -> float:
         return self.replica.deadline
@@ -425,10 +425,10 @@ class Driver:
 
     def _observe_commits(self, committed: Sequence[Entry], now: float) -> None:
         for entry in committed:
-            handed = self.replica.writes.proposal(entry.index, entry.term)
-            if handed is not None:
-                count, at = handed
-                self.metrics.commit_latency.observe_many(now - at, count)
+            proposal = self.replica.writes.proposal(entry.index, entry.term)
+            if proposal is not None:
+                count, proposed_at = proposal
+                self.metrics.commit_latency.observe_many(now - proposed_at, count)
                 self.metrics.commands_proposed += count
 
     # -- log --------------------------------------------------------------------------------------------------------
@@ -478,8 +478,8 @@ class Driver:
         self._deliver(replica.outputs.take())
         if self._leader_requests.deferred:
             self._leader_requests.retry()
-        for told in self._callbacks.applied:
-            told()
+        for callback in self._callbacks.applied:
+            callback()
         if [e for e in entries if e.kind != EntryKind.COMMANDS]:
             self._note_versions(replica)
             self._callbacks.changed()
@@ -523,7 +523,7 @@ class Driver:
         A reader that still has an older file open is not affected, because an open file stays readable after deletion.
         """
         try:
-            await asyncio.to_thread(lambda: drop_states(self.directory, but=newest_state(self.directory)))
+            await asyncio.to_thread(lambda: drop_states(self.directory, keep=newest_state(self.directory)))
         except OSError as e:
             log.warning(
                 "old_states_not_deleted", why=str(e), effect="the old state files use disk space until a restart"
@@ -545,8 +545,8 @@ class Driver:
         self.history.record("snapshot_installed", meta.term, meta.index)
         log.info("snapshot_installed", index=meta.index, term=meta.term, bytes=meta.size_bytes)
         self._leader_requests.retry()
-        for told in self._callbacks.applied:
-            told()
+        for callback in self._callbacks.applied:
+            callback()
         self._callbacks.changed()
         self.wake()
 
@@ -649,10 +649,10 @@ class Driver:
         """
         if isinstance(error, (InvariantViolated, StateDiverged, *OUTDATED)):
             self.halt()
-            broken = disabled_by(error)
+            disabled = disabled_by(error)
             if isinstance(error, StateDiverged) and self.machine.class_version and not self.replica.writes.executes:
-                broken = replace(broken, why=f"{broken.why}. {NOT_DETERMINISTIC}")
-            self._callbacks.disabled(broken)
+                disabled = replace(disabled, why=f"{disabled.why}. {NOT_DETERMINISTIC}")
+            self._callbacks.disabled(disabled)
         else:
             log.error("member_failed", exc_info=error)
             self.halt()

@@ -37,12 +37,12 @@ class ChangeNotifier:
         self,
         transport: Transport,
         metrics: Counters,
-        events: DriverCallbacks,
+        callbacks: DriverCallbacks,
         monotonic: Callable[[], float],
         history: EventHistory,
     ) -> None:
         self._history = history
-        self._transport, self._metrics, self._callbacks, self._monotonic = transport, metrics, events, monotonic
+        self._transport, self._metrics, self._callbacks, self._monotonic = transport, metrics, callbacks, monotonic
         self._leader: tuple[NodeId, int] = (NOBODY, 0)
         self._without_leader_since: float | None = self._monotonic()
         self._has_had_leader = False
@@ -60,7 +60,7 @@ class ChangeNotifier:
         outline = core.outline
         if outline == self._outline:
             return
-        before, self._outline = self._outline, outline
+        previous, self._outline = self._outline, outline
         if (core.leader, core.term) != self._leader:
             self._leader = (core.leader, core.term)
             self._history.leader_changed(core.node_id, core.leader, core.term)
@@ -69,7 +69,7 @@ class ChangeNotifier:
             self._configuration = core.placed
             self._history.configuration_changed(core.node_id, core.placed)
             self._configuration_changed(core.placed)
-        if before is None or outline[2:5] != before[2:5]:
+        if previous is None or outline[2:5] != previous[2:5]:
             participants = core.participants()  # This includes removed members until they have been notified.
             # Without a configuration there are none. The transport then keeps the leader as an unconfigured peer.
             if participants:

@@ -22,10 +22,10 @@ Outcome = Literal["not_applied", "unknown"]
 class StateDiverged(Exception):
     """This member applied the same log as a majority of the voters, but reached a different state."""
 
-    def __init__(self, index: int, found: str, right: str) -> None:
+    def __init__(self, index: int, own_hash: str, majority_hash: str) -> None:
         super().__init__(
             f"the state at index {index} differs from that of a majority of the voters "
-            f"(this member's state hash is {found}, the majority's is {right})"
+            f"(this member's state hash is {own_hash}, the majority's is {majority_hash})"
         )
 
 
@@ -144,24 +144,24 @@ def unknown_outcome(code: str, why: str) -> RequestError:
     return WriteInterrupted(code, why, outcome="unknown", retryable=False)
 
 
-def out_of_space(outgrown: NodeId = NOBODY) -> RequestError:
+def out_of_space(full_member: NodeId = NOBODY) -> RequestError:
     """Returns the error for a write that needs more space than the cluster has.
 
-    `outgrown` names a member whose host has no virtual address space left to map a larger state file. If no member is
-    named, the error reports that too many voters are low on disk space.
+    `full_member` names a member whose host has no virtual address space left to map a larger state file. If no
+    member is named, the error reports that too many voters are low on disk space.
     """
     why = "too many voters are low on disk space; delete keys or expand the volumes (reads and deletes still work)"
-    if outgrown:
+    if full_member:
         why = (
-            f"the host of {outgrown} has no address space (virtual memory) left for a larger state; delete keys, or"
+            f"the host of {full_member} has no address space (virtual memory) left for a larger state; delete keys, or"
             " replace that member with one whose host has more address space (reads and deletes still work)"
         )
     return RequestError("out_of_space", why, retryable=False)
 
 
-def disk_error(what: str, error: OSError) -> RequestError:
+def disk_error(context: str, error: OSError) -> RequestError:
     code = "out_of_space" if error.errno in SPACE_ERRNOS else "disk_failed"
-    return RequestError(code, f"{what}: {error}", outcome="unknown")
+    return RequestError(code, f"{context}: {error}", outcome="unknown")
 
 
 @contextmanager

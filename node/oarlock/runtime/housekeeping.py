@@ -37,14 +37,14 @@ async def run_housekeeping(node: NodeState) -> None:
     """
     failures: dict[str, str] = {}
 
-    async def attempt(what: str, work: Awaitable[None]) -> None:
+    async def attempt(task_name: str, work: Awaitable[None]) -> None:
         try:
             await work
         except Exception as e:
-            failures[what] = repr(e)
-            if node.reported.failures.get(what) != failures[what]:
+            failures[task_name] = repr(e)
+            if node.reported.failures.get(task_name) != failures[task_name]:
                 trace = None if isinstance(e, OSError) else e  # An OSError is not a bug, so it needs no traceback.
-                log.warning("housekeeping_failed", what=what, why=repr(e), exc_info=trace)
+                log.warning("housekeeping_failed", what=task_name, why=repr(e), exc_info=trace)
 
     await attempt("measure free disk space", _measure_disk(node))
     await attempt("delete expendable quarantines", discard_quarantines(node, _wanted_bytes(node)))
@@ -106,22 +106,22 @@ async def discard_quarantines(node: NodeState, wanted_bytes: int) -> None:
     Only the quarantines that may be deleted automatically are considered (see storage/quarantine.py).
     """
     directory = node.directory
-    found = await asyncio.to_thread(directory.quarantines, node.disk.quarantines)
-    for new in [one for one in found if one not in node.disk.quarantines]:
+    quarantines = await asyncio.to_thread(directory.quarantines, node.disk.quarantines)
+    for new in [quarantine for quarantine in quarantines if quarantine not in node.disk.quarantines]:
         why = new.reason.why if new.reason is not None else "unknown"
         log.warning("quarantine_found", name=new.name, bytes=new.size_bytes, why=why, expendable=new.expendable)
-    node.disk.quarantines, node.disk.quarantines_known = found, True
-    for one in [one for one in found if one.expendable]:
+    node.disk.quarantines, node.disk.quarantines_known = quarantines, True
+    for quarantine in [quarantine for quarantine in quarantines if quarantine.expendable]:
         if node.disk.free_bytes >= wanted_bytes:
             return
-        await asyncio.to_thread(directory.discard_quarantine, one.name)
+        await asyncio.to_thread(directory.discard_quarantine, quarantine.name)
         log.warning(
             "quarantine_deleted",
-            name=one.name,
-            bytes=one.size_bytes,
+            name=quarantine.name,
+            bytes=quarantine.size_bytes,
             why="the disk is low on space, and the quarantined data is not needed",
         )
-        node.disk.quarantines = tuple(kept for kept in node.disk.quarantines if kept is not one)
+        node.disk.quarantines = tuple(kept for kept in node.disk.quarantines if kept is not quarantine)
         node.disk.free_bytes = await _free_bytes(node)
 
 
@@ -148,12 +148,12 @@ def _can_spare_ballast(driver: Driver, free_bytes: int) -> bool:
 
 async def _snapshot_and_compact(disk: DiskUsage, driver: Driver) -> None:
     newest = driver.snapshots.newest
-    since = newest.index if newest is not None else 0
+    snapshot_index = newest.index if newest is not None else 0
     applied = driver.environment.applied.index
 
     def measure(wal: Wal) -> tuple[int, LogBytes]:
-        before = wal.releasable_bytes(since)
-        return wal.bytes(), LogBytes(wal.bytes_since(since), before, wal.releasable_bytes(applied) - before)
+        before = wal.releasable_bytes(snapshot_index)
+        return wal.bytes(), LogBytes(wal.bytes_since(snapshot_index), before, wal.releasable_bytes(applied) - before)
 
     disk.wal_bytes, log_bytes = driver.inspect_log(measure)
     driver.snapshots.expire_pins(disk.wal_bytes)
@@ -177,10 +177,10 @@ async def _dry_run_migration(reported: ReportedProblems, driver: Driver) -> None
     the log, the migration would fail on every member that applies it. After the user fixed the code, the migration
     would succeed on any member that replays the entry. The members would then have different states.
     """
-    replica, due = driver.replica, driver.replica.pending_class_version
-    if not due or not replica.legacy_migration or not replica.active_class_version:
+    replica, version = driver.replica, driver.replica.pending_class_version
+    if not version or not replica.legacy_migration or not replica.active_class_version:
         return
-    if due in (replica.dry_run_class_version, reported.failed_migration):
+    if version in (replica.dry_run_class_version, reported.failed_migration):
         return
     environment = driver.environment
     try:
@@ -189,10 +189,10 @@ async def _dry_run_migration(reported: ReportedProblems, driver: Driver) -> None
                 await asyncio.sleep(0)
     except Exception as error:
         if driver.environment is environment and not driver.halted:
-            reported.failed_migration = due
-            log.error("migration_failed", version=due, exc_info=error, effect="the previous version stays active")
+            reported.failed_migration = version
+            log.error("migration_failed", version=version, exc_info=error, effect="the previous version stays active")
     else:
-        replica.dry_run_class_version = due
+        replica.dry_run_class_version = version
 
 
 async def finish_bootstrap(node: NodeState) -> None:
@@ -209,9 +209,9 @@ def _update_space_flags(driver: Driver, disk_bytes: int, address_bytes: int) -> 
     If a member has run into a full disk, it counts as low on space regardless of what the file system reports.
     """
     settings, reports, pages = driver.settings, driver.replica.reports, driver.environment.page_usage()
-    bound, needed = settings.low_space_bytes, 2 * settings.segment_bytes + pages.copy
-    stuck = driver.disk_full or bool(driver.applying_blocked) or driver.maintenance_blocked
-    low = stuck or is_low(disk_bytes, pages.spare, needed, bound, was_low=reports.low_on_space)
+    low_space_bytes, needed = settings.low_space_bytes, 2 * settings.segment_bytes + pages.copy
+    is_blocked = driver.disk_full or bool(driver.applying_blocked) or driver.maintenance_blocked
+    low = is_blocked or is_low(disk_bytes, pages.spare, needed, low_space_bytes, was_low=reports.low_on_space)
     if low and not reports.low_on_space:
         log.warning(
             "disk_space_low",
@@ -221,9 +221,10 @@ def _update_space_flags(driver: Driver, disk_bytes: int, address_bytes: int) -> 
     elif reports.low_on_space and not low:
         log.warning("disk_space_sufficient", free_bytes=disk_bytes, free_in_store_bytes=pages.spare)
     reports.low_on_space = low
-    if address_bytes < bound and not reports.low_on_address_space:
+    if address_bytes < low_space_bytes and not reports.low_on_address_space:
         log.warning("address_space_low", free_bytes=address_bytes, effect="puts are rejected with 507")
-    reports.low_on_address_space = address_bytes < bound  # This cannot flap, because the state file never shrinks.
+    # This cannot flap, because the state file never shrinks.
+    reports.low_on_address_space = address_bytes < low_space_bytes
 
 
 def _set_state_budget(disk: DiskUsage, driver: Driver) -> None:
@@ -244,16 +245,16 @@ def _report_divergence(reported: ReportedProblems, driver: Driver) -> None:
     The list is logged again only when it changes. A member whose state is known to be wrong also logs an error of its
     own. See safety rule 26 (state hash comparison).
     """
-    found = driver.replica.reports.finding if driver.core.role is Role.LEADER else DivergenceFinding()
-    alarm = frozenset((peer, peer in found.outliers) for peer in (*found.differing, *found.outliers))
-    if alarm == reported.divergence:
+    finding = driver.replica.reports.finding if driver.core.role is Role.LEADER else DivergenceFinding()
+    divergence = frozenset((peer, peer in finding.outliers) for peer in (*finding.differing, *finding.outliers))
+    if divergence == reported.divergence:
         return
-    reported.divergence = alarm
-    if alarm:
+    reported.divergence = divergence
+    if divergence:
         log.error(
             "states_differ",
-            differing_at=dict(found.differing),
-            odd_ones_out={member: odd.at for member, odd in found.outliers.items()},
+            differing_at=dict(finding.differing),
+            odd_ones_out={member: outlier.at for member, outlier in finding.outliers.items()},
         )
     else:
         log.warning("states_differ_ended", why="all state hashes match again, or this member lost leadership")
@@ -299,17 +300,17 @@ def _propose_housekeeping(reported: ReportedProblems, driver: Driver) -> None:
             effect="only five minutes of history are kept",
         )
     if payload is not None:
-        chore: asyncio.Future[Result] = driver.loop.create_future()
-        chore.add_done_callback(_log_command_failure)
+        result: asyncio.Future[Result] = driver.loop.create_future()
+        result.add_done_callback(_log_command_failure)
         try:
-            driver.submit(driver.environment.access.build_command(MEMBER, payload), chore, grows=False)
+            driver.submit(driver.environment.access.build_command(MEMBER, payload), result, grows=False)
         except RequestError as e:
             log.debug("housekeeping_delayed", why=e.message)
         else:
-            driver.housekeeping_result = chore
+            driver.housekeeping_result = result
 
 
-def _log_command_failure(chore: asyncio.Future[Result]) -> None:
+def _log_command_failure(result: asyncio.Future[Result]) -> None:
     """Logs the error if a housekeeping command failed. The command is proposed again later if it is still due."""
-    if not chore.cancelled() and (error := chore.exception()) is not None:
+    if not result.cancelled() and (error := result.exception()) is not None:
         log.debug("housekeeping_delayed", why=str(error))

@@ -1,15 +1,14 @@
 """Serves leader-only requests, such as lease keepalives, from the state machine's in-memory `LeaderState`.
 
-This module also proposes the commands that the `LeaderState` generates, such as lease expirations. In the code,
-`keeper` is the `LeaderState`, and `question` is a leader-only request. A read round is the exchange in which a quorum
-confirms that this member is still the leader (ReadIndex).
+This module also proposes the commands that the `LeaderState` generates, such as lease expirations. A read round is
+the exchange in which a quorum confirms that this member is still the leader (ReadIndex).
 
 Invariants:
-* A request is served only after a read round, and that round must have started after the request arrived. The keeper
-  must also have been initialized for the current term. A deposed leader therefore serves nothing, even if it does not
-  know that it was deposed. See safety rule 9 (linearizable reads).
+* A request is served only after a read round, and that round must have started after the request arrived. The
+  `LeaderState` must also have been initialized for the current term. A deposed leader therefore serves nothing, even if
+  it does not know that it was deposed. See safety rule 9 (linearizable reads).
 * A request does not wait until all committed entries are applied, because that can take longer than a lease's TTL.
-  Instead, the keeper inspects ("previews") the unapplied entries, and decides whether the request depends on them.
+  Instead, the `LeaderState` inspects ("previews") the unapplied entries, and decides whether the request depends on them.
 * If a request cannot be served yet, it is retried at every tick and whenever more entries have been applied.
 """
 
@@ -34,7 +33,8 @@ from oarlock.runtime.injected_dependencies import Host
 from oarlock.runtime.replica.forwarding import ForwardSlot, PendingWrite, leader_requests_of
 from oarlock.runtime.replica.types import ResultWaiter
 
-PREVIEW_BYTES: Final = 64 << 10  # the total size of the entries that the keeper previews in one event loop iteration
+# the total size of the entries that the `LeaderState` previews in one event loop iteration
+PREVIEW_BYTES: Final = 64 << 10
 ENTRY_BYTES: Final = 64  # the overhead that is counted for each entry, in addition to its data
 
 
@@ -50,8 +50,8 @@ class LeaderRequestsOwner(Protocol):
     @property
     def environment(self) -> Environment: ...
     def submit(self, command: Command, waiter: ResultWaiter | None, *, grows: bool) -> None: ...
-    def respond(self, pending: PendingWrite, said: Result | RequestError) -> None: ...
-    def reject(self, asked: PendingWrite | Forward, refused: RequestError) -> None: ...
+    def respond(self, pending: PendingWrite, outcome: Result | RequestError) -> None: ...
+    def reject(self, request: PendingWrite | Forward, error: RequestError) -> None: ...
     def reply(self, message: ForwardReply) -> None: ...
 
 
@@ -60,8 +60,8 @@ class OwnCommandWaiter:
 
     __slots__ = ("_leader_state", "_payload")
 
-    def __init__(self, keeper: LeaderState, payload: bytes) -> None:
-        self._leader_state, self._payload = keeper, payload
+    def __init__(self, leader_state: LeaderState, payload: bytes) -> None:
+        self._leader_state, self._payload = leader_state, payload
 
     def done(self) -> bool:
         return False
@@ -75,107 +75,114 @@ class OwnCommandWaiter:
 
 
 class LeaderRequests:
-    def __init__(self, driver: LeaderRequestsOwner, keeper: LeaderState | None) -> None:
-        self._driver, self._leader_state = driver, keeper
-        self._term = 0  # the term that the keeper was initialized for
-        self._previewed_index = 0  # The keeper knows every entry up to this index, from the state or from `_preview`.
-        # The keeper cannot preview the entry at this index, so requests wait until it is applied.
+    def __init__(self, driver: LeaderRequestsOwner, leader_state: LeaderState | None) -> None:
+        self._driver, self._leader_state = driver, leader_state
+        self._term = 0  # the term that the `LeaderState` was initialized for
+        # The `LeaderState` knows every entry up to this index, from the state or from `_preview`.
+        self._previewed_index = 0
+        # The `LeaderState` cannot preview the entry at this index, so requests wait until it is applied.
         self._barrier_index = 0
         self._retry_due = False
         # The requests that cannot be served yet, each with the commit index at the end of its read round.
         self.deferred: list[tuple[int, PendingWrite]] = []
 
     def tick(self, now: float) -> None:
-        keeper, driver = self._leader_state, self._driver
+        leader_state, driver = self._leader_state, self._driver
         if self.deferred:
             self.retry()
-        if keeper is None or not self._check_leadership(keeper, now):
+        if leader_state is None or not self._check_leadership(leader_state, now):
             return
         applied = driver.environment.applied
-        keeper.on_applied(applied.index)
+        leader_state.on_applied(applied.index)
         if applied.term != self._term:
             return
         with driver.environment.reader() as trees:
-            payloads = keeper.due_commands(trees, driver.now())
+            payloads = leader_state.due_commands(trees, driver.now())
         access = driver.environment.access
         for payload in payloads:
             try:
-                driver.submit(access.build_command(MEMBER, payload), OwnCommandWaiter(keeper, payload), grows=False)
+                driver.submit(
+                    access.build_command(MEMBER, payload), OwnCommandWaiter(leader_state, payload), grows=False
+                )
             except RequestError:
-                keeper.on_settled(payload)
+                leader_state.on_settled(payload)
 
-    def _check_leadership(self, keeper: LeaderState, now: float) -> bool:
+    def _check_leadership(self, leader_state: LeaderState, now: float) -> bool:
         core = self._driver.core
-        leads = core.role is Role.LEADER and core.noop_committed
-        if self.deferred and (not leads or core.term != self._term):
+        is_leader = core.role is Role.LEADER and core.noop_committed
+        if self.deferred and (not is_leader or core.term != self._term):
             self.stop(leader_changed())
-        if leads and core.term != self._term:
+        if is_leader and core.term != self._term:
             self._term, self._previewed_index, self._barrier_index = core.term, 0, 0
-            keeper.start_term(core.term, now)
-        return leads
+            leader_state.start_term(core.term, now)
+        return is_leader
 
-    def serve(self, questions: Sequence[PendingWrite | Forward]) -> None:
+    def serve(self, requests: Sequence[PendingWrite | Forward]) -> None:
         """Serves leader-only requests, such as keepalives, after a quorum has confirmed that this member is the leader.
 
         A request is served even if some committed entries are not applied yet, unless it depends on those entries.
         """
-        keeper, driver = self._leader_state, self._driver
+        leader_state, driver = self._leader_state, self._driver
         now, index = driver.now(), driver.core.commit_index
-        if keeper is None or not self._check_leadership(keeper, now):
-            for asked in questions:
-                driver.reject(asked, leader_changed())
+        if leader_state is None or not self._check_leadership(leader_state, now):
+            for request in requests:
+                driver.reject(request, leader_changed())
             return
-        self._preview(keeper)
+        self._preview(leader_state)
         with driver.environment.reader() as trees:
-            for asked in questions:
-                if isinstance(asked, PendingWrite):
-                    self._respond_or_defer(asked, index, self._evaluate(keeper, asked.command, index, trees, now))
+            for request in requests:
+                if isinstance(request, PendingWrite):
+                    self._respond_or_defer(
+                        request, index, self._evaluate(leader_state, request.command, index, trees, now)
+                    )
                     continue
-                results = [self._evaluate(keeper, command, index, trees, now) for command in asked.commands]
+                results = [self._evaluate(leader_state, command, index, trees, now) for command in request.commands]
                 if None not in results:
-                    said = tuple([ForwardResult(RESULT, r.status, r.revision, r.body) for r in results if r])
-                    driver.reply(ForwardReply(asked.to, asked.sender, asked.request, said))
+                    outcome = tuple([ForwardResult(RESULT, r.status, r.revision, r.body) for r in results if r])
+                    driver.reply(ForwardReply(request.to, request.sender, request.request, outcome))
                     continue
-                for pending, result in zip(leader_requests_of(asked), results, strict=True):
+                for pending, result in zip(leader_requests_of(request), results, strict=True):
                     self._respond_or_defer(pending, index, result)
 
     def retry(self) -> None:
         """Retries the requests that could not be served yet."""
-        keeper, driver = self._leader_state, self._driver
+        leader_state, driver = self._leader_state, self._driver
         now = driver.now()
-        if keeper is None or not self.deferred or not self._check_leadership(keeper, now):
+        if leader_state is None or not self.deferred or not self._check_leadership(leader_state, now):
             return
-        self._preview(keeper)
-        held, self.deferred = self.deferred, []
+        self._preview(leader_state)
+        deferred, self.deferred = self.deferred, []
         with driver.environment.reader() as trees:
-            for index, pending in held:
+            for index, pending in deferred:
                 if isinstance(pending.waiter, ForwardSlot) or not pending.waiter.done():
-                    self._respond_or_defer(pending, index, self._evaluate(keeper, pending.command, index, trees, now))
+                    self._respond_or_defer(
+                        pending, index, self._evaluate(leader_state, pending.command, index, trees, now)
+                    )
 
     def _retry_next_iteration(self) -> None:
         self._retry_due = False
         self.retry()
 
-    def _preview(self, keeper: LeaderState) -> None:
+    def _preview(self, leader_state: LeaderState) -> None:
         """Passes the entries that are committed but not yet applied to the `LeaderState`. Each entry is passed once."""
         core, applied = self._driver.core, self._driver.environment.applied.index
-        keeper.on_applied(applied)
+        leader_state.on_applied(applied)
         self._previewed_index = max(self._previewed_index, applied)
-        room = PREVIEW_BYTES
+        remaining_bytes = PREVIEW_BYTES
         # While a snapshot waits to be applied, its entries are not in the log and cannot be previewed.
         while core.first_index <= self._previewed_index + 1 <= core.commit_index:
-            if room <= 0:
+            if remaining_bytes <= 0:
                 if not self._retry_due:
                     self._retry_due = True
                     self._driver.loop.call_soon(self._retry_next_iteration)
                 return
             self._previewed_index += 1
             (entry,) = core.entries(self._previewed_index, self._previewed_index)
-            room -= len(entry.data) + ENTRY_BYTES
+            remaining_bytes -= len(entry.data) + ENTRY_BYTES
             if entry.kind == EntryKind.COMMANDS:
-                self._preview_entry(keeper, entry)
+                self._preview_entry(leader_state, entry)
 
-    def _preview_entry(self, keeper: LeaderState, entry: Entry) -> None:
+    def _preview_entry(self, leader_state: LeaderState, entry: Entry) -> None:
         try:
             commands = decode_batch(entry.data).commands
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):  # The member will stop at this entry.
@@ -183,21 +190,23 @@ class LeaderRequests:
             return
         for command in commands:
             if not command.of_access:
-                keeper.on_committed(command.payload, entry.index, entry.term)
+                leader_state.on_committed(command.payload, entry.index, entry.term)
             elif entry.term != self._term:  # An earlier leader may have acknowledged this change of permissions.
                 self._barrier_index = entry.index
 
     def _evaluate(
-        self, keeper: LeaderState, asked: Command | ForwardedCommand, index: int, trees: Trees, now: float
+        self, leader_state: LeaderState, request: Command | ForwardedCommand, index: int, trees: Trees, now: float
     ) -> Result | None:
         driver = self._driver
         access, applied = driver.environment.access, driver.environment.applied.index
         behind = applied < index
         if behind and (self._previewed_index < index or applied < self._barrier_index):
             return None
-        if access.on and access.rejects(asked.by, driver.host.wall_ms()):
-            return None if behind else Result(access.rejection(asked.by), 0)
-        return keeper.handle_request(asked.payload, trees, now, access.permissions_of(asked.by), behind=behind)
+        if access.on and access.rejects(request.by, driver.host.wall_ms()):
+            return None if behind else Result(access.rejection(request.by), 0)
+        return leader_state.handle_request(
+            request.payload, trees, now, access.permissions_of(request.by), behind=behind
+        )
 
     def _respond_or_defer(self, pending: PendingWrite, index: int, result: Result | None) -> None:
         if result is None:
@@ -205,7 +214,7 @@ class LeaderRequests:
         else:
             self._driver.respond(pending, result)
 
-    def stop(self, refused: RequestError) -> None:
-        held, self.deferred = self.deferred, []
-        for _, pending in held:
-            self._driver.respond(pending, refused)
+    def stop(self, error: RequestError) -> None:
+        deferred, self.deferred = self.deferred, []
+        for _, pending in deferred:
+            self._driver.respond(pending, error)

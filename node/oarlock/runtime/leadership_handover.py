@@ -51,6 +51,6 @@ async def finish_writes(driver: Driver, timeout_seconds: float) -> None:
 
 
 async def _wait(driver: Driver, is_done: Callable[[], bool], timeout_seconds: float) -> None:
-    end = driver.now() + timeout_seconds
-    while not is_done() and driver.now() < end and not driver.halted:  # noqa: ASYNC110
+    deadline = driver.now() + timeout_seconds
+    while not is_done() and driver.now() < deadline and not driver.halted:  # noqa: ASYNC110
         await asyncio.sleep(POLL_SECONDS)

@@ -160,7 +160,7 @@ class Node(NodeState):
         if (copy := await self._bind_scope(recovered)) is not None:
             copy_detection.disable_copy(self, copy)
             return
-        events = DriverCallbacks(
+        callbacks = DriverCallbacks(
             applied=self.on_applied,
             access=self.auth.refresh,
             changed=self.notify_changed,
@@ -168,7 +168,7 @@ class Node(NodeState):
             fatal=self.fatal,
             removed=lambda: self._mark_removed(NOBODY),
         )
-        driver = self.driver = await self._create_driver(recovered, events)
+        driver = self.driver = await self._create_driver(recovered, callbacks)
         self.auth.refresh()
         log.info(
             "member_recovered",
@@ -191,11 +191,11 @@ class Node(NodeState):
         the directory if necessary, and returns None.
         """
         try:
-            held = summarize_log(recovered.snapshot, recovered.hard_state, recovered.entries)
-            await copy_detection.detect_copy(self, held.configurations)
+            summary = summarize_log(recovered.snapshot, recovered.hard_state, recovered.entries)
+            await copy_detection.detect_copy(self, summary.configurations)
             if (
                 self.participation.copied_from is None
-                and (scope := copy_detection.unbound_scope(self, held.configurations)) is not None
+                and (scope := copy_detection.unbound_scope(self, summary.configurations)) is not None
             ):
                 await self._retry_until_space(lambda: self.identity_writer.write(scope=scope))
         except (Exception, asyncio.CancelledError):  # GeneratorExit is excluded: it occurs only after the loop stops.
@@ -204,7 +204,7 @@ class Node(NodeState):
         if self.participation.copied_from is None:
             return None
         recovered.close()
-        return held
+        return summary
 
     async def _retry_until_space(self, work: Callable[[], Awaitable[T]]) -> T:
         """Runs `work`, and retries it while the host is out of disk space or other resources.
@@ -214,9 +214,9 @@ class Node(NodeState):
         failures and full disks).
         """
         while True:
-            begun = asyncio.ensure_future(work())
+            task = asyncio.ensure_future(work())
             try:
-                return await asyncio.shield(begun)
+                return await asyncio.shield(task)
             except (storage_errors.OutOfSpace, machine_errors.StateOutOfSpace, OSError) as e:
                 if isinstance(e, OSError) and not machine_errors.out_of_space(e):
                     raise
@@ -226,9 +226,9 @@ class Node(NodeState):
                     await self._discard_oldest_quarantine()
                 await asyncio.sleep(NO_SPACE_SECONDS)
             except asyncio.CancelledError:
-                (found,) = await asyncio.gather(begun, return_exceptions=True)
-                if isinstance(found, StartupState):
-                    found.close()
+                (result,) = await asyncio.gather(task, return_exceptions=True)
+                if isinstance(result, StartupState):
+                    result.close()
                 raise
 
     async def _discard_oldest_quarantine(self) -> None:
@@ -236,10 +236,10 @@ class Node(NodeState):
             self.disk.free_bytes = await asyncio.to_thread(self.directory.free_bytes)
             await discard_quarantines(self, self.disk.free_bytes + 1)
 
-    async def _create_driver(self, recovered: StartupState, events: DriverCallbacks) -> Driver:
+    async def _create_driver(self, recovered: StartupState, callbacks: DriverCallbacks) -> Driver:
         """Creates the driver. If the operating system cannot start the driver's threads, waits and tries again."""
-        with contextlib.ExitStack() as unless_at_work:
-            unless_at_work.callback(recovered.close)
+        with contextlib.ExitStack() as cleanup:
+            cleanup.callback(recovered.close)
             while True:
                 try:
                     driver = Driver(
@@ -249,7 +249,7 @@ class Node(NodeState):
                         transport=self.transport,
                         metrics=self.metrics,
                         recovered=recovered,
-                        events=events,
+                        callbacks=callbacks,
                         host=self.host,
                     )
                 except OSError as e:
@@ -258,7 +258,7 @@ class Node(NodeState):
                     log.error("start_delayed", why=str(e))
                     await asyncio.sleep(NO_SPACE_SECONDS)
                 else:
-                    unless_at_work.pop_all()
+                    cleanup.pop_all()
                     return driver
 
     async def _recover_in_thread(self) -> StartupState:
@@ -292,9 +292,9 @@ class Node(NodeState):
         async with self.admin.lifecycle:
             driver = self.driver
             if driver is not None:
-                end = driver.now() + HANDOVER_SECONDS
+                deadline = driver.now() + HANDOVER_SECONDS
                 await transfer_leadership(driver, HANDOVER_SECONDS)
-                await finish_writes(driver, end - driver.now())
+                await finish_writes(driver, deadline - driver.now())
             clean = await self.stop_driver()
             await self.transport.close()
             if self.participation.disabled is None and clean:
@@ -351,21 +351,21 @@ class Node(NodeState):
             self.metrics.commands_refused += 1
             raise
 
-    def ask(self, question: bytes, by: int = MEMBER) -> asyncio.Future[Result]:
+    def ask(self, payload: bytes, by: int = MEMBER) -> asyncio.Future[Result]:
         """Sends a leader-only request, such as a keepalive, which the current leader serves from memory.
 
         The future resolves to the Result or raises RequestError.
         """
         future: asyncio.Future[Result] = self.loop.create_future()
         try:
-            self.ask_leader_for(question, future, by)
+            self.ask_leader_for(payload, future, by)
         except RequestError as e:
             future.set_exception(e)
         return future
 
-    def ask_leader_for(self, question: bytes, waiter: ResultWaiter, by: int = MEMBER) -> None:
+    def ask_leader_for(self, payload: bytes, waiter: ResultWaiter, by: int = MEMBER) -> None:
         """Like `ask`, but `waiter` receives the result. If this raises RequestError, `waiter` is never called."""
-        self.active_driver().submit_leader_request(question, waiter, by)
+        self.active_driver().submit_leader_request(payload, waiter, by)
 
     @property
     def leader_client_url(self) -> str | None:
@@ -429,8 +429,8 @@ class Node(NodeState):
         return await reset(self, self, request_id, node_id, recovered_as)
 
     async def freeze(self, request_id: str, cluster_id: str, survivor: NodeId | None = None) -> FreezeResult:
-        before = await self._run_shielded(freeze(self, self, request_id, cluster_id, survivor))
-        return await wait_until_frozen(self, request_id, before=before)
+        was_frozen = await self._run_shielded(freeze(self, self, request_id, cluster_id, survivor))
+        return await wait_until_frozen(self, request_id, was_frozen=was_frozen)
 
     async def unfreeze(self, request_id: str) -> None:
         await self._run_shielded(unfreeze(self, self, request_id))
@@ -450,8 +450,8 @@ class Node(NodeState):
         return asyncio.shield(task)
 
     async def record_uids(self, pod_uid: str | None, volume_uid: str | None) -> None:
-        notes = {"pod_uid": pod_uid, "volume_uid": volume_uid}
-        await self.identity_writer.update(**{name: value for name, value in notes.items() if value is not None})
+        uids = {"pod_uid": pod_uid, "volume_uid": volume_uid}
+        await self.identity_writer.update(**{name: value for name, value in uids.items() if value is not None})
 
     # -- peers ------------------------------------------------------------------------------------------------------
 
@@ -504,16 +504,16 @@ class Node(NodeState):
         self.auth.record_switch(handshake.access_at)
         self.participation.stale = None
 
-    def _mark_removed(self, by: NodeId) -> None:
+    def _mark_removed(self, reporter: NodeId) -> None:
         if not self.participation.removed:
             self.participation.removed = True
-            log.warning("member_removed", told_by=by or "the log")
+            log.warning("member_removed", told_by=reporter or "the log")
             self.notify_changed()
 
-    def _mark_stale(self, by: NodeId) -> None:
+    def _mark_stale(self, reporter: NodeId) -> None:
         if self.participation.stale is None and self.leader == NOBODY:
             self.participation.stale = (
-                f"{by} belongs to a different cluster than this member's data directory ({self.cluster_id})"
+                f"{reporter} belongs to a different cluster than this member's data directory ({self.cluster_id})"
             )
             log.warning("member_stale", why=self.participation.stale)
             self.notify_changed()
@@ -535,13 +535,13 @@ class Node(NodeState):
 
     # -- internals --------------------------------------------------------------------------------------------------
 
-    def _disable(self, broken: Disabled) -> None:
+    def _disable(self, disabled: Disabled) -> None:
         """Disables the member: it stops voting and counting toward a quorum, but keeps running to report the reason.
 
         See safety rules 2 (torn tail or corruption) and 34 (mixed versions).
         """
         if self.participation.disabled is None:
-            self.participation.disabled = broken
-            log.error("member_disabled", state=broken.state, why=broken.why)
+            self.participation.disabled = disabled
+            log.error("member_disabled", state=disabled.state, why=disabled.why)
             self.identity_writer.save_divergence(self.participation.disabled)
             self.notify_changed()

@@ -142,8 +142,8 @@ class NodeState:
         driver, member = self.driver, self.directory.identity.node_id
         if driver is None:
             return 0, (0, NOBODY), member
-        place = driver.replica.core.term_and_leader
-        return driver.environment.revision, (place[0], NOBODY) if driver.halted else place, member
+        term_and_leader = driver.replica.core.term_and_leader
+        return driver.environment.revision, (term_and_leader[0], NOBODY) if driver.halted else term_and_leader, member
 
     def read(self) -> asyncio.Future[int]:
         """Starts a linearizable read.

@@ -55,11 +55,11 @@ async def _join(node: NodeState, handshake: Handshake) -> None:
         if driver is None or driver.halted:
             raise RequestError("not_ready", "this member is stopping or being reset")
         await driver.initialize_log()
-        joined = {"cluster_id": handshake.cluster_id, "access_at": handshake.access_at}
+        changes = {"cluster_id": handshake.cluster_id, "access_at": handshake.access_at}
         with node.auth.joining():
-            done = await node.identity_writer.update(identity, **joined)  # False after a concurrent change
-            if done:
+            has_joined = await node.identity_writer.update(identity, **changes)  # False after a concurrent change
+            if has_joined:
                 node.auth.record_switch(handshake.access_at)
-        if done:
+        if has_joined:
             log.info("cluster_joined", cluster_id=handshake.cluster_id)
             node.notify_changed()

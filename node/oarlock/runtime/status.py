@@ -99,14 +99,15 @@ def status_of(node: NodeState) -> NodeStatus:
     This is cheap enough to call once a second. Probes use `is_ready` instead.
     """
     identity = node.directory.identity
-    driver, held = node.driver, node.participation.log_summary
+    driver, summary = node.driver, node.participation.log_summary
     core = driver.core if driver is not None else None
-    log = core if core is not None else held
+    log = core if core is not None else summary
     state, reason = state_of(node)
     now = node.host.monotonic()
     failure = _storage_failure(node.participation, driver)
-    placed, committed = _latest_configuration(core, held)
-    part = driver.core if driver is not None and not driver.halted else None  # None if the member does not participate
+    placed, committed = _latest_configuration(core, summary)
+    # None if the member does not participate
+    active_core = driver.core if driver is not None and not driver.halted else None
     environment = driver.environment if driver is not None else None
     snapshots = driver.snapshots if driver is not None else None
     return NodeStatus(
@@ -119,9 +120,10 @@ def status_of(node: NodeState) -> NodeStatus:
         incarnation=identity.node_id.rpartition("-")[2],
         cluster_version=environment.cluster_version if environment is not None else 0,
         class_version=environment.class_version if environment is not None else 0,
-        role=str(part.role) if part is not None else "follower",  # A halted member's last role would be misleading.
+        # A halted member's last role would be misleading.
+        role=str(active_core.role) if active_core is not None else "follower",
         term=log.term if log is not None else 0,
-        leader=part.leader or None if part is not None else None,
+        leader=active_core.leader or None if active_core is not None else None,
         leader_contact_age_seconds=contact_age(node, now),
         commit_index=log.commit_index if log is not None else 0,
         applied_index=environment.applied.index if environment is not None else 0,
@@ -131,7 +133,9 @@ def status_of(node: NodeState) -> NodeStatus:
         configuration_committed=committed,
         state_hash=environment.state_hash if environment is not None else "",
         revision=node.revision,
-        peers=_peers(driver, now) if driver is not None and part is not None and part.role is Role.LEADER else {},
+        peers=_peers(driver, now)
+        if driver is not None and active_core is not None and active_core.role is Role.LEADER
+        else {},
         replay_target=driver.replay_target if state == "Replaying" and driver is not None else None,
         storage=StorageStatus(
             healthy=failure is None,
@@ -160,13 +164,13 @@ def status_of(node: NodeState) -> NodeStatus:
     )
 
 
-def _latest_configuration(core: Core | None, held: LogSummary | None) -> tuple[PlacedConfiguration | None, bool]:
+def _latest_configuration(core: Core | None, summary: LogSummary | None) -> tuple[PlacedConfiguration | None, bool]:
     """Returns the latest configuration, and whether it is committed."""
     if core is not None:
         return (core.placed if core.placed.index else None), core.committed_placed.id == core.placed.id
-    if held is None or not held.configurations:
+    if summary is None or not summary.configurations:
         return None, False
-    return held.configurations[-1], held.configurations[-1].index == held.committed_index
+    return summary.configurations[-1], summary.configurations[-1].index == summary.committed_index
 
 
 def _storage_failure(participation: Participation, driver: Driver | None) -> str | None:
@@ -227,9 +231,9 @@ def state_of(node: NodeState) -> tuple[State, str]:
             return "Isolated", "no contact with a leader for two election timeouts"
         if core.known_commit is None:
             return "Lagging", "the leader has not reported its commit index yet"
-    known = max(core.commit_index, core.known_commit or 0)
-    if known - applied > LAG_ENTRIES:
-        return "Lagging", f"{known - applied} committed entries are not applied yet"
+    known_commit = max(core.commit_index, core.known_commit or 0)
+    if known_commit - applied > LAG_ENTRIES:
+        return "Lagging", f"{known_commit - applied} committed entries are not applied yet"
     return "Participating", why_version_waits(driver)
 
 

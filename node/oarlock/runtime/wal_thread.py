@@ -160,21 +160,21 @@ class WalThread:
         return bool(self._batch)
 
     def _run(self) -> None:
-        due: float | None = None
+        wait_seconds: float | None = None
         while not self.ended:
             if self.waits_for_space:
-                if self._closing.wait(due):
+                if self._closing.wait(wait_seconds):
                     self.abort()
                     return
-                due = self.step(())
+                wait_seconds = self.step(())
                 continue
             try:
-                items = [self._queue.get(timeout=due)]
+                items = [self._queue.get(timeout=wait_seconds)]
             except queue.Empty:
                 items = []
             while not self._queue.empty():
                 items.append(self._queue.get())
-            due = self.step(items)
+            wait_seconds = self.step(items)
 
     def _step(self, items: Sequence[Item]) -> float | None:
         for item in items:
@@ -201,7 +201,7 @@ class WalThread:
 
     def _write(self) -> bool:
         """Writes as many queued frames as fit in one write. If the disk is full, keeps them and returns False."""
-        began = self._clock()
+        started_at = self._clock()
         count = _count_fitting(self._batch)
         first, rest = self._batch[:count], self._batch[count:]
         try:
@@ -210,7 +210,7 @@ class WalThread:
             self._set_disk_full(full=True)
             return False
         self._batch = rest
-        self._report(self._on_durable, Durable(first, self._clock() - began, written))
+        self._report(self._on_durable, Durable(first, self._clock() - started_at, written))
         self._prepare(max(PREPARE_BYTES, 2 * written))
         return True
 
@@ -229,7 +229,7 @@ class WalThread:
             self._set_disk_full(full=True)
         return self._prepare(PREPARE_BYTES)
 
-    def _prepare(self, most_bytes: int) -> bool:
+    def _prepare(self, max_bytes: int) -> bool:
         """Preallocates part of the next segment. Returns True if the caller should continue with the next part.
 
         Only this method reports that a full disk has space again. A successful write is no proof of free space, because
@@ -237,13 +237,13 @@ class WalThread:
         cleared the "disk full" status, that status would flap many times a second.
         """
         try:
-            whole = self._wal.prepare(most_bytes)
+            is_complete = self._wal.prepare(max_bytes)
         except OutOfSpace:
             self._set_disk_full(full=True)
             return False
-        if whole:
+        if is_complete:
             self._set_disk_full(full=False)
-        return not whole
+        return not is_complete
 
     def _set_disk_full(self, *, full: bool) -> None:
         if full != self._full:

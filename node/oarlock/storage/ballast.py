@@ -65,8 +65,8 @@ class Ballast:
             return self._release()
 
     def _release(self) -> int:
-        held = self.reserved_bytes()
+        freed_bytes = self.reserved_bytes()
         if self._files.exists(self._path):
             self._files.unlink(self._path)
             self._files.sync_directory(self._path.parent)
-        return held
+        return freed_bytes

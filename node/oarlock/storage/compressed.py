@@ -30,8 +30,8 @@ STEP_BYTES = 4 << 20  # The number of uncompressed bytes in one zstd frame.
 _OPTIONS: dict[int, int] = {zstd.CompressionParameter.compression_level: 1, zstd.CompressionParameter.checksum_flag: 1}
 
 
-def compressed_path(plain: Path) -> Path:
-    return plain.with_name(f"{plain.name}.zst")
+def compressed_path(uncompressed: Path) -> Path:
+    return uncompressed.with_name(f"{uncompressed.name}.zst")
 
 
 class Compression:
@@ -41,8 +41,8 @@ class Compression:
     methods. No file stays open between calls. All methods can raise OSError.
     """
 
-    def __init__(self, plain: Path, meta: SnapshotMeta, files: FileSystem) -> None:
-        self._source, self._path, self._meta, self._files = plain, compressed_path(plain), meta, files
+    def __init__(self, uncompressed: Path, meta: SnapshotMeta, files: FileSystem) -> None:
+        self._source, self._path, self._meta, self._files = uncompressed, compressed_path(uncompressed), meta, files
         self._digest = hashlib.sha256()
         self._read = self._written = 0
 
@@ -52,8 +52,8 @@ class Compression:
 
     def step(self) -> bool:
         """Compresses the next part of the file. Returns False when it has reached the end."""
-        with closing(_File(self._source, self._files)) as plain:
-            part = self._files.read(plain.handle, STEP_BYTES, self._read)
+        with closing(_File(self._source, self._files)) as uncompressed:
+            part = self._files.read(uncompressed.handle, STEP_BYTES, self._read)
         frame = zstd.compress(part, options=_OPTIONS)
         self._digest.update(zstd.decompress(frame))  # Hash the bytes that a reader will get.
         with closing(_File(self._path, self._files)) as file:
@@ -75,20 +75,20 @@ class Compression:
         discard_unfinished(self._source, self._files)
 
 
-def discard_unfinished(plain: Path, files: FileSystem) -> None:
+def discard_unfinished(uncompressed: Path, files: FileSystem) -> None:
     """Deletes the output of an unfinished compression. Raises OSError.
 
     A compression counts as unfinished as long as the uncompressed file exists.
     """
-    if files.exists(compressed_path(plain)) and files.exists(plain):
-        files.unlink(compressed_path(plain))
+    if files.exists(compressed_path(uncompressed)) and files.exists(uncompressed):
+        files.unlink(compressed_path(uncompressed))
 
 
 def decompress(path: Path, files: FileSystem) -> Iterator[bytes]:
     """Yields the uncompressed content in chunks. Raises Corrupt or OSError."""
-    with closing(_File(path, files)) as file, zstd.ZstdFile(file) as plain:
+    with closing(_File(path, files)) as file, zstd.ZstdFile(file) as uncompressed:
         try:
-            while part := plain.read(CHUNK_BYTES):
+            while part := uncompressed.read(CHUNK_BYTES):
                 yield part
         except (zstd.ZstdError, EOFError) as error:
             raise Corrupt(f"{path} is damaged: {error}") from error

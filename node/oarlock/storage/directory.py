@@ -161,7 +161,7 @@ class DataDirectory:
         old, target = self.identity, self._begin_quarantine(why, detail)
         node_id = self.new_node_id()
         record = (ResetRecord(request_id, old.node_id, node_id, target.name),) if request_id else ()
-        fresh = Identity(
+        new_identity = Identity(
             name=old.name,
             node_id=node_id,
             pod_uid=old.pod_uid,
@@ -169,7 +169,7 @@ class DataDirectory:
             reset_requests=(*old.reset_requests, *record)[-_RESETS_KEPT:],
             pending_quarantine=target.name,
         )
-        self._switch_identity(fresh)
+        self._switch_identity(new_identity)
         return target
 
     def new_node_id(self) -> NodeId:
@@ -188,14 +188,14 @@ class DataDirectory:
         self.files.sync_directory(self.path)
         return target
 
-    def _switch_identity(self, fresh: Identity) -> None:
+    def _switch_identity(self, new_identity: Identity) -> None:
         """Writes the new identity, and then moves the data.
 
         The change takes effect when the identity is written. After a crash, `open` finishes the move.
         """
-        replace_file(self.files, self.path / "identity", encode_identity(fresh))
-        self.identity = fresh
-        self.identity = _finish_quarantine(self.path, self.files, fresh)
+        replace_file(self.files, self.path / "identity", encode_identity(new_identity))
+        self.identity = new_identity
+        self.identity = _finish_quarantine(self.path, self.files, new_identity)
 
     def switch_to_successor(
         self, request_id: str, node_id: NodeId, cluster_id: str, access_at: int, scope: str = ""
@@ -213,7 +213,7 @@ class DataDirectory:
             target = self._begin_quarantine(
                 QuarantineCause.RECOVERED, f"its cluster lost its quorum, and was recovered as {cluster_id}"
             )
-            fresh = Identity(
+            new_identity = Identity(
                 name=old.name,
                 node_id=node_id,
                 cluster_id=cluster_id,
@@ -227,7 +227,7 @@ class DataDirectory:
                 pending_quarantine=target.name,
                 pending_successor=True,
             )
-            self._switch_identity(fresh)
+            self._switch_identity(new_identity)
 
     def discard_successor(self) -> None:
         """Deletes the data that was prepared for a quorum recovery that did not complete. Raises OSError."""
@@ -238,10 +238,12 @@ class DataDirectory:
 
         Quarantines that are already in `known` are not read from disk again, because a quarantine never changes.
         """
-        before = {one.name: one for one in known}
+        known_by_name = {entry.name: entry for entry in known}
         with self._quarantine_lock:
-            found = quarantine.names(self.path, self.files)
-            return tuple(before.get(name) or quarantine.read_quarantine(self.path, name, self.files) for name in found)
+            names = quarantine.names(self.path, self.files)
+            return tuple(
+                known_by_name.get(name) or quarantine.read_quarantine(self.path, name, self.files) for name in names
+            )
 
     def discard_quarantine(self, name: str) -> None:
         """Deletes a quarantine. Raises OSError, or ValueError if the quarantine may not be deleted automatically."""
@@ -276,7 +278,7 @@ def _make_directories(path: Path, files: FileSystem) -> None:
     """
     if files.exists(path / "identity"):
         return
-    for new in [one for one in reversed((path, *path.parents)) if not files.exists(one)]:
+    for new in [directory for directory in reversed((path, *path.parents)) if not files.exists(directory)]:
         files.mkdir(new)
         files.sync_directory(new.parent)
     for parent in path.parents:
@@ -309,8 +311,8 @@ def _finish_quarantine(path: Path, files: FileSystem, identity: Identity) -> Ide
         raise StorageError("no quarantine is pending")
     target, successor = path / identity.pending_quarantine, path / _SUCCESSOR
     for part in _DATA:
-        taken = identity.pending_successor and part in _PREPARED and not files.exists(successor / part)
-        if files.exists(path / part) and not taken:
+        is_replaced = identity.pending_successor and part in _PREPARED and not files.exists(successor / part)
+        if files.exists(path / part) and not is_replaced:
             files.rename(path / part, target / part)
     files.sync_directory(target)
     files.sync_directory(path)
@@ -320,9 +322,9 @@ def _finish_quarantine(path: Path, files: FileSystem, identity: Identity) -> Ide
                 files.rename(successor / part, path / part)
         files.sync_directory(path)
         _discard_successor(path, files)
-    done = msgspec.structs.replace(identity, pending_quarantine=None, pending_successor=False)
-    replace_file(files, path / "identity", encode_identity(done))
-    return done
+    finished = msgspec.structs.replace(identity, pending_quarantine=None, pending_successor=False)
+    replace_file(files, path / "identity", encode_identity(finished))
+    return finished
 
 
 def _discard_successor(path: Path, files: FileSystem) -> None:

@@ -159,10 +159,10 @@ class RealFiles:
         first = os.pread(handle, length, offset)
         if len(first) == length or not first:
             return first
-        parts, got = [first], len(first)
-        while got < length and (part := os.pread(handle, length - got, offset + got)):
+        parts, read_bytes = [first], len(first)
+        while read_bytes < length and (part := os.pread(handle, length - read_bytes, offset + read_bytes)):
             parts.append(part)
-            got += len(part)
+            read_bytes += len(part)
         return b"".join(parts)
 
     write = staticmethod(system.write)
@@ -226,13 +226,13 @@ class RealFiles:
 
         After each step, the method pauses for as long as the step took, so that other writes can proceed.
         """
-        end = time.monotonic() + FREE_SECONDS
+        deadline = time.monotonic() + FREE_SECONDS
         for size in reversed(range(0, self.size(handle), FREE_BYTES)):
-            began = time.monotonic()
-            if began >= end:
+            started_at = time.monotonic()
+            if started_at >= deadline:
                 return
             self.truncate(handle, size)
-            type(self).pause(time.monotonic() - began)
+            type(self).pause(time.monotonic() - started_at)
 
     def rmdir(self, path: Path) -> None:
         os.rmdir(path)
@@ -247,22 +247,22 @@ class RealFiles:
     def _open(self, path: Path, flags: int) -> int:
         return self._retry_open(path, lambda: os.open(path, flags | os.O_CLOEXEC, 0o600))
 
-    def _retry_open(self, path: Path, opened: Callable[[], T]) -> T:
-        told = False
+    def _retry_open(self, path: Path, operation: Callable[[], T]) -> T:
+        has_warned = False
         while True:
             try:
-                return opened()
+                return operation()
             except OSError as error:
                 if error.errno not in _NO_FILE:
                     raise
-                if not told:
+                if not has_warned:
                     log.warning(
                         "open_files_exhausted",
                         path=str(path),
                         why=error.strerror,
                         effect="the disk operation waits until the file can be opened",
                     )
-                    told = True
+                    has_warned = True
             type(self).pause(_NO_FILE_SECONDS)
 
 

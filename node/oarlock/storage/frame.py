@@ -77,8 +77,8 @@ class Header(NamedTuple):
 
     @property
     def end(self) -> LogPosition:
-        place = self.position
-        return LogPosition(place.segment, place.offset + frame_bytes(self.length))
+        position = self.position
+        return LogPosition(position.segment, position.offset + frame_bytes(self.length))
 
 
 _encoder = msgspec.msgpack.Encoder()
@@ -93,7 +93,7 @@ def frame_bytes(payload_length: int) -> int:
 
 def encode_header(
     nonce: bytes,
-    place: LogPosition,
+    position: LogPosition,
     follows: LogPosition,
     watermark: LogPosition,
     previous_crc: int,
@@ -103,9 +103,9 @@ def encode_header(
 ) -> tuple[bytes, int]:
     """Returns the encoded header and its CRC, which becomes the `previous_crc` of the next frame."""
     flags = _KEEPS_TAIL if keeps_tail else 0
-    places = (*place, *follows, *watermark)
+    positions = (*position, *follows, *watermark)
     sums = (previous_crc, len(payload), crc32c(payload))
-    fixed = _HEADER.pack(_MAGIC, FORMAT_VERSION, nonce, flags, len(frame.entries), *places, *sums)
+    fixed = _HEADER.pack(_MAGIC, FORMAT_VERSION, nonce, flags, len(frame.entries), *positions, *sums)
     crc = crc32c(fixed)
     return fixed + _CRC.pack(crc), crc
 
@@ -124,11 +124,11 @@ def decode_header(data: bytes, offset: int, segment: int, nonce: bytes) -> Heade
     (crc,) = _CRC.unpack_from(data, fixed_end)
     if crc != crc32c(data[offset:fixed_end]):
         return None
-    place = LogPosition(numbers[0], numbers[1])
-    if place != (segment, offset):
+    position = LogPosition(numbers[0], numbers[1])
+    if position != (segment, offset):
         return None
     follows, watermark = LogPosition(numbers[2], numbers[3]), LogPosition(numbers[4], numbers[5])
-    return Header(place, follows, watermark, numbers[6], flags != 0, count, numbers[7], numbers[8], crc)
+    return Header(position, follows, watermark, numbers[6], flags != 0, count, numbers[7], numbers[8], crc)
 
 
 def decode_frame(data: bytes, header: Header) -> Frame | None:
@@ -146,12 +146,12 @@ def decode_frame(data: bytes, header: Header) -> Frame | None:
 
 def headers_after(data: bytes, offset: int, segment: int, nonce: bytes) -> list[Header]:
     """Returns every valid, aligned header in `data` from `offset` onward, whether or not its payload is intact."""
-    found = []
+    headers = []
     start = offset
     needle = _PREFIX.pack(_MAGIC, FORMAT_VERSION, nonce)
     while (at := data.find(needle, start)) >= 0:
         header = decode_header(data, at, segment, nonce) if at % ALIGNMENT_BYTES == 0 else None
         if header is not None:
-            found.append(header)
+            headers.append(header)
         start = at + 1
-    return found
+    return headers

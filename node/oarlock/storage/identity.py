@@ -132,20 +132,20 @@ def add_checksum(line: bytes) -> bytes:
     return line + f"\n{crc32c(line):08x}\n".encode()
 
 
-def verify_checksum(data: bytes, what: str) -> bytes:
+def verify_checksum(data: bytes, description: str) -> bytes:
     """Verifies the output of `add_checksum` and returns the JSON line. Raises Corrupt on a mismatch."""
     line, _, crc = data.partition(b"\n")
     if crc != f"{crc32c(line):08x}\n".encode():
-        raise Corrupt(f"{what} is damaged")
+        raise Corrupt(f"{description} is damaged")
     return line
 
 
 def encode_identity(identity: Identity) -> bytes:
-    begun = identity.bootstrap
-    restores = begun is not None and begun.restored is not None and not begun.done
-    plain = identity.frozen is None and not identity.pending_successor and not restores
-    written = FORMAT_VERSION if plain else FROZEN_FORMAT
-    return add_checksum(msgspec.json.encode(msgspec.structs.replace(identity, format=written)))
+    bootstrap = identity.bootstrap
+    is_restoring = bootstrap is not None and bootstrap.restored is not None and not bootstrap.done
+    fits_base_format = identity.frozen is None and not identity.pending_successor and not is_restoring
+    format_version = FORMAT_VERSION if fits_base_format else FROZEN_FORMAT
+    return add_checksum(msgspec.json.encode(msgspec.structs.replace(identity, format=format_version)))
 
 
 def decode_identity(data: bytes) -> Identity:

@@ -69,18 +69,18 @@ class Quarantine(NamedTuple):
         return self.reason is not None and self.reason.expendable
 
 
-def names(home: Path, files: FileSystem) -> list[str]:
+def names(data_dir: Path, files: FileSystem) -> list[str]:
     """Returns the quarantine names, oldest first.
 
     A failed reset can leave an incomplete directory behind. That directory is skipped, so that the next reset reuses
     its name.
     """
-    found = [n for n in files.listdir(home) if n.startswith(_PREFIX) and n.removeprefix(_PREFIX).isdigit()]
-    return sorted((n for n in found if files.exists(home / n / "identity")), key=_number)
+    candidates = [n for n in files.listdir(data_dir) if n.startswith(_PREFIX) and n.removeprefix(_PREFIX).isdigit()]
+    return sorted((n for n in candidates if files.exists(data_dir / n / "identity")), key=_number)
 
 
-def next_name(home: Path, files: FileSystem) -> str:
-    return f"{_PREFIX}{1 + max(map(_number, names(home, files)), default=0)}"
+def next_name(data_dir: Path, files: FileSystem) -> str:
+    return f"{_PREFIX}{1 + max(map(_number, names(data_dir, files)), default=0)}"
 
 
 def write_reason(quarantine: Path, files: FileSystem, reason: QuarantineReason) -> None:
@@ -88,33 +88,33 @@ def write_reason(quarantine: Path, files: FileSystem, reason: QuarantineReason) 
     replace_file(files, quarantine / "reason", add_checksum(msgspec.json.encode(reason)))
 
 
-def read_quarantine(home: Path, name: str, files: FileSystem) -> Quarantine:
+def read_quarantine(data_dir: Path, name: str, files: FileSystem) -> Quarantine:
     """Reads a quarantine's reason and measures its size. Raises OSError."""
     reason = None
-    if files.exists(home / name / "reason"):
+    if files.exists(data_dir / name / "reason"):
         try:
             reason = msgspec.json.decode(
-                verify_checksum(read_file(files, home / name / "reason"), "the reason"), type=QuarantineReason
+                verify_checksum(read_file(files, data_dir / name / "reason"), "the reason"), type=QuarantineReason
             )
         except (Corrupt, msgspec.MsgspecError):
             reason = None
-    return Quarantine(name, reason, _size(home / name, files))
+    return Quarantine(name, reason, _size(data_dir / name, files))
 
 
-def discard(home: Path, name: str, files: FileSystem) -> None:
+def discard(data_dir: Path, name: str, files: FileSystem) -> None:
     """Deletes a quarantine. Raises OSError, or ValueError if the quarantine may not be deleted automatically."""
-    if not read_quarantine(home, name, files).expendable:
+    if not read_quarantine(data_dir, name, files).expendable:
         raise ValueError(f"cannot delete {name}, because it may be the only correct copy of its data")
-    files.rename(home / name, home / f"{_DISCARDED}{name}")
-    files.sync_directory(home)
-    finish_discarding(home, files)
+    files.rename(data_dir / name, data_dir / f"{_DISCARDED}{name}")
+    files.sync_directory(data_dir)
+    finish_discarding(data_dir, files)
 
 
-def finish_discarding(home: Path, files: FileSystem) -> None:
+def finish_discarding(data_dir: Path, files: FileSystem) -> None:
     """Deletes the quarantines that were renamed for deletion, including any left by a crash. Raises OSError."""
-    for name in files.listdir(home):
+    for name in files.listdir(data_dir):
         if name.startswith(_DISCARDED + _PREFIX):
-            remove_tree(files, home / name)
+            remove_tree(files, data_dir / name)
 
 
 def _number(name: str) -> int:

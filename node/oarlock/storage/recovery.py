@@ -87,34 +87,34 @@ class _SegmentStart:
 
 def scan(directory: Path, files: FileSystem) -> LogScan:
     """Reads and validates the log in `directory`. Raises Corrupt, NewerFormat or OSError."""
-    heads = {sequence: _read_segment_start(directory, files, sequence) for sequence in list_segments(directory, files)}
-    chain = _chain(heads)
-    walk = _LogReader(files)
+    starts = {sequence: _read_segment_start(directory, files, sequence) for sequence in list_segments(directory, files)}
+    chain = _chain(starts)
+    reader = _LogReader(files)
     end = ORIGIN
     for number, sequence in enumerate(chain, 1):
-        head = heads[sequence]
-        follow = heads[chain[number]].first if number < len(chain) else None
-        limit = follow.follows.offset if follow is not None else head.segment.size_bytes
-        end = walk.segment(head.segment, limit)
-        if follow is not None and end.offset != limit:
+        segment_start = starts[sequence]
+        next_header = starts[chain[number]].first if number < len(chain) else None
+        limit = next_header.follows.offset if next_header is not None else segment_start.segment.size_bytes
+        end = reader.segment(segment_start.segment, limit)
+        if next_header is not None and end.offset != limit:
             break
-    cut = _check_rest(heads, files, end)
-    live = [heads[sequence].segment for sequence in chain]
-    state = walk.replay
-    hard = state.hard_state
+    cut_bytes = _check_rest(starts, files, end)
+    live = [starts[sequence].segment for sequence in chain]
+    state = reader.replay
+    hard_state = state.hard_state
     # The stored commit index can be ahead of the log, because a leader can commit before its own write is durable.
     if state.last_index is not None:
-        hard = HardState(hard.term, hard.vote, min(hard.commit, state.last_index))
+        hard_state = HardState(hard_state.term, hard_state.vote, min(hard_state.commit, state.last_index))
     return LogScan(
-        recovered=RecoveredLog(hard, state.marker, tuple(state.entries), cut),
+        recovered=RecoveredLog(hard_state, state.marker, tuple(state.entries), cut_bytes),
         segments=[segment for segment in live if segment.sequence <= end.segment],
         outline=state.outline(),
-        present=list(heads),
-        watermark=walk.watermark,
-        tail=[(frame, header.keeps_tail) for _, header, frame in walk.tail],
-        tail_follows_crc=walk.tail[0][1].previous_crc if walk.tail else 0,
-        marks=walk.marks,
-        frame_bytes=walk.bytes,
+        present=list(starts),
+        watermark=reader.watermark,
+        tail=[(frame, header.keeps_tail) for _, header, frame in reader.tail],
+        tail_follows_crc=reader.tail[0][1].previous_crc if reader.tail else 0,
+        marks=reader.marks,
+        frame_bytes=reader.bytes,
     )
 
 
@@ -132,24 +132,26 @@ def _read_segment_start(directory: Path, files: FileSystem, sequence: int) -> _S
     )
 
 
-def _chain(heads: dict[int, _SegmentStart]) -> list[int]:
+def _chain(starts: dict[int, _SegmentStart]) -> list[int]:
     """Returns the live segments, oldest first. Follows the links backward from the newest segment that has a frame."""
-    newest = max((sequence for sequence, head in heads.items() if head.first is not None), default=None)
+    newest = max(
+        (sequence for sequence, segment_start in starts.items() if segment_start.first is not None), default=None
+    )
     chain: list[int] = []
     link = newest
     while link is not None:
         chain.append(link)
-        first = heads[link].first
+        first = starts[link].first
         if first is None:  # The first frame is damaged. `_check_rest` reports this when it finds a confirming frame.
             break
-        before = first.follows.segment
-        if before >= link:
-            raise Corrupt(f"log segment {link} claims to follow segment {before}, which is not an earlier segment")
-        if before not in heads:
-            if before >= min(heads) and before != ORIGIN.segment:
-                raise Corrupt(f"log segment {before} is missing, although segment {link} follows it")
+        previous = first.follows.segment
+        if previous >= link:
+            raise Corrupt(f"log segment {link} claims to follow segment {previous}, which is not an earlier segment")
+        if previous not in starts:
+            if previous >= min(starts) and previous != ORIGIN.segment:
+                raise Corrupt(f"log segment {previous} is missing, although segment {link} follows it")
             break
-        link = before
+        link = previous
     return chain[::-1]
 
 
@@ -207,26 +209,26 @@ class _LogReader:
             add_mark(self.marks, frame.entries[0].index, frame.entries[-1].index, self.bytes)
 
 
-def _check_rest(heads: dict[int, _SegmentStart], files: FileSystem, end: LogPosition) -> int:
+def _check_rest(starts: dict[int, _SegmentStart], files: FileSystem, end: LogPosition) -> int:
     """Returns how many bytes the segment files contain beyond `end`, which is where the valid log ends.
 
     Raises Corrupt if a later frame shows that the log was durable beyond `end`.
     """
-    cut = 0
-    for sequence, head in heads.items():
+    cut_bytes = 0
+    for sequence, segment_start in starts.items():
         if sequence < end.segment:
             continue
         start = end.offset if sequence == end.segment else SEGMENT_HEADER_BYTES
-        data = _written_part(read_file(files, head.segment.path), start)
+        data = _written_part(read_file(files, segment_start.segment.path), start)
         padded = data + bytes(HEADER_BYTES)  # Trailing zeros were stripped, but a header can end in zeros.
-        for header in headers_after(padded, start, sequence, head.segment.nonce):
+        for header in headers_after(padded, start, sequence, segment_start.segment.nonce):
             if header.watermark > end:
                 raise Corrupt(
                     f"the log is damaged at {end}: there is no valid frame at that position, but the frame at "
                     f"{header.position} shows that the log was durable up to {header.watermark}"
                 )
-        cut += max(0, len(data) - start)
-    return cut
+        cut_bytes += max(0, len(data) - start)
+    return cut_bytes
 
 
 def _written_part(data: bytes, start: int) -> bytes:

@@ -47,9 +47,9 @@ class Outline:
         self.last_index: int | None = None  # None if the log is empty or its start is unknown.
 
     def copy(self) -> Outline:
-        twin = Outline()
-        twin._base, twin._runs, twin.last_index = self._base, self._runs.copy(), self.last_index
-        return twin
+        duplicate = Outline()
+        duplicate._base, duplicate._runs, duplicate.last_index = self._base, self._runs.copy(), self.last_index
+        return duplicate
 
     def add(self, frame: Frame) -> bool:
         """Updates the outline with the snapshot marker and the entries of `frame`.
@@ -57,18 +57,18 @@ class Outline:
         Returns True if the frame has a snapshot marker, and the existing entries after that snapshot are kept. Raises
         Gap if the entries are not contiguous. The outline must not be used after that error.
         """
-        keeps = frame.marker is not None and self.restart_after(frame.marker)
+        keeps_tail = frame.marker is not None and self.restart_after(frame.marker)
         if frame.entries:
             self.replace(frame.entries)
-        return keeps
+        return keeps_tail
 
     def restart_after(self, marker: SnapshotMeta) -> bool:
-        keeps = self._term_at(marker.index) == marker.term
-        if not keeps:
+        keeps_tail = self._term_at(marker.index) == marker.term
+        if not keeps_tail:
             self._runs, self.last_index = [], marker.index
         self._base = (marker.index, marker.term)
         self.forget(marker.index)
-        return keeps
+        return keeps_tail
 
     def replace(self, entries: Sequence[Entry]) -> None:
         check_contiguous(entries)
@@ -147,5 +147,5 @@ class Replay:
             raise Gap(f"entry {first} cannot follow entry {last}")
         if self.entries and (keep := first - self.entries[0].index) < len(self.entries):
             del self.entries[max(keep, 0) :]
-        floor = self.marker.index if self.marker is not None else None
-        self.entries.extend(entry for entry in entries if floor is None or entry.index > floor)
+        marker_index = self.marker.index if self.marker is not None else None
+        self.entries.extend(entry for entry in entries if marker_index is None or entry.index > marker_index)

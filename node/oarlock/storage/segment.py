@@ -55,8 +55,8 @@ def encode_segment_header(sequence: int, nonce: bytes) -> bytes:
 def decode_segment_header(data: bytes, sequence: int) -> bytes:
     """Validates a segment header and returns its nonce. Raises Corrupt or NewerFormat."""
     fixed = data[: _HEADER.size]
-    whole = len(data) >= SEGMENT_HEADER_BYTES and _CRC.unpack_from(data, _HEADER.size)[0] == crc32c(fixed)
-    if not whole or any(data[_HEADER.size + _CRC.size : SEGMENT_HEADER_BYTES]):
+    is_intact = len(data) >= SEGMENT_HEADER_BYTES and _CRC.unpack_from(data, _HEADER.size)[0] == crc32c(fixed)
+    if not is_intact or any(data[_HEADER.size + _CRC.size : SEGMENT_HEADER_BYTES]):
         raise Corrupt(f"the header of log segment {sequence} is damaged")
     magic, version, _, nonce, own_sequence = _HEADER.unpack(fixed)
     if magic == _MAGIC and version > FORMAT_VERSION:

@@ -112,14 +112,14 @@ def decode_meta(data: bytes) -> SnapshotMeta:
 
 def readable_metas(directory: Path, files: FileSystem) -> list[SnapshotMeta]:
     """Describes the published snapshots without modifying anything, and skips unreadable ones. Raises OSError."""
-    found = []
+    metas = []
     for name in files.listdir(directory) if files.exists(directory) else ():
         if _NAME.fullmatch(name):
             try:
-                found.append(decode_meta(read_file(files, directory / name / META_FILE)))
+                metas.append(decode_meta(read_file(files, directory / name / META_FILE)))
             except (Corrupt, NewerFormat, FileNotFoundError):
                 continue
-    return found
+    return metas
 
 
 def _order(meta: SnapshotMeta) -> tuple[int, int]:
@@ -145,7 +145,7 @@ class SnapshotStore:
 
         If a `meta` file is damaged or missing, its snapshot is marked as damaged and skipped. Raises NewerFormat.
         """
-        found = []
+        metas = []
         for name in self._files.listdir(self._directory):
             if match := _NAME.fullmatch(name):
                 try:
@@ -155,8 +155,8 @@ class SnapshotStore:
                 except (Corrupt, FileNotFoundError):
                     self._mark_damaged(name)
                     continue
-                found.append(meta)
-        return sorted(found, key=_order)
+                metas.append(meta)
+        return sorted(metas, key=_order)
 
     def path(self, meta: SnapshotMeta) -> Path:
         """Returns the path of the snapshot's uncompressed state file, which must not be modified.
@@ -191,9 +191,9 @@ class SnapshotStore:
         An interrupted download can resume at the same path. For a local snapshot, `meta.digest` is "" because the
         digest is not known yet.
         """
-        home = self._directory / f"{_PARTIAL}{meta.term}-{meta.index}-{meta.digest[:16] or 'local'}"
-        self._files.mkdir(home)
-        return home / STATE_FILE
+        directory = self._directory / f"{_PARTIAL}{meta.term}-{meta.index}-{meta.digest[:16] or 'local'}"
+        self._files.mkdir(directory)
+        return directory / STATE_FILE
 
     def publish(self, path: Path, meta: SnapshotMeta) -> SnapshotMeta:
         """Durably publishes the staged file at `path` as a snapshot, and prunes all but the two newest snapshots.
@@ -203,15 +203,15 @@ class SnapshotStore:
         valid, it is returned and the staged file is deleted. Raises WalFailed, or OutOfSpace if the caller should retry
         later.
         """
-        home = self._directory_of(meta)
+        directory = self._directory_of(meta)
         staged = path.parent
         try:
-            present = next((have for have in self.metas() if _order(have) == _order(meta)), None)
-            if present is not None:
-                if self.verify(present):
+            existing = next((published for published in self.metas() if _order(published) == _order(meta)), None)
+            if existing is not None:
+                if self.verify(existing):
                     remove_tree(self._files, staged)
-                    return present
-                self._mark_damaged(home.name)
+                    return existing
+                self._mark_damaged(directory.name)
             if self._files.exists(staged / META_FILE):  # An earlier attempt ran out of space.
                 self._files.unlink(staged / META_FILE)
             write_file(self._files, staged / META_FILE, encode_meta(meta))
@@ -221,11 +221,11 @@ class SnapshotStore:
             finally:
                 self._files.close(handle)
             self._files.sync_directory(staged)
-            self._files.rename(staged, home)
+            self._files.rename(staged, directory)
             self._files.sync_directory(self._directory)
             self.prune()
         except OSError as error:
-            raise out_of_space(error, path) or WalFailed(f"cannot publish the snapshot {home}: {error}") from error
+            raise out_of_space(error, path) or WalFailed(f"cannot publish the snapshot {directory}: {error}") from error
         return meta
 
     def verify(self, meta: SnapshotMeta) -> bool:
@@ -265,8 +265,8 @@ class SnapshotStore:
         assert kept > 0
         metas = self.metas()
         with self._pins_lock:
-            gone = [meta for meta in metas[:-kept] if self._pins[_order(meta)] <= 0]
-            names = [self._directory_of(meta).name for meta in gone]
+            deleted = [meta for meta in metas[:-kept] if self._pins[_order(meta)] <= 0]
+            names = [self._directory_of(meta).name for meta in deleted]
             if len(metas) >= kept:
                 names += self.damaged()
             # Rename first, so that a crash during the deletion cannot leave a published snapshot without its file.
@@ -276,7 +276,7 @@ class SnapshotStore:
             self._files.sync_directory(self._directory)
         for name in names:
             remove_tree(self._files, self._directory / f"{_PARTIAL}discarded-{name}")
-        return gone
+        return deleted
 
     def discard_partial(self) -> None:
         """Deletes the remains of unfinished copies, downloads and deletions.

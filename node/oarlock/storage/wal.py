@@ -95,8 +95,8 @@ class Wal:
                 files.sync_directory(directory.parent)
             remove_unfinished(directory, files)
             files.sync_directory(directory)  # A killed process may have left directory entries that are not durable.
-            found = scan(directory, files)
-            wal._resume(found)
+            log_scan = scan(directory, files)
+            wal._resume(log_scan)
         except OSError as error:
             wal.close()
             raise out_of_space(error, directory) or WalFailed(
@@ -105,7 +105,7 @@ class Wal:
         except BaseException:
             wal.close()
             raise
-        return wal, found.recovered
+        return wal, log_scan.recovered
 
     # --- writing
 
@@ -261,8 +261,8 @@ class Wal:
         except OSError as error:
             # A copy-on-write file system can run out of space even in a preallocated segment. A partial write is
             # harmless, because it is beyond the end of the log. The next attempt writes all of the data again.
-            if space := out_of_space(error, segment.path):
-                raise space from error
+            if space_error := out_of_space(error, segment.path):
+                raise space_error from error
             raise self._mark_failed(f"cannot write {segment.path}: {error}") from error
         self._written_bytes += total
         for frame, keeps_tail in frames:
@@ -280,14 +280,14 @@ class Wal:
             self._segments.append(segment)
         return total
 
-    def _segment_with_space(self, need: int) -> Segment:
-        """Returns a segment with `need` free bytes.
+    def _segment_with_space(self, needed_bytes: int) -> Segment:
+        """Returns a segment with `needed_bytes` free bytes.
 
         If the last segment is too full, the result is a new segment, which this method also assigns to `_next`.
         """
-        if self._segments and self._segments[-1].end + need <= self._segments[-1].size_bytes:
+        if self._segments and self._segments[-1].end + needed_bytes <= self._segments[-1].size_bytes:
             return self._segments[-1]
-        size = SEGMENT_HEADER_BYTES + need
+        size = SEGMENT_HEADER_BYTES + needed_bytes
         if self._next is None and size <= self._segment_bytes:
             # If a full-size segment does not fit on the disk, a shorter segment is tried below, so that clients can
             # still delete keys (rule 5, disk failures and full disks).
@@ -329,7 +329,7 @@ class Wal:
             self._preparation = None
         return segment
 
-    def _resume(self, found: LogScan) -> None:
+    def _resume(self, log_scan: LogScan) -> None:
         """Prepares the scanned log for new appends.
 
         The log may end with frames that no watermark confirms as durable. This method writes those frames (the tail)
@@ -339,15 +339,15 @@ class Wal:
         and durable before it gets its final name. A crash therefore leaves either the old tail or the entire new tail.
         Because the new tail is confirmed, recovery treats any damage to it as corruption, and not as a torn write.
         """
-        files, watermark = self._files, found.watermark
-        recovered = found.recovered
-        self._next_sequence = max(found.present, default=0) + 1
+        files, watermark = self._files, log_scan.watermark
+        recovered = log_scan.recovered
+        self._next_sequence = max(log_scan.present, default=0) + 1
         self._hard_state = recovered.hard_state
-        self._outline = found.outline
-        self._written_bytes, self._marks = found.frame_bytes, found.marks
-        if found.tail:
-            self._rewrite_tail(found)
-        live = [segment for segment in found.segments if segment.sequence <= watermark.segment]
+        self._outline = log_scan.outline
+        self._written_bytes, self._marks = log_scan.frame_bytes, log_scan.marks
+        if log_scan.tail:
+            self._rewrite_tail(log_scan)
+        live = [segment for segment in log_scan.segments if segment.sequence <= watermark.segment]
         self._segments[:0] = live
         for segment in live:
             if segment.sequence == watermark.segment:
@@ -361,21 +361,21 @@ class Wal:
                     files.close(handle)
                 segment.size_bytes = segment.end
         kept = {segment.sequence for segment in self._segments}
-        for sequence in found.present:
+        for sequence in log_scan.present:
             if sequence not in kept:
                 files.unlink(segment_path(self._directory, sequence))
         files.sync_directory(self._directory)
 
-    def _rewrite_tail(self, found: LogScan) -> None:
+    def _rewrite_tail(self, log_scan: LogScan) -> None:
         nonce, sequence = self._new_nonce(), self._next_sequence
-        offset, follows, crc = SEGMENT_HEADER_BYTES, found.watermark, found.tail_follows_crc
-        watermark = found.watermark
+        offset, follows, crc = SEGMENT_HEADER_BYTES, log_scan.watermark, log_scan.tail_follows_crc
+        watermark = log_scan.watermark
         parts = []
-        settle = Frame(found.tail[-1][0].hard_state)
-        for frame, keeps_tail in (*found.tail, (settle, False)):
+        watermark_frame = Frame(log_scan.tail[-1][0].hard_state)
+        for frame, keeps_tail in (*log_scan.tail, (watermark_frame, False)):
             # This watermark covers frames that are not synced yet. That is safe, because the file gets its final name
             # only after the sync.
-            if frame is settle:
+            if frame is watermark_frame:
                 watermark = follows
             payload = encode_payload(frame)
             length = frame_bytes(len(payload))
@@ -388,7 +388,7 @@ class Wal:
         segment = self._new_segment(offset, nonce, b"".join(parts)).advance()
         assert segment is not None
         segment.end = offset
-        for frame, keeps_tail in found.tail:
+        for frame, keeps_tail in log_scan.tail:
             segment.note(frame, keeps_tail)
         self._segments.append(segment)
         self._end, self._crc = follows, crc
@@ -404,8 +404,8 @@ class Wal:
             with contextlib.suppress(OSError):
                 self._files.close(handle)
 
-    def _fatal(self, what: str) -> contextlib.AbstractContextManager[None]:
-        return _Fatal(self, what)
+    def _fatal(self, context: str) -> contextlib.AbstractContextManager[None]:
+        return _Fatal(self, context)
 
     def _mark_failed(self, why: str) -> WalFailed:
         self._failure = self._failure or why
@@ -419,9 +419,9 @@ class Wal:
 class _Fatal(contextlib.AbstractContextManager[None]):
     """A context manager that marks the log as permanently failed if the `with` block raises OSError."""
 
-    def __init__(self, wal: Wal, what: str) -> None:
+    def __init__(self, wal: Wal, context: str) -> None:
         self._wal = wal
-        self._what = what
+        self._what = context
 
     def __exit__(self, kind: object, error: BaseException | None, trace: object) -> None:
         if isinstance(error, OSError):

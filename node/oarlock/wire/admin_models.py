@@ -400,6 +400,10 @@ class StatusResponse(_Response):
 
         A member is omitted if its URL belongs to a different installation (safety rule 38, copy isolation).
         """
-        known = self.configuration
-        members = (*known.voters, *known.learners, *known.outgoing) if known is not None else ()
+        configuration = self.configuration
+        members = (
+            (*configuration.voters, *configuration.learners, *configuration.outgoing)
+            if configuration is not None
+            else ()
+        )
         return [(m.id, m.peer_url) for m in members if may_follow(self.peer_url, m.peer_url)]

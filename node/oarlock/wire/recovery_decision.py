@@ -45,7 +45,7 @@ class RecoveryDecision(NamedTuple):
 
         Those logs are intact, and may contain more recent writes than the readable logs.
         """
-        return tuple(one for one in self.unreadable if one.outdated)
+        return tuple(response for response in self.unreadable if response.outdated)
 
 
 def decide_recovery(
@@ -59,19 +59,21 @@ def decide_recovery(
 
     Raises ValueError if the members belong to different clusters.
     """
-    if len({one.cluster_id for one in frozen}) > 1:
+    if len({response.cluster_id for response in frozen}) > 1:
         raise ValueError("the frozen members belong to different clusters")
-    here = {one.node_id for one in frozen}
-    everybody = {m.id: m for configuration in possibly_active(frozen) for m in members_of(configuration)}
-    readable = [one for one in frozen if one.failure is None and one.last_index > 0]
-    addresses = {m.peer_url for m in everybody.values()}
+    frozen_ids = {response.node_id for response in frozen}
+    members = {m.id: m for configuration in possibly_active(frozen) for m in members_of(configuration)}
+    readable = [response for response in frozen if response.failure is None and response.last_index > 0]
+    addresses = {m.peer_url for m in members.values()}
     return RecoveryDecision(
-        missing=tuple(m for m in everybody.values() if m.id not in here and m.id not in gone),
-        returned=tuple(sorted(here.intersection(gone))),
-        contested=tuple(one.node_id for one in frozen if not one.before),
+        missing=tuple(m for m in members.values() if m.id not in frozen_ids and m.id not in gone),
+        returned=tuple(sorted(frozen_ids.intersection(gone))),
+        contested=tuple(response.node_id for response in frozen if not response.before),
         silent=tuple(url for url in silent if url not in addresses),
-        chosen=() if start_over else tuple(sorted({one.survivor for one in frozen if one.survivor} - here)),
-        unreadable=tuple(one for one in frozen if one.failure is not None),
+        chosen=()
+        if start_over
+        else tuple(sorted({response.survivor for response in frozen if response.survivor} - frozen_ids)),
+        unreadable=tuple(response for response in frozen if response.failure is not None),
         survivor=max(readable, key=_log_recency, default=None),
     )
 
@@ -85,9 +87,9 @@ def possibly_active(frozen: Iterable[FrozenResponse]) -> list[ConfigurationModel
     An earlier configuration cannot form a quorum anymore, because a majority of its voters has received the
     configuration that replaced it.
     """
-    found = [configuration for one in frozen for configuration in one.configurations]
-    settled = max((_log_position(c) for c in found if c.committed), default=(0, 0))
-    return [c for c in found if _log_position(c) >= settled]
+    configurations = [configuration for response in frozen for configuration in response.configurations]
+    last_committed = max((_log_position(c) for c in configurations if c.committed), default=(0, 0))
+    return [c for c in configurations if _log_position(c) >= last_committed]
 
 
 class Clusters(NamedTuple):
@@ -102,10 +104,12 @@ class Clusters(NamedTuple):
 
 
 def clusters_of(statuses: Sequence[StatusResponse]) -> Clusters:
-    found = {one.cluster_id: one.recovered_from for one in statuses if one.cluster_id and one.recovered_from}
-    here = dict.fromkeys(one.cluster_id for one in statuses if one.cluster_id)
-    successors = {before: cluster for cluster, before in found.items() if before in here}
-    return Clusters(tuple(one for one in here if one not in successors.values()), successors)
+    predecessors = {
+        status.cluster_id: status.recovered_from for status in statuses if status.cluster_id and status.recovered_from
+    }
+    cluster_ids = dict.fromkeys(status.cluster_id for status in statuses if status.cluster_id)
+    successors = {predecessor: cluster for cluster, predecessor in predecessors.items() if predecessor in cluster_ids}
+    return Clusters(tuple(cluster for cluster in cluster_ids if cluster not in successors.values()), successors)
 
 
 def members_of(configuration: ConfigurationModel) -> tuple[MemberModel, ...]:
@@ -113,13 +117,13 @@ def members_of(configuration: ConfigurationModel) -> tuple[MemberModel, ...]:
     return (*configuration.voters, *configuration.learners, *configuration.outgoing)
 
 
-def _log_recency(one: FrozenResponse) -> tuple[int, int, str]:
+def _log_recency(response: FrozenResponse) -> tuple[int, int, str]:
     """Returns a sort key that orders logs by how up to date they are, as in section 5.4.1 of the Raft paper.
 
     The commit index is not used, because the leader can acknowledge a write before the followers learn that it is
     committed. An acknowledged write may therefore have a higher index than any frozen member's commit index.
     """
-    return one.last_term, one.last_index, one.node_id
+    return response.last_term, response.last_index, response.node_id
 
 
 def _log_position(configuration: ConfigurationModel) -> tuple[int, int]:

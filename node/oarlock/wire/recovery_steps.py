@@ -10,7 +10,7 @@ generator that yields the admin API call to make and receives the result:
                 call = steps.send(reply)
             except StopIteration as end:
                 return end.value
-            reply = perform(call)  # An instance of `call.answer`, or an AdminFailure.
+            reply = perform(call)  # An instance of `call.response_type`, or an AdminFailure.
 
 Any step can be interrupted at any point, and another caller can start it again at any time.
 """
@@ -67,25 +67,25 @@ class StepResults(NamedTuple):
 
     def decide(self, gone: Collection[str], *, start_over: bool = False) -> RecoveryDecision:
         """Calls `decide_recovery` with the results of the `freeze` step, and returns its decision."""
-        silent = [url for url, one in self.failures.items() if not one.code]
+        silent = [url for url, failure in self.failures.items() if not failure.code]
         return decide_recovery(list(self.frozen.values()), gone, silent, start_over=start_over)
 
 
 def collect_statuses(urls: Iterable[str]) -> RecoverySteps[dict[str, StatusResponse | AdminFailure]]:
     """Returns the status of the members at `urls`, and of all other members in their configurations."""
-    found: dict[str, StatusResponse | AdminFailure] = {}
+    replies: dict[str, StatusResponse | AdminFailure] = {}
     queue = list(urls)
     while queue:
         url = queue.pop(0)
-        if url in found:
+        if url in replies:
             continue
-        said = yield AdminCall(url, "/admin/status", None, StatusResponse)
-        if isinstance(said, StatusResponse):
-            found[url] = said
-            queue += [named for _, named in said.peer_urls()]
+        reply = yield AdminCall(url, "/admin/status", None, StatusResponse)
+        if isinstance(reply, StatusResponse):
+            replies[url] = reply
+            queue += [peer_url for _, peer_url in reply.peer_urls()]
         else:
-            found[url] = _as_failure(said)
-    return found
+            replies[url] = _as_failure(reply)
+    return replies
 
 
 def freeze(request_id: str, cluster_id: str, urls: Iterable[str]) -> RecoverySteps[StepResults]:
@@ -96,35 +96,37 @@ def freeze(request_id: str, cluster_id: str, urls: Iterable[str]) -> RecoverySte
     """
     body = FreezeRequest(request_id=request_id, cluster_id=cluster_id)
     frozen: dict[str, FrozenResponse] = {}
-    refused: dict[str, AdminFailure] = {}
+    failures: dict[str, AdminFailure] = {}
     queue = list(urls)
-    for again in (False, True):
+    for is_second_round in (False, True):
         while queue:
             url = queue.pop(0)
-            if url in refused or (url in frozen and not again):
+            if url in failures or (url in frozen and not is_second_round):
                 continue
-            said = yield AdminCall(url, "/admin/freeze", body, FrozenResponse)
-            if isinstance(said, FrozenResponse):
-                frozen[url] = said
-                if not again:
-                    named = [m.peer_url for configuration in said.configurations for m in members_of(configuration)]
-                    queue += [one for one in named if may_follow(url, one)]
+            reply = yield AdminCall(url, "/admin/freeze", body, FrozenResponse)
+            if isinstance(reply, FrozenResponse):
+                frozen[url] = reply
+                if not is_second_round:
+                    peer_urls = [
+                        m.peer_url for configuration in reply.configurations for m in members_of(configuration)
+                    ]
+                    queue += [peer_url for peer_url in peer_urls if may_follow(url, peer_url)]
             else:
                 frozen.pop(url, None)
-                refused[url] = _as_failure(said)
+                failures[url] = _as_failure(reply)
         queue = list(frozen)
-    return StepResults(frozen, refused)
+    return StepResults(frozen, failures)
 
 
-def confirmed_leader(found: Mapping[str, StatusResponse | AdminFailure]) -> RecoverySteps[str | None]:
+def confirmed_leader(replies: Mapping[str, StatusResponse | AdminFailure]) -> RecoverySteps[str | None]:
     """Returns the leader's node ID if a quorum confirms its leadership, and None otherwise.
 
     If a leader is confirmed, the cluster needs no recovery.
     """
-    for url, status in found.items():
+    for url, status in replies.items():
         if isinstance(status, StatusResponse) and status.role is Role.LEADER:
-            said = yield AdminCall(url, f"/admin/barrier?timeout_seconds={BARRIER_SECONDS}", None, BarrierResponse)
-            if isinstance(said, BarrierResponse):
+            reply = yield AdminCall(url, f"/admin/barrier?timeout_seconds={BARRIER_SECONDS}", None, BarrierResponse)
+            if isinstance(reply, BarrierResponse):
                 return status.node_id
     return None
 
@@ -132,7 +134,7 @@ def confirmed_leader(found: Mapping[str, StatusResponse | AdminFailure]) -> Reco
 def recover(
     request_id: str,
     cluster_id: str,
-    everybody: StepResults,
+    results: StepResults,
     min_voters: int = 1,
     *,
     jump: RevisionJump = DEFAULT_JUMP,
@@ -146,7 +148,7 @@ def recover(
     `jump` holds the user's options, and `known_revision` is the highest revision that the caller has observed. A member
     of release 0.3.0 or earlier accepts neither, but its fixed jump exceeds every revision of its own cluster.
     """
-    survivor = everybody.decide(()).survivor
+    survivor = results.decide(()).survivor
     assert survivor is not None, "the recovery decision must have chosen a survivor"
     if survivor.revision_options:
         jump = jump._replace(minimum=max(jump.minimum, known_revision))
@@ -154,13 +156,13 @@ def recover(
         why = "its release supports no revision bump or minimum revision; upgrade the member, or omit these options"
         return AdminFailure("too_old", why)
     body = FreezeRequest(request_id=request_id, cluster_id=cluster_id, survivor=survivor.node_id)
-    for url in everybody.frozen:
-        said = yield AdminCall(url, "/admin/freeze", body, FrozenResponse)
-        if not isinstance(said, FrozenResponse):
-            return AdminFailure("interrupted", f"{url}: {_as_failure(said).why}")
-        if not said.before:
+    for url in results.frozen:
+        reply = yield AdminCall(url, "/admin/freeze", body, FrozenResponse)
+        if not isinstance(reply, FrozenResponse):
+            return AdminFailure("interrupted", f"{url}: {_as_failure(reply).why}")
+        if not reply.before:
             return AdminFailure("contested", f"{url}: another recovery has frozen this member in the meantime")
-    url = next(url for url, one in everybody.frozen.items() if one is survivor)
+    url = next(url for url, response in results.frozen.items() if response is survivor)
     name = cluster_id.partition("+")[0]
     recovery = RecoverRequest(
         request_id=request_id,
@@ -169,8 +171,8 @@ def recover(
         bump_revision=jump.bump or None,
         min_revision=jump.minimum or None,
     )
-    said = yield AdminCall(url, "/admin/recover", recovery, RecoverResponse)
-    return said if isinstance(said, RecoverResponse) else _as_failure(said)
+    reply = yield AdminCall(url, "/admin/recover", recovery, RecoverResponse)
+    return reply if isinstance(reply, RecoverResponse) else _as_failure(reply)
 
 
 def reset(frozen: Mapping[str, str], cluster_id: str) -> RecoverySteps[dict[str, ResetResponse | AdminFailure]]:
@@ -178,12 +180,12 @@ def reset(frozen: Mapping[str, str], cluster_id: str) -> RecoverySteps[dict[str,
 
     Their data is quarantined. `frozen` maps peer URLs to node IDs.
     """
-    done: dict[str, ResetResponse | AdminFailure] = {}
+    replies: dict[str, ResetResponse | AdminFailure] = {}
     for url, node_id in frozen.items():
         body = ResetRequest(request_id=f"recovered.{node_id}", node_id=node_id, recovered_as=cluster_id)
-        said = yield AdminCall(url, "/admin/reset", body, ResetResponse)
-        done[url] = said if isinstance(said, ResetResponse) else _as_failure(said)
-    return done
+        reply = yield AdminCall(url, "/admin/reset", body, ResetResponse)
+        replies[url] = reply if isinstance(reply, ResetResponse) else _as_failure(reply)
+    return replies
 
 
 def cancel(
@@ -196,35 +198,41 @@ def cancel(
     that runs alongside the unfrozen members. To prevent this, the step first freezes every member again with this
     call's `request_id`, which invalidates the `request_id` of the other recovery.
     """
-    found = yield from collect_statuses(urls)
-    statuses = {url: one for url, one in found.items() if isinstance(one, StatusResponse)}
-    asleep = {url: one.frozen_by for url, one in statuses.items() if one.frozen_by and one.cluster_id == cluster_id}
-    if not asleep:
+    replies = yield from collect_statuses(urls)
+    statuses = {url: response for url, response in replies.items() if isinstance(response, StatusResponse)}
+    frozen_by = {
+        url: response.frozen_by
+        for url, response in statuses.items()
+        if response.frozen_by and response.cluster_id == cluster_id
+    }
+    if not frozen_by:
         return {}
-    here = {url: one for url, one in statuses.items() if one.cluster_id == cluster_id}
-    refused: dict[str, AdminFailure] = {}
-    if (yield from confirmed_leader(here)) is None:
-        everybody = yield from freeze(request_id, cluster_id, found)
-        judgement = everybody.decide(gone, start_over=start_over)
-        if judgement.missing or judgement.contested or judgement.chosen:
+    in_cluster = {url: response for url, response in statuses.items() if response.cluster_id == cluster_id}
+    failures: dict[str, AdminFailure] = {}
+    if (yield from confirmed_leader(in_cluster)) is None:
+        results = yield from freeze(request_id, cluster_id, replies)
+        decision = results.decide(gone, start_over=start_over)
+        if decision.missing or decision.contested or decision.chosen:
             missing = {
                 m.peer_url: AdminFailure("missing", f"{m.id} is neither frozen nor confirmed to be gone")
-                for m in judgement.missing
+                for m in decision.missing
             }
-            other = AdminFailure(
+            contested = AdminFailure(
                 "contested",
                 "another recovery has frozen this member in the meantime, or an earlier recovery may already have"
                 " created a new cluster",
             )
-            return missing | {u: other for u, one in everybody.frozen.items() if one.survivor or not one.before}
-        refused = {url: one for url, one in everybody.failures.items() if url in asleep}
-        asleep = dict.fromkeys(everybody.frozen, request_id)
-    for url, holder in asleep.items():
-        said = yield AdminCall(url, "/admin/unfreeze", UnfreezeRequest(request_id=holder), None)
-        if said is not None:
-            refused[url] = _as_failure(said)
-    return refused
+            return missing | {
+                u: contested for u, response in results.frozen.items() if response.survivor or not response.before
+            }
+        failures = {url: response for url, response in results.failures.items() if url in frozen_by}
+        frozen_by = dict.fromkeys(results.frozen, request_id)
+    for url, holder in frozen_by.items():
+        reply = yield AdminCall(url, "/admin/unfreeze", UnfreezeRequest(request_id=holder), None)
+        if reply is not None:
+            failures[url] = _as_failure(reply)
+    return failures
 
 
-def _as_failure(said: AdminReply) -> AdminFailure:
-    return said if isinstance(said, AdminFailure) else AdminFailure("", "the member did not respond")
+def _as_failure(reply: AdminReply) -> AdminFailure:
+    return reply if isinstance(reply, AdminFailure) else AdminFailure("", "the member did not respond")

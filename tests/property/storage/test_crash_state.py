@@ -77,7 +77,7 @@ def life(disk: Disk) -> None:
         crash_recovery.copy_state(found.store.path(publish(found.environment, found.store, disk)), path)
         found.environment.close()
         found.environment = Environment.open(path, CounterMachine())
-        crash_recovery.drop_states(directory, but=path)
+        crash_recovery.drop_states(directory, keep=path)
         replay(found.environment, ENTRIES)
 
 

@@ -105,7 +105,7 @@ async def test_a_freeze_that_another_request_takes_over_is_unknown(member: Runni
     await freeze.freeze(node, node, "first", node.cluster_id, None)
     await asyncio.wait_for(node.freeze("second", node.cluster_id), 20)
     with pytest.raises(RequestError) as refused:
-        await freeze.wait_until_frozen(node, "first", before=False)
+        await freeze.wait_until_frozen(node, "first", was_frozen=False)
     assert refused.value.outcome == "unknown"
 
 

@@ -300,7 +300,7 @@ def test_leader_only_requests_are_forwarded_in_batches() -> None:
 
     def forwarded(asked: int, at: float) -> int:
         for _ in range(asked):
-            member.writes.submit(Command(b"?"), b"x", at, grows=False, asks=True)
+            member.writes.submit(Command(b"?"), b"x", at, grows=False, is_leader_request=True)
         return sum(
             len(message.commands) for message in member.iterate(at, lambda: 0).messages if isinstance(message, Forward)
         )
@@ -929,7 +929,7 @@ def test_leader_only_request_waits_for_a_read_round() -> None:
     cluster.run(0.2)
 
     def asked(waiter: str) -> int:
-        cluster[leader].writes.submit(Command(b"?"), waiter, cluster.now, asks=True)
+        cluster[leader].writes.submit(Command(b"?"), waiter, cluster.now, is_leader_request=True)
         cluster.run(0.3)
         return sum(isinstance(one, PendingLeaderRequest) for one in cluster.readable)
 
@@ -943,7 +943,7 @@ def test_leader_only_request_is_forwarded_and_its_result_returned() -> None:
     cluster = ReplicaCluster("abc")
     leader = cluster.elect()
     follower = cluster.follower(leader)
-    cluster[follower].writes.submit(Command(b"?"), b"w", cluster.now, asks=True)
+    cluster[follower].writes.submit(Command(b"?"), b"w", cluster.now, is_leader_request=True)
     cluster.run(0.5)
     (question,) = [one for one in cluster.readable if isinstance(one, PendingLeaderRequest)]
     ((waiter, *_),) = unpack(question.request)

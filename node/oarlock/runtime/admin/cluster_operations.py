@@ -38,9 +38,9 @@ async def bootstrap(node: NodeState, request_id: str, cluster_id: str, min_voter
         raise node.participation.disabled.rejection
     identity = node.directory.identity
     if identity.bootstrap is not None:
-        plan = identity.bootstrap
-        same = (plan.request_id, plan.cluster_id, plan.restored) == (request_id, cluster_id, None)
-        if not same or identity.cluster_id is None:
+        record = identity.bootstrap
+        is_retry = (record.request_id, record.cluster_id, record.restored) == (request_id, cluster_id, None)
+        if not is_retry or identity.cluster_id is None:
             raise RequestError(
                 "already_bootstrapped", "this member was bootstrapped by another request", retryable=False
             )
@@ -55,13 +55,13 @@ async def bootstrap(node: NodeState, request_id: str, cluster_id: str, min_voter
         await node.driver.initialize_log()
     except OutOfSpace:
         raise RequestError("out_of_space", "the log cannot be created because the disk is full") from None
-    effective = f"{cluster_id}+{node.host.token()}"
-    plan = BootstrapRecord(request_id, cluster_id, min_voters)
-    if not await node.identity_writer.update(identity, cluster_id=effective, bootstrap=plan):
+    full_cluster_id = f"{cluster_id}+{node.host.token()}"
+    record = BootstrapRecord(request_id, cluster_id, min_voters)
+    if not await node.identity_writer.update(identity, cluster_id=full_cluster_id, bootstrap=record):
         # The identity changed concurrently, because a cluster added this member or the same request was repeated.
         return await bootstrap(node, request_id, cluster_id, min_voters)
     await finish_bootstrap(node)
-    return effective
+    return full_cluster_id
 
 
 async def finish_bootstrap(node: NodeState) -> None:
@@ -80,21 +80,21 @@ async def finish_bootstrap(node: NodeState) -> None:
 
 async def _finish_bootstrap(node: NodeState) -> None:
     identity, driver = node.directory.identity, node.driver
-    plan = identity.bootstrap
-    if plan is None or plan.done or driver is None or driver.halted:
+    record = identity.bootstrap
+    if record is None or record.done or driver is None or driver.halted:
         return
-    if driver.core.last_index == 0 and plan.restored is not None:
+    if driver.core.last_index == 0 and record.restored is not None:
         return  # This driver predates the restore. The next driver starts from the restored state.
     if driver.core.last_index == 0:
         settings = node.settings
-        me = Member(identity.node_id, settings.peer_url, settings.client_url)
-        latch = plan.min_voters if plan.min_voters > 1 else 0
-        configuration = Configuration(voters=(me,), min_voters=latch)
+        own_member = Member(identity.node_id, settings.peer_url, settings.client_url)
+        min_voters = record.min_voters if record.min_voters > 1 else 0
+        configuration = Configuration(voters=(own_member,), min_voters=min_voters)
         entry = Entry(1, 1, EntryKind.CONFIGURATION, 0, msgspec.msgpack.encode(configuration))
         hard_state = HardState(1, identity.node_id, 1)
         await driver.bootstrap_log(hard_state, (entry,))
-        log.info("cluster_bootstrapped", cluster_id=identity.cluster_id, min_voters=plan.min_voters)
-    await node.identity_writer.update(bootstrap=msgspec.structs.replace(plan, done=True))
+        log.info("cluster_bootstrapped", cluster_id=identity.cluster_id, min_voters=record.min_voters)
+    await node.identity_writer.update(bootstrap=msgspec.structs.replace(record, done=True))
 
 
 async def change_configuration(
@@ -106,8 +106,8 @@ async def change_configuration(
     outcome `unknown`. See safety rule 14 (joint consensus).
     """
     core = _require_leader(node)
-    known = {m.id for group in _groups(core.placed.configuration) for m in group}
-    for newcomer in [m for m in [*voters, *learners] if m.id not in known]:
+    known_ids = {m.id for group in _groups(core.placed.configuration) for m in group}
+    for newcomer in [m for m in [*voters, *learners] if m.id not in known_ids]:
         await _dial(node, newcomer)
     core = _require_leader(node)
     try:
@@ -120,11 +120,11 @@ async def change_configuration(
         raise RequestError(e.code, str(e), retryable=e.code in ("precondition_failed", "not_caught_up")) from None
     _require_driver(node).wake()
 
-    def final() -> bool:
+    def is_committed() -> bool:
         committed = core.committed_placed
         return committed.index >= index and not committed.configuration.outgoing
 
-    if not await _wait_until(node, final, timeout_seconds):
+    if not await _wait_until(node, is_committed, timeout_seconds):
         raise unknown_outcome(
             "timeout",
             "the membership change was not committed in time, but it may be committed later; check the configuration",
@@ -155,10 +155,10 @@ async def transfer(node: NodeState, target: NodeId, timeout_seconds: float) -> t
     _require_driver(node).wake()
     term = core.term
 
-    def moved() -> bool:
+    def has_new_leader() -> bool:
         return core.term > term and core.leader != ""
 
-    if not await _wait_until(node, moved, timeout_seconds, poll_seconds=0.02):
+    if not await _wait_until(node, has_new_leader, timeout_seconds, poll_seconds=0.02):
         why = f"the leadership transfer to {target} did not finish in time, but it may still succeed"
         raise RequestError("transfer_timeout", why, outcome="unknown")
     return core.leader, core.term
@@ -231,16 +231,16 @@ def _certificate_hint(node: NodeState, newcomer: Member, error: PeerUnreachable)
 
 
 async def _wait_until(
-    node: NodeState, true: Callable[[], bool], timeout_seconds: float, poll_seconds: float = 0.25
+    node: NodeState, predicate: Callable[[], bool], timeout_seconds: float, poll_seconds: float = 0.25
 ) -> bool:
-    """Waits for the predicate `true` to hold, checking whenever `node.changed` is set and every `poll_seconds`."""
-    end = node.host.monotonic() + timeout_seconds
-    while not true():
-        left = end - node.host.monotonic()
-        if left <= 0 or node.participation.disabled is not None or node.stopping:
-            return true()
+    """Waits for the predicate `predicate` to hold, checking whenever `node.changed` is set and every `poll_seconds`."""
+    deadline = node.host.monotonic() + timeout_seconds
+    while not predicate():
+        remaining_seconds = deadline - node.host.monotonic()
+        if remaining_seconds <= 0 or node.participation.disabled is not None or node.stopping:
+            return predicate()
         try:
-            async with asyncio.timeout(min(left, poll_seconds)):
+            async with asyncio.timeout(min(remaining_seconds, poll_seconds)):
                 await node.changed.wait()
         except TimeoutError:
             continue

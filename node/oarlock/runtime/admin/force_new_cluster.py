@@ -42,7 +42,7 @@ class NewCluster(NamedTuple):
 
 
 async def recover_cluster(
-    node: NodeState, life: Lifecycle, request_id: str, cluster_id: str, min_voters: int, jump: RevisionJump
+    node: NodeState, lifecycle: Lifecycle, request_id: str, cluster_id: str, min_voters: int, jump: RevisionJump
 ) -> NewCluster:
     """Creates a new cluster from this member's data. Repeating a request returns the same result.
 
@@ -52,8 +52,8 @@ async def recover_cluster(
     """
     async with node.admin.lifecycle:
         identity = node.directory.identity
-        if (done := identity.succession) is not None and done.request_id == request_id:
-            return NewCluster(identity.cluster_id or "", identity.node_id, done.quarantine)
+        if (succession := identity.succession) is not None and succession.request_id == request_id:
+            return NewCluster(identity.cluster_id or "", identity.node_id, succession.quarantine)
         if node.stopping:
             raise stopping()
         if identity.frozen is None or identity.frozen.request_id != request_id:
@@ -74,23 +74,25 @@ async def recover_cluster(
             raise RequestError("unreadable", node.participation.log_summary.failure, retryable=False)
         if node.participation.log_summary.last_index == 0:
             raise RequestError("empty", "this member has no data to recover the cluster from", retryable=False)
-        effective = f"{cluster_id}+{node.host.token()}"
-        me = Member(node.directory.new_node_id(), node.settings.peer_url, node.settings.client_url)
-        configuration = Configuration(voters=(me,), min_voters=min_voters if min_voters > 1 else 0)
-        await stop_participating(node, life)
+        full_cluster_id = f"{cluster_id}+{node.host.token()}"
+        own_member = Member(node.directory.new_node_id(), node.settings.peer_url, node.settings.client_url)
+        configuration = Configuration(voters=(own_member,), min_voters=min_voters if min_voters > 1 else 0)
+        await stop_participating(node, lifecycle)
         try:
             access_at = await _prepare_in_thread(node, configuration, jump)
         except BaseException:
             with contextlib.suppress(OSError):  # If this fails, the cleanup happens at the next attempt or restart.
                 await asyncio.to_thread(node.directory.discard_successor)
-            restart_participating(node, life)
+            restart_participating(node, lifecycle)
             raise
-        await _switch_to_successor(node, life, request_id, me.id, effective, access_at)
-        restart_participating(node, life)
-        done = node.directory.identity.succession
-        assert done is not None, "`succeed` records the recovery in the identity file"
-        log.warning("cluster_recovered", cluster_id=effective, node_id=me.id, quarantine=done.quarantine)
-        return NewCluster(effective, me.id, done.quarantine)
+        await _switch_to_successor(node, lifecycle, request_id, own_member.id, full_cluster_id, access_at)
+        restart_participating(node, lifecycle)
+        succession = node.directory.identity.succession
+        assert succession is not None, "`switch_to_successor` records the recovery in the identity file"
+        log.warning(
+            "cluster_recovered", cluster_id=full_cluster_id, node_id=own_member.id, quarantine=succession.quarantine
+        )
+        return NewCluster(full_cluster_id, own_member.id, succession.quarantine)
 
 
 async def _prepare_in_thread(node: NodeState, configuration: Configuration, jump: RevisionJump) -> int:
@@ -110,13 +112,13 @@ async def _prepare_in_thread(node: NodeState, configuration: Configuration, jump
 
 
 async def _switch_to_successor(
-    node: NodeState, life: Lifecycle, request_id: str, node_id: NodeId, cluster_id: str, access_at: int
+    node: NodeState, lifecycle: Lifecycle, request_id: str, node_id: NodeId, cluster_id: str, access_at: int
 ) -> None:
     """Switches the data directory to the new cluster. Raises RequestError.
 
     If the disk fails partway through, the process exits. On restart, the member finishes or discards the switch.
     """
-    before = node.directory.identity
+    previous_identity = node.directory.identity
     async with node.identity_writer.lock:  # A concurrent identity update would otherwise restore the old node ID.
         try:
             scope = node.settings.effective_scope
@@ -124,12 +126,12 @@ async def _switch_to_successor(
                 node.directory.switch_to_successor, request_id, node_id, cluster_id, access_at, scope
             )
         except OSError as e:
-            refused = disk_error("the data directory could not be switched to the new cluster", e)
-            if refused.code != "out_of_space" or node.directory.identity is not before:
-                node.fatal(f"{refused.message}; on restart, the member finishes or discards the partial recovery")
+            error = disk_error("the data directory could not be switched to the new cluster", e)
+            if error.code != "out_of_space" or node.directory.identity is not previous_identity:
+                node.fatal(f"{error.message}; on restart, the member finishes or discards the partial recovery")
             else:
-                restart_participating(node, life)
-            raise refused from e
+                restart_participating(node, lifecycle)
+            raise error from e
 
 
 def prepare(
@@ -145,13 +147,13 @@ def prepare(
     Returns the index of the last entry that enabled or disabled authentication. Raises CannotRestore, or any error that
     `crash_recovery.recover` raises. Raises UnknownEntry or CannotApply for an entry that this version cannot apply.
     """
-    files, home = directory.files, directory.successor
+    files, successor_path = directory.files, directory.successor
     opened = open_log(directory, settings.segment_bytes, host.nonce)
     opened.wal.close()
     directory.discard_successor()
-    files.mkdir(home)
+    files.mkdir(successor_path)
     files.sync_directory(directory.path)
-    store = SnapshotStore(home / "snapshots", files)
+    store = SnapshotStore(successor_path / "snapshots", files)
     path = store.staging(SnapshotMeta(0, 0, 0, NOTHING_PLACED, 0, 0, ""))
     if opened.snapshot is not None:
         copy_snapshot(opened.store, opened.snapshot, path)
@@ -160,18 +162,18 @@ def prepare(
         _apply_all(environment, opened)
     finally:
         environment.close()
-    done = restore(path, machine, configuration, wall_seconds=host.wall_ms() / 1000, keep_tokens=True, jump=jump)
-    applied, placed, version = done.content
+    restored = restore(path, machine, configuration, wall_seconds=host.wall_ms() / 1000, keep_tokens=True, jump=jump)
+    applied, placed, version = restored.content
     digest, size = digest_file(path, files)
     meta = SnapshotMeta(applied.index, applied.term, applied.time_ms, placed, version, size, digest)
     store.publish(path, meta)
-    wal, _ = Wal.open(home / "wal", files, segment_bytes=settings.segment_bytes, new_nonce=host.nonce)
+    wal, _ = Wal.open(successor_path / "wal", files, segment_bytes=settings.segment_bytes, new_nonce=host.nonce)
     try:
         wal.append([Frame(HardState(meta.term, NOBODY, meta.index), (), meta)])
         wal.write_watermark()
     finally:
         wal.close()
-    return done.access_at
+    return restored.access_at
 
 
 def _apply_all(environment: Environment, opened: OpenedLog) -> None:
@@ -182,7 +184,7 @@ def _apply_all(environment: Environment, opened: OpenedLog) -> None:
     """
     entries = opened.entries
     while (index := environment.applied.index) < opened.last_index:
-        at = index + 1 - entries[0].index
-        job = environment.begin(entries[at : at + job_length(index + 1)])
+        offset = index + 1 - entries[0].index
+        job = environment.begin(entries[offset : offset + job_length(index + 1)])
         job.run(1.0, lambda: 0.0)  # This clock never advances, so the whole job runs in one call, off the event loop.
         job.commit()

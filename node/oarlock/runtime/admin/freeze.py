@@ -31,7 +31,9 @@ class FreezeResult(NamedTuple):
     log_summary: LogSummary
 
 
-async def freeze(node: NodeState, life: Lifecycle, request_id: str, cluster_id: str, survivor: NodeId | None) -> bool:
+async def freeze(
+    node: NodeState, lifecycle: Lifecycle, request_id: str, cluster_id: str, survivor: NodeId | None
+) -> bool:
     """Stops all of this member's work until it is unfrozen or its cluster is recovered.
 
     The member records the ID of the request that froze it. If the member is already frozen under a different ID,
@@ -58,16 +60,16 @@ async def freeze(node: NodeState, life: Lifecycle, request_id: str, cluster_id: 
             why = "this member was removed from its cluster, so it has no vote and cannot be used for a recovery"
             raise AdminConflict("removed", why, retryable=False)
         record = identity.frozen or FreezeRecord("")
-        before = record.request_id == request_id
-        await _save_freeze_record(node, FreezeRecord(request_id, (survivor if before else None) or record.survivor))
+        was_frozen = record.request_id == request_id
+        await _save_freeze_record(node, FreezeRecord(request_id, (survivor if was_frozen else None) or record.survivor))
         if node.participation.disabled is not FROZEN:
-            await stop_participating(node, life)
+            await stop_participating(node, lifecycle)
             log.warning("member_frozen", request_id=request_id)
-            restart_participating(node, life)
-        return before
+            restart_participating(node, lifecycle)
+        return was_frozen
 
 
-async def wait_until_frozen(node: NodeState, request_id: str, *, before: bool) -> FreezeResult:
+async def wait_until_frozen(node: NodeState, request_id: str, *, was_frozen: bool) -> FreezeResult:
     """Waits until the frozen member has read its log, and returns the result of the freeze. Raises RequestError."""
     while True:
         record = node.directory.identity.frozen
@@ -78,7 +80,7 @@ async def wait_until_frozen(node: NodeState, request_id: str, *, before: bool) -
             )
             raise RequestError("not_frozen", why, outcome="unknown")
         if node.participation.log_summary is not None:
-            return FreezeResult(before, record.survivor, node.participation.log_summary)
+            return FreezeResult(was_frozen, record.survivor, node.participation.log_summary)
         await node.changed.wait()
 
 
@@ -92,7 +94,7 @@ async def _save_freeze_record(node: NodeState, record: FreezeRecord) -> None:
 
 
 async def start_frozen(
-    node: NodeState, with_space: Callable[[Callable[[], Awaitable[LogSummary]]], Awaitable[LogSummary]]
+    node: NodeState, retry_until_space: Callable[[Callable[[], Awaitable[LogSummary]]], Awaitable[LogSummary]]
 ) -> None:
     """Starts a member that is frozen for a quorum recovery. The member reads its log, but does not run Raft."""
     node.participation.disabled = FROZEN
@@ -101,19 +103,19 @@ async def start_frozen(
         return await asyncio.to_thread(read_log_summary, node.directory, node.settings.segment_bytes, node.host.nonce)
 
     if (diverged := node.directory.identity.diverged) is not None:
-        held = LogSummary(failure=diverged)
+        summary = LogSummary(failure=diverged)
     else:
         try:
-            held = await with_space(read)
+            summary = await retry_until_space(read)
         except (Corrupt, *OUTDATED) as e:
-            found = disabled_by(e)
-            held = LogSummary(failure=found.why, outdated=found.state == "Outdated")
-    await copy_detection.detect_copy(node, held.configurations)
-    node.participation.log_summary = copy_detection.as_reported(node, held)
+            disabled = disabled_by(e)
+            summary = LogSummary(failure=disabled.why, outdated=disabled.state == "Outdated")
+    await copy_detection.detect_copy(node, summary.configurations)
+    node.participation.log_summary = copy_detection.as_reported(node, summary)
     node.notify_changed()
 
 
-async def unfreeze(node: NodeState, life: Lifecycle, request_id: str) -> None:
+async def unfreeze(node: NodeState, lifecycle: Lifecycle, request_id: str) -> None:
     """Ends the freeze, so that the member participates in its cluster again.
 
     Raises RequestError if the member was frozen under a different request ID, or if the recovery with `request_id` has
@@ -132,7 +134,7 @@ async def unfreeze(node: NodeState, life: Lifecycle, request_id: str) -> None:
         if frozen.request_id != request_id:
             why = f"this member was frozen by the request {frozen.request_id}, not by {request_id}"
             raise RequestError("frozen_by_another", why, retryable=False)
-        await stop_participating(node, life)
+        await stop_participating(node, lifecycle)
         try:
             # The state file is only a cache, and it is trusted only after a clean stop (rule 21, state file reuse).
             await asyncio.to_thread(drop_states, node.directory)
@@ -142,4 +144,4 @@ async def unfreeze(node: NodeState, life: Lifecycle, request_id: str) -> None:
         else:
             log.warning("member_unfrozen", request_id=request_id)
         finally:
-            restart_participating(node, life)
+            restart_participating(node, lifecycle)

@@ -26,7 +26,7 @@ class Lifecycle(Protocol):
 
 
 async def reset(
-    node: NodeState, life: Lifecycle, request_id: str, node_id: NodeId, recovered_as: str | None = None
+    node: NodeState, lifecycle: Lifecycle, request_id: str, node_id: NodeId, recovered_as: str | None = None
 ) -> tuple[NodeId, str]:
     """Quarantines this member's data, and restarts the member as Idle with a new node ID.
 
@@ -40,14 +40,14 @@ async def reset(
       set `recovered_as` to the ID of the new cluster that the quorum recovery created.
     """
     async with node.admin.lifecycle:
-        for done in node.directory.identity.reset_requests:
-            if done.request_id == request_id:
-                return done.node_id, done.quarantine
+        for record in node.directory.identity.reset_requests:
+            if record.request_id == request_id:
+                return record.node_id, record.quarantine
         if node_id != node.node_id:
             raise RequestError("wrong_node", f"this member is {node.node_id}, not {node_id}", retryable=False)
         if node.stopping:
             raise stopping()
-        result = await _quarantine_and_restart(node, life, request_id, *_quarantine_cause(node, recovered_as))
+        result = await _quarantine_and_restart(node, lifecycle, request_id, *_quarantine_cause(node, recovered_as))
         node.drain.cancel()  # The drain was requested for the previous node ID.
         return result
 
@@ -107,50 +107,50 @@ def _quarantine_cause(node: NodeState, recovered_as: str | None) -> tuple[Quaran
 
 
 async def _quarantine_and_restart(
-    node: NodeState, life: Lifecycle, request_id: str, why: QuarantineCause, detail: str
+    node: NodeState, lifecycle: Lifecycle, request_id: str, cause: QuarantineCause, detail: str
 ) -> tuple[NodeId, str]:
-    await stop_participating(node, life)
-    before = node.directory.identity
+    await stop_participating(node, lifecycle)
+    previous_identity = node.directory.identity
     async with node.identity_writer.lock:  # A concurrent identity update would otherwise restore the old node ID.
         try:
-            quarantine = await asyncio.to_thread(node.directory.quarantine, request_id, why, detail)
+            quarantine = await asyncio.to_thread(node.directory.quarantine, request_id, cause, detail)
         except OSError as e:
-            refused = disk_error("the data could not be quarantined", e)
-            if refused.code != "out_of_space" or node.directory.identity is not before:
-                node.fatal(f"{refused.message}; on restart, the member finishes or discards the partial reset")
-                raise refused from e
-            verdict = (
+            error = disk_error("the data could not be quarantined", e)
+            if error.code != "out_of_space" or node.directory.identity is not previous_identity:
+                node.fatal(f"{error.message}; on restart, the member finishes or discards the partial reset")
+                raise error from e
+            disabled = (
                 node.participation.disabled
                 if node.participation.disabled is not None and node.participation.disabled.survives_restart
                 else None
             )
-            restart_participating(node, life, verdict)  # The member keeps its previous identity.
-            raise refused from e
-    log.warning("member_reset", quarantine=quarantine.name, why=why, node_id=node.node_id)
-    restart_participating(node, life)
+            restart_participating(node, lifecycle, disabled)  # The member keeps its previous identity.
+            raise error from e
+    log.warning("member_reset", quarantine=quarantine.name, why=cause, node_id=node.node_id)
+    restart_participating(node, lifecycle)
     return node.node_id, quarantine.name
 
 
-async def stop_participating(node: NodeState, life: Lifecycle) -> None:
+async def stop_participating(node: NodeState, lifecycle: Lifecycle) -> None:
     """Stops the member's work until `restart_participating` is called.
 
     The caller must hold the lock `admin.lifecycle`.
     """
-    await life.stop_driver()
+    await lifecycle.stop_driver()
     node.transport.drop_all()
     node.driver = None
 
 
-def restart_participating(node: NodeState, life: Lifecycle, broken: Disabled | None = None) -> None:
+def restart_participating(node: NodeState, lifecycle: Lifecycle, disabled: Disabled | None = None) -> None:
     """Restarts the member from the current contents of its data directory."""
     node.participation.log_summary, node.participation.stale, node.admin.received_digest = None, None, ""
     if node.participation.examined_id != node.node_id:  # A new node ID means that any copied data was quarantined.
         node.participation.copied_from, node.participation.examined_id = None, node.node_id
-    node.participation.disabled = broken if node.directory.identity.frozen is None else FROZEN
+    node.participation.disabled = disabled if node.directory.identity.frozen is None else FROZEN
     node.auth.switched_at = node.directory.identity.access_at
     node.auth.refresh()
     node.participation.removed = False
     node.disk.quarantines, node.disk.quarantines_known = (), False
     node.reported.divergence = frozenset()
-    life.start_driver()
+    lifecycle.start_driver()
     node.notify_changed()

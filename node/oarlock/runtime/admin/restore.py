@@ -50,21 +50,21 @@ async def receive_backup(node: NodeState, digest: str, size_bytes: int, parts: A
         _check_idle(node)
         await _check_free_space(node, size_bytes)
         node.admin.received_digest = ""
-        done = False
+        is_stored = False
         try:
-            found = await _write(node, parts)
-            if found != (digest, size_bytes):
+            received = await _write(node, parts)
+            if received != (digest, size_bytes):
                 why = (
-                    f"received {found[1]} bytes with the digest {found[0]}, but expected {size_bytes} bytes with the"
-                    f" digest {digest}; upload the backup again"
+                    f"received {received[1]} bytes with the digest {received[0]}, but expected {size_bytes} bytes"
+                    f" with the digest {digest}; upload the backup again"
                 )
                 raise RequestError("wrong_digest", why)
             await asyncio.to_thread(restore_staging.finish_upload, node.directory)
-            done, node.admin.received_digest = True, digest
+            is_stored, node.admin.received_digest = True, digest
         except OSError as e:
             raise disk_error("the backup could not be written", e) from e
         finally:
-            if not done:
+            if not is_stored:
                 await _discard(node)
     log.info("backup_received", bytes=size_bytes, digest=digest)
 
@@ -89,21 +89,21 @@ async def _write(node: NodeState, parts: AsyncIterator[bytes]) -> tuple[str, int
 
     try:
         buffers: list[bytes] = []
-        held = 0
+        buffered_bytes = 0
         async for part in parts:
             buffers.append(part)
-            held += len(part)
-            if held >= CHUNK_BYTES:
+            buffered_bytes += len(part)
+            if buffered_bytes >= CHUNK_BYTES:
                 await asyncio.to_thread(write, buffers, size)
-                buffers, size, held = [], size + held, 0
+                buffers, size, buffered_bytes = [], size + buffered_bytes, 0
         await asyncio.to_thread(write, buffers, size)
-        return digest.hexdigest(), size + held
+        return digest.hexdigest(), size + buffered_bytes
     finally:
         files.close(handle)
 
 
 async def restore_cluster(
-    node: NodeState, life: Lifecycle, request_id: str, cluster_id: str, min_voters: int, backup: RestoreSource
+    node: NodeState, lifecycle: Lifecycle, request_id: str, cluster_id: str, min_voters: int, backup: RestoreSource
 ) -> tuple[str, RestoreRecord]:
     """Makes this Idle member the only voter of a new cluster whose initial state is the backup.
 
@@ -112,29 +112,29 @@ async def restore_cluster(
     """
     async with node.admin.restoring:
         if node.directory.identity.bootstrap is None:
-            await _bootstrap(node, life, request_id, cluster_id, min_voters, backup)
+            await _bootstrap(node, lifecycle, request_id, cluster_id, min_voters, backup)
         identity = node.directory.identity
-        plan = identity.bootstrap
-        done = plan.restored if plan is not None else None
-        if plan is None or done is None or identity.cluster_id is None:
+        bootstrap = identity.bootstrap
+        restored = bootstrap.restored if bootstrap is not None else None
+        if bootstrap is None or restored is None or identity.cluster_id is None:
             _check_idle(node)
             raise RequestError("not_idle", "another request changed this member during the restore", retryable=False)
-        recorded = (plan.request_id, plan.cluster_id, *done.backup, done.keep_revision, done.jump)
+        recorded = (bootstrap.request_id, bootstrap.cluster_id, *restored.backup, restored.keep_revision, restored.jump)
         if recorded != (request_id, cluster_id, *backup):
             why = "this member was bootstrapped by another request"
             raise RequestError("already_bootstrapped", why, retryable=False)
-        while not plan.done and node.directory.identity.bootstrap == plan:
+        while not bootstrap.done and node.directory.identity.bootstrap == bootstrap:
             if node.participation.disabled is not None or node.stopping:
-                refused = stopping() if node.participation.disabled is None else node.participation.disabled.rejection
-                refused.outcome = "unknown"  # The identity file already names the new cluster.
-                raise refused
+                error = stopping() if node.participation.disabled is None else node.participation.disabled.rejection
+                error.outcome = "unknown"  # The identity file already names the new cluster.
+                raise error
             with suppress(TimeoutError):
                 await asyncio.wait_for(node.changed.wait(), POLL_SECONDS)
-        return identity.cluster_id, done
+        return identity.cluster_id, restored
 
 
 async def _bootstrap(
-    node: NodeState, life: Lifecycle, request_id: str, cluster_id: str, min_voters: int, backup: RestoreSource
+    node: NodeState, lifecycle: Lifecycle, request_id: str, cluster_id: str, min_voters: int, backup: RestoreSource
 ) -> None:
     """Prepares the restored state, stores the new cluster in the identity file, and begins the member's restart."""
     _check_idle(node)
@@ -142,14 +142,16 @@ async def _bootstrap(
         why = f"this member has no backup {backup.digest}; upload it first with PUT /admin/backups/{backup.digest}"
         raise RequestError("no_such_backup", why)
     identity, settings = node.directory.identity, node.settings
-    me = Member(identity.node_id, settings.peer_url, settings.client_url)
-    configuration = Configuration(voters=(me,), min_voters=min_voters if min_voters > 1 else 0)
-    made = await _prepare(node, configuration, backup)
-    record = RestoreRecord(backup[:3], made.revision, made.keys, made.content_hash, backup.keep_revision, backup.jump)
+    own_member = Member(identity.node_id, settings.peer_url, settings.client_url)
+    configuration = Configuration(voters=(own_member,), min_voters=min_voters if min_voters > 1 else 0)
+    restored = await _prepare(node, configuration, backup)
+    record = RestoreRecord(
+        backup[:3], restored.revision, restored.keys, restored.content_hash, backup.keep_revision, backup.jump
+    )
     changes = {
         "cluster_id": f"{cluster_id}+{node.host.token()}",
         "bootstrap": BootstrapRecord(request_id, cluster_id, min_voters, restored=record),
-        "access_at": made.access_at,
+        "access_at": restored.access_at,
     }
     async with node.admin.lifecycle:
         if node.stopping:
@@ -164,11 +166,11 @@ async def _bootstrap(
         with node.auth.joining():
             if not await node.identity_writer.update(identity, **changes):
                 return  # The member was added to a cluster, reset or bootstrapped in the meantime.
-            await life.stop_driver()
+            await lifecycle.stop_driver()
             node.transport.drop_all()
-            node.driver, node.auth.switched_at = None, made.access_at
-        life.start_driver()
-    log.info("cluster_restored", cluster_id=node.cluster_id, revision=made.revision, keys=made.keys)
+            node.driver, node.auth.switched_at = None, restored.access_at
+        lifecycle.start_driver()
+    log.info("cluster_restored", cluster_id=node.cluster_id, revision=restored.revision, keys=restored.keys)
 
 
 async def _prepare(node: NodeState, configuration: Configuration, backup: RestoreSource) -> RestoredState:
@@ -191,7 +193,7 @@ async def _prepare(node: NodeState, configuration: Configuration, backup: Restor
         )
 
     try:
-        made = await asyncio.to_thread(prepare)
+        restored = await asyncio.to_thread(prepare)
     except (WrongState, CannotApply, CannotRestore) as e:
         raise RequestError("bad_backup", f"the backup cannot be restored: {e}", retryable=False) from None
     except BaseException as e:
@@ -204,7 +206,7 @@ async def _prepare(node: NodeState, configuration: Configuration, backup: Restor
             raise disk_error("the backup could not be restored", e) from e
         raise
     node.admin.received_digest = ""
-    return made
+    return restored
 
 
 def _check_idle(node: NodeState) -> None:
@@ -224,10 +226,13 @@ def _still_starting_error() -> RequestError:
 
 async def _check_free_space(node: NodeState, size_bytes: int) -> None:
     """Raises RequestError unless the backup fits on the disk twice: as a snapshot and as the state file."""
-    need, free = 2 * size_bytes + node.settings.low_space_bytes, await asyncio.to_thread(node.directory.free_bytes)
-    if free < need:
+    needed_bytes, free = (
+        2 * size_bytes + node.settings.low_space_bytes,
+        await asyncio.to_thread(node.directory.free_bytes),
+    )
+    if free < needed_bytes:
         why = (
-            f"restoring this backup needs {need} bytes on the member's disk, but only {free} bytes are free;"
+            f"restoring this backup needs {needed_bytes} bytes on the member's disk, but only {free} bytes are free;"
             " use a larger disk"
         )
         raise RequestError("out_of_space", why, retryable=False)

@@ -34,7 +34,7 @@ class PendingWrite(Struct):
     grows: bool
     at: float
     size: int  # the approximate memory use
-    asks: bool = False  # whether this is a leader-only request, which is not written to the log
+    is_leader_request: bool = False  # whether this is a leader-only request, which is not written to the log
     body: bytes | None = None  # the result of the leader's execution, if it is too large for the log
 
 
@@ -66,51 +66,51 @@ class Forwards:
     def __len__(self) -> int:
         return len(self._sent)
 
-    def send(self, sender: NodeId, handed: ProposedBatch) -> Forward:
+    def send(self, sender: NodeId, batch: ProposedBatch) -> Forward:
         self._next += 1
-        self.commands += len(handed.pending)
-        self._sent[self._next] = handed
+        self.commands += len(batch.pending)
+        self._sent[self._next] = batch
         commands = [
-            ForwardedCommand(c.payload, c.key, c.fingerprint, p.grows, p.asks, c.by, c.of_access)
-            for p, c in [(p, p.command) for p in handed.pending]
+            ForwardedCommand(c.payload, c.key, c.fingerprint, p.grows, p.is_leader_request, c.by, c.of_access)
+            for p, c in [(p, p.command) for p in batch.pending]
         ]
-        return Forward(sender, handed.leader, self._next, tuple(commands))
+        return Forward(sender, batch.leader, self._next, tuple(commands))
 
     def pop_unsent(self, message: Forward) -> ProposedBatch | None:
         """Removes and returns a batch that was never sent, so that its writes can be retried."""
-        handed = self._sent.pop(message.request, None)
-        if handed is not None:
-            self.commands -= len(handed.pending)
-        return handed
+        batch = self._sent.pop(message.request, None)
+        if batch is not None:
+            self.commands -= len(batch.pending)
+        return batch
 
     def pop_replied(self, reply: ForwardReply) -> ProposedBatch | None:
         """Removes and returns the batch that `reply` belongs to.
 
         Returns None if the batch has already failed with the outcome `unknown`, or was sent to a different member.
         """
-        handed = self._sent.get(reply.request)
-        if handed is None or handed.leader != reply.sender:
+        batch = self._sent.get(reply.request)
+        if batch is None or batch.leader != reply.sender:
             return None
         return self._sent.pop(reply.request)
 
     def pop_sent_to(self, leader: NodeId) -> list[ProposedBatch]:
         """Removes and returns all batches that were sent to `leader`."""
-        return [self._sent.pop(r) for r in [r for r, handed in self._sent.items() if handed.leader == leader]]
+        return [self._sent.pop(r) for r in [r for r, batch in self._sent.items() if batch.leader == leader]]
 
     def pop_overdue(self, before: float) -> list[ProposedBatch]:
         """Removes and returns all batches that were sent earlier than `before`."""
-        found = []
+        batches = []
         while self._sent:
-            request, handed = next(iter(self._sent.items()))
-            if handed.at >= before:
+            request, batch = next(iter(self._sent.items()))
+            if batch.at >= before:
                 break
-            found.append(self._sent.pop(request))
-        return found
+            batches.append(self._sent.pop(request))
+        return batches
 
     def drain(self) -> list[ProposedBatch]:
-        found = list(self._sent.values())
+        batches = list(self._sent.values())
         self._sent.clear()
-        return found
+        return batches
 
 
 @dataclass(slots=True)
@@ -133,24 +133,24 @@ class ForwardSlot:
 
     def fill(self, result: ForwardResult) -> ForwardReply | None:
         """Records the write's result. Returns the complete reply if this was the last missing result."""
-        gathering = self._reply
-        gathering.results[self._position] = result
-        gathering.remaining -= 1
-        if gathering.remaining:
+        reply = self._reply
+        reply.results[self._position] = result
+        reply.remaining -= 1
+        if reply.remaining:
             return None
-        done = tuple([r for r in gathering.results if r is not None])
-        return ForwardReply(gathering.server, gathering.sender, gathering.request, done)
+        results = tuple([r for r in reply.results if r is not None])
+        return ForwardReply(reply.server, reply.sender, reply.request, results)
 
 
-UnpackedCommand: TypeAlias = tuple[ForwardSlot, Command, bool, bool]  # waiter, command, `grows`, `asks`
+UnpackedCommand: TypeAlias = tuple[ForwardSlot, Command, bool, bool]  # waiter, command, `grows`, `is_leader_request`
 
 
 def unpack(message: Forward) -> list[UnpackedCommand]:
     """Converts the writes of a Forward message into local commands, each with a ForwardSlot for its outcome."""
     count = len(message.commands)
-    gathering = _PendingReply(message.to, message.sender, message.request, count, [None] * count)
+    reply = _PendingReply(message.to, message.sender, message.request, count, [None] * count)
     return [
-        (ForwardSlot(gathering, position), Command(c.payload, c.key, c.fingerprint, c.by, c.of_access), c.grows, c.asks)
+        (ForwardSlot(reply, position), Command(c.payload, c.key, c.fingerprint, c.by, c.of_access), c.grows, c.asks)
         for position, c in enumerate(message.commands)
     ]
 
@@ -158,7 +158,8 @@ def unpack(message: Forward) -> list[UnpackedCommand]:
 def leader_requests_of(message: Forward) -> list[PendingWrite]:
     """Splits a Forward message into its leader-only requests, so that each request can be served separately."""
     return [
-        PendingWrite(command, slot, grows, at=0.0, size=0, asks=asks) for slot, command, grows, asks in unpack(message)
+        PendingWrite(command, slot, grows, at=0.0, size=0, is_leader_request=is_leader_request)
+        for slot, command, grows, is_leader_request in unpack(message)
     ]
 
 

@@ -38,14 +38,14 @@ class Outputs:
         else:
             self.results.append((waiter, result))
 
-    def reject(self, waiter: Waiter, refused: RequestError) -> None:
-        self.rejection_counts[refused.code] = self.rejection_counts.get(refused.code, 0) + 1
+    def reject(self, waiter: Waiter, error: RequestError) -> None:
+        self.rejection_counts[error.code] = self.rejection_counts.get(error.code, 0) + 1
         if isinstance(waiter, ForwardSlot):
-            reply = waiter.fill(to_wire(refused))
+            reply = waiter.fill(to_wire(error))
             if reply is not None:
                 self.outbox.append(reply)
         else:
-            self.rejections.append((waiter, refused))
+            self.rejections.append((waiter, error))
 
     def read(self, waiters: Iterable[Waiter]) -> None:
         """Records that the linearizable reads of these waiters (pending requests) may now be served."""
@@ -53,11 +53,11 @@ class Outputs:
 
     def take(self) -> IterationWork:
         """Removes and returns the outcomes of local requests. Messages to peers stay queued for the next iteration."""
-        turn = IterationWork(_NOTHING_READY, [], self.results, self.rejections, self.readable)
+        work = IterationWork(_NOTHING_READY, [], self.results, self.rejections, self.readable)
         self.results, self.rejections, self.readable = [], [], []
-        return turn
+        return work
 
     def take_all(self, ready: Ready) -> IterationWork:
-        turn = IterationWork(ready, [*ready.messages, *self.outbox], self.results, self.rejections, self.readable)
+        work = IterationWork(ready, [*ready.messages, *self.outbox], self.results, self.rejections, self.readable)
         self.outbox, self.results, self.rejections, self.readable = [], [], [], []
-        return turn
+        return work

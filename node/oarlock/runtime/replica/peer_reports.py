@@ -58,9 +58,9 @@ class PeerReports:
             return
         self._reported_at = now
         states = self.states
-        mine = (self.low_on_space, states.latest(), states.since, self.low_on_address_space)
+        fields = (self.low_on_space, states.latest(), states.since, self.low_on_address_space)
         self._outputs.send(
-            Report(core.node_id, core.leader, *mine, asks=True, origin=self.origin, state_budget=self.state_budget)
+            Report(core.node_id, core.leader, *fields, asks=True, origin=self.origin, state_budget=self.state_budget)
         )
         if self.states_alike and now - self._compared_at > REPORT_VALID_SECONDS:
             self.states_alike = None  # An older leader sends no results, so a mismatch would go unnoticed here.
@@ -90,8 +90,10 @@ class PeerReports:
         """
         if not self.low_on_space and True not in self._peers_low_on_space.values():
             return False
-        me, voters = self._core.node_id, self._core.placed.configuration.voters
-        low = [m.id for m in voters if (self.low_on_space if m.id == me else self._peers_low_on_space.get(m.id, False))]
+        own_id, voters = self._core.node_id, self._core.placed.configuration.voters
+        low = [
+            m.id for m in voters if (self.low_on_space if m.id == own_id else self._peers_low_on_space.get(m.id, False))
+        ]
         return bool(low) and len(voters) - len(low) < majority(len(voters))
 
     def first_over_budget(self, state_bytes: int) -> NodeId:
@@ -120,11 +122,13 @@ class PeerReports:
         """
         if not self.low_on_address_space and True not in self._peers_low_on_address_space.values():
             return NOBODY
-        me, since = self._core.node_id, self._ticked_at - REPORT_VALID_SECONDS
+        own_id, since = self._core.node_id, self._ticked_at - REPORT_VALID_SECONDS
         for voter in self._core.placed.configuration.voters:
-            there = voter.id == me or self._received_at.get(voter.id, since) > since
-            if there and (
-                self.low_on_address_space if voter.id == me else self._peers_low_on_address_space.get(voter.id, False)
+            is_active = voter.id == own_id or self._received_at.get(voter.id, since) > since
+            if is_active and (
+                self.low_on_address_space
+                if voter.id == own_id
+                else self._peers_low_on_address_space.get(voter.id, False)
             ):
                 return voter.id
         return NOBODY
@@ -137,14 +141,14 @@ class PeerReports:
 
         A comparison from an earlier term is ignored. Members that have been removed since the comparison are left out.
         """
-        term, found = self._finding
+        term, finding = self._finding
         if self._core.role is not Role.LEADER or term != self._core.term:
             return DivergenceFinding()
-        placed = self._core.placed.configuration
-        ids = {m.id for m in (*placed.voters, *placed.learners, *placed.outgoing)}
+        configuration = self._core.placed.configuration
+        ids = {m.id for m in (*configuration.voters, *configuration.learners, *configuration.outgoing)}
         return DivergenceFinding(
-            {peer: at for peer, at in found.differing.items() if peer in ids},
-            {peer: odd for peer, odd in found.outliers.items() if peer in ids},
+            {peer: at for peer, at in finding.differing.items() if peer in ids},
+            {peer: outlier for peer, outlier in finding.outliers.items() if peer in ids},
         )
 
     def matches(self, member: NodeId) -> bool:
@@ -154,11 +158,12 @@ class PeerReports:
         """
         if member == self._core.node_id:
             return True
-        mine, theirs = self.states.known, self._states.get(member, StateHashes()).known
-        last = max(mine.keys() & theirs.keys(), default=None)
-        if last is None or last < max(mine) - CHECKPOINTS_REPORTED * CHECKPOINT_ENTRIES:
+        own_hashes, peer_hashes = self.states.known, self._states.get(member, StateHashes()).known
+        last = max(own_hashes.keys() & peer_hashes.keys(), default=None)
+        if last is None or last < max(own_hashes) - CHECKPOINTS_REPORTED * CHECKPOINT_ENTRIES:
             return False
-        return mine[last] == theirs[last] and (last > 0 or max(mine) == 0)  # All empty states are equal.
+        # All empty states are equal.
+        return own_hashes[last] == peer_hashes[last] and (last > 0 or max(own_hashes) == 0)
 
     @property
     def peers_with_other_origin(self) -> list[NodeId]:
@@ -168,8 +173,12 @@ class PeerReports:
         of the state machine class was activated.
         """
         version, state_hash = self.origin
-        told = {peer: self._origins.get(peer, (0, "")) for peer in self.finding.differing}
-        return [peer for peer, (theirs, found) in told.items() if theirs == version and found != state_hash]
+        origins = {peer: self._origins.get(peer, (0, "")) for peer in self.finding.differing}
+        return [
+            peer
+            for peer, (peer_version, peer_hash) in origins.items()
+            if peer_version == version and peer_hash != state_hash
+        ]
 
     def _compare_states(self, now: float) -> None:
         """On the leader, compares the state hashes of all members, and notifies each member whose state is wrong.
@@ -181,9 +190,9 @@ class PeerReports:
             return
         present = {peer for peer, at in self._received_at.items() if now - at <= REPORT_VALID_SECONDS}
         before, configuration = self.finding.differing, core.placed.configuration
-        found = compare(core.node_id, self.states, self._states, present, configuration, before)
-        self._finding = (core.term, found)
-        for member, (index, state_hash) in found.outliers.items():
+        finding = compare(core.node_id, self.states, self._states, present, configuration, before)
+        self._finding = (core.term, finding)
+        for member, (index, state_hash) in finding.outliers.items():
             if member != core.node_id:
                 self._outputs.send(Diverged(core.node_id, member, core.term, index, state_hash))
             else:
@@ -222,9 +231,9 @@ class PeerReports:
         The notice has a log index and the correct hash at that index. Raises StateDiverged if this member has recorded
         a different hash there.
         """
-        mine = self.states.at(message.index)
-        if self._is_from_leader(message) and mine not in (None, message.state_hash):
-            raise StateDiverged(message.index, mine or "", message.state_hash)
+        own_hash = self.states.at(message.index)
+        if self._is_from_leader(message) and own_hash not in (None, message.state_hash):
+            raise StateDiverged(message.index, own_hash or "", message.state_hash)
 
     def _is_from_leader(self, message: Compared | Diverged) -> bool:
         """Returns whether the message comes from the leader of the current term."""

@@ -55,13 +55,13 @@ class Proposals:
         outputs: Outputs,
         reports: PeerReports,
         first_number: int,
-        ask: Callable[[PendingWrite | Forward, float], None],
+        queue_leader_request: Callable[[PendingWrite | Forward, float], None],
     ) -> None:
-        """While this member is the leader, `ask` is called for each leader-only request, such as a keepalive."""
+        """On the leader, `queue_leader_request` is called for each leader-only request, such as a keepalive."""
         self.draining = False  # New commands are rejected while this is set.
         self.in_flight_bytes = 0
         self._core, self._limits, self._outputs, self._reports = core, limits, outputs, reports
-        self._queue_leader_request = ask
+        self._queue_leader_request = queue_leader_request
         self.queue: deque[PendingWrite] = deque()
         self.leader_requests: deque[PendingWrite] = deque()
         self._leader_requests_due = False  # whether the batch of leader-only requests is due to be sent
@@ -77,7 +77,9 @@ class Proposals:
         self.executor_busy = False
         self.conflicts = 0
 
-    def submit(self, command: Command, waiter: Waiter, now: float, *, grows: bool = True, asks: bool = False) -> None:
+    def submit(
+        self, command: Command, waiter: Waiter, now: float, *, grows: bool = True, is_leader_request: bool = False
+    ) -> None:
         """Queues a command for the next iteration.
 
         Set `grows` if the command may need more disk space. A cluster that is low on space rejects such commands.
@@ -89,13 +91,15 @@ class Proposals:
             raise stopping()
         size = len(command.payload) + COMMAND_OVERHEAD_BYTES
         if self.in_flight_bytes + size > self._limits.in_flight_bytes + (
-            self._limits.leader_request_bytes if asks else 0
+            self._limits.leader_request_bytes if is_leader_request else 0
         ):
             raise overloaded(
                 f"{self.in_flight_bytes >> 20} MiB of writes are in flight at this member; retry at a lower rate"
             )
         self.in_flight_bytes += size
-        (self.leader_requests if asks else self.queue).append(PendingWrite(command, waiter, grows, now, size, asks))
+        (self.leader_requests if is_leader_request else self.queue).append(
+            PendingWrite(command, waiter, grows, now, size, is_leader_request)
+        )
 
     def requeue_leader_request(self, pending: PendingWrite, now: float) -> bool:
         """Requeues a local leader-only request that this member could not serve because it lost its leadership.
@@ -115,15 +119,15 @@ class Proposals:
         self.update_due_flags(now)
         if not self.has_leader:
             return
-        ask = bool(self.leader_requests) and self._leader_requests_due
-        if ask:
+        requests_due = bool(self.leader_requests) and self._leader_requests_due
+        if requests_due:
             self._leader_requests_sent_at = now
         if self._core.role is not Role.LEADER:
             self._forward(self.queue, now)
-            if ask:
+            if requests_due:
                 self._forward(self.leader_requests, now)
             return
-        while ask and self.leader_requests:
+        while requests_due and self.leader_requests:
             pending = self.leader_requests.popleft()
             self.in_flight_bytes -= pending.size
             self._queue_leader_request(pending, now)
@@ -145,9 +149,9 @@ class Proposals:
     @property
     def has_work(self) -> bool:
         """Whether `flush` would do anything now."""
-        held = self.executor_busy and self._core.role is Role.LEADER
+        is_blocked = self.executor_busy and self._core.role is Role.LEADER
         ready = (self.leader_requests and self._leader_requests_due) or (
-            self.queue and not held and not self._delays_batch
+            self.queue and not is_blocked and not self._delays_batch
         )
         return bool(ready) and self.has_leader
 
@@ -178,8 +182,8 @@ class Proposals:
     def leader_requests_due_at(self) -> float:
         """The time at which the queued leader-only requests, such as keepalives, may be sent.
 
-        Batches are normally at least `question_seconds` apart, so that one batch carries many requests. A batch that
-        has reached `gather_questions` requests is sent immediately.
+        Batches are normally at least `leader_request_delay_seconds` apart, so that one batch carries many requests. A
+        batch that has reached `leader_request_batch` requests is sent immediately.
         """
         if not self.leader_requests:
             return NEVER
@@ -195,13 +199,13 @@ class Proposals:
 
         Returns None if this member did not propose the entry in `term`, or has already applied it.
         """
-        handed = self._proposed.get(index)
-        return (len(handed.pending), handed.at) if handed is not None and handed.term == term else None
+        batch = self._proposed.get(index)
+        return (len(batch.pending), batch.at) if batch is not None and batch.term == term else None
 
     def commit_wait_seconds(self, now: float) -> float:
         """Returns how long this member's oldest uncommitted proposal has waited for a majority, or 0 if it has none."""
         commit = self._core.commit_index
-        return next((now - handed.at for index, handed in self._proposed.items() if index > commit), 0.0)
+        return next((now - batch.at for index, batch in self._proposed.items() if index > commit), 0.0)
 
     def update_due_flags(self, now: float) -> None:
         """Marks the queued commands as ready to send if they have waited long enough for a larger batch."""
@@ -216,8 +220,8 @@ class Proposals:
         """
         if not self._proposed or self._batch_due:
             return False
-        few = 0 < len(self.queue) < self._limits.small_batch_commands
-        return few and self._core.role is Role.LEADER and not self._core.transferring
+        is_small = 0 < len(self.queue) < self._limits.small_batch_commands
+        return is_small and self._core.role is Role.LEADER and not self._core.transferring
 
     def _next_batch(self, queue: deque[PendingWrite]) -> list[PendingWrite]:
         """Takes at most 512 commands and 1 MiB from the queue. A command above 1 MiB forms a batch of its own."""
@@ -252,29 +256,29 @@ class Proposals:
         All commands are rejected until the cluster has reached `min_voters`. While the cluster is low on space, a
         command is rejected if it needs more space. See safety rule 5 (disk failures and full disks).
         """
-        missing = self._core.committed_placed.configuration.min_voters
-        outgrown = self._reports.first_low_on_address_space()
-        if not missing and not outgrown and not self._reports.cluster_low_on_space():
+        min_voters = self._core.committed_placed.configuration.min_voters
+        low_on_address_space = self._reports.first_low_on_address_space()
+        if not min_voters and not low_on_address_space and not self._reports.cluster_low_on_space():
             return batch
-        kept = []
+        admitted = []
         for pending in batch:
-            if missing:
-                why = f"the cluster is still bootstrapping; it accepts writes once {missing} voters have joined"
+            if min_voters:
+                why = f"the cluster is still bootstrapping; it accepts writes once {min_voters} voters have joined"
                 self._reject(pending, RequestError("awaiting_members", why, retry_after_seconds=1.0))
             elif pending.grows:
-                self._reject(pending, out_of_space(outgrown))
+                self._reject(pending, out_of_space(low_on_address_space))
             else:
-                kept.append(pending)
-        return kept
+                admitted.append(pending)
+        return admitted
 
     # -- execution on the leader ------------------------------------------------------------------------------------
 
     @property
     def accepts_growth(self) -> bool:
         """Whether the leader would currently accept a command that needs more disk space, such as a put."""
-        missing = self._core.committed_placed.configuration.min_voters
+        min_voters = self._core.committed_placed.configuration.min_voters
         return not (
-            missing
+            min_voters
             or self.draining
             or self._reports.first_low_on_address_space()
             or self._reports.cluster_low_on_space()
@@ -301,8 +305,8 @@ class Proposals:
         self.in_flight_bytes -= pending.size
         self._outputs.resolve(pending.waiter, result)
 
-    def reject(self, pending: PendingWrite, refused: RequestError) -> None:
-        self._reject(pending, refused)
+    def reject(self, pending: PendingWrite, error: RequestError) -> None:
+        self._reject(pending, error)
 
     def requeue(self, batch: Sequence[PendingWrite]) -> None:
         """Puts writes back at the front of the queue.
@@ -341,8 +345,8 @@ class Proposals:
         if not batch:
             return
         core = self._core
-        handed = ProposedBatch(core.term, core.leader, batch, sum([pending.size for pending in batch]), now)
-        self._outputs.send(self._forwards.send(core.node_id, handed))
+        forwarded = ProposedBatch(core.term, core.leader, batch, sum([pending.size for pending in batch]), now)
+        self._outputs.send(self._forwards.send(core.node_id, forwarded))
 
     def _reject_if_forwarded(self, pending: PendingWrite) -> bool:
         """If another member forwarded the write to this member, rejects the write and returns True.
@@ -361,48 +365,48 @@ class Proposals:
 
         The batch is never passed on to another member. See safety rule 8 (write outcomes).
         """
-        leads = self._core.role is Role.LEADER
+        is_leader = self._core.role is Role.LEADER
         # A forward contains either writes or leader-only requests, but never both.
-        if leads and message.commands and message.commands[0].asks:
+        if is_leader and message.commands and message.commands[0].asks:
             self._queue_leader_request(message, now)
             return
-        for slot, command, grows, asks in unpack(message):
-            if not leads:
+        for slot, command, grows, is_leader_request in unpack(message):
+            if not is_leader:
                 self._outputs.reject(slot, leader_changed())
                 continue
             try:
-                self.submit(command, slot, now, grows=grows, asks=asks)
+                self.submit(command, slot, now, grows=grows, is_leader_request=is_leader_request)
             except RequestError as e:
                 self._outputs.reject(slot, e)
 
     def on_forward_reply(self, message: ForwardReply) -> None:
         """Handles the leader's reply to a batch of writes that this member forwarded."""
-        handed = self._forwards.pop_replied(message)
-        if handed is None:
+        batch = self._forwards.pop_replied(message)
+        if batch is None:
             return
-        self.in_flight_bytes -= handed.size
+        self.in_flight_bytes -= batch.size
         unproposed = []
-        for pending, result in zip(handed.pending, message.results, strict=False):
+        for pending, result in zip(batch.pending, message.results, strict=False):
             if result.kind == RESULT:
                 self._outputs.resolve(pending.waiter, Result(result.status, result.revision, result.body))
                 continue
-            refused = from_wire(result)
-            if refused.code in ("no_leader", "stopping") and refused.outcome == "not_applied":
+            error = from_wire(result)
+            if error.code in ("no_leader", "stopping") and error.outcome == "not_applied":
                 self.in_flight_bytes += pending.size
                 unproposed.append(pending)
             else:
-                self._outputs.reject(pending.waiter, refused)
+                self._outputs.reject(pending.waiter, error)
         if unproposed:
             self._requeue_forwarded(unproposed, message.sender)
         why = "the leader's response did not include a result for this write; the write may have been applied"
-        for pending in handed.pending[len(message.results) :]:
+        for pending in batch.pending[len(message.results) :]:
             self._outputs.reject(pending.waiter, unknown_outcome("forward_broken", why))
 
     def not_sent(self, message: Forward) -> None:
         """Requeues writes that could not be forwarded, because the send buffer was full or no stream was open."""
-        handed = self._forwards.pop_unsent(message)
-        if handed is not None:
-            self._requeue_forwarded(handed.pending, message.to)
+        batch = self._forwards.pop_unsent(message)
+        if batch is not None:
+            self._requeue_forwarded(batch.pending, message.to)
 
     def _requeue_forwarded(self, pending: list[PendingWrite], leader: NodeId) -> None:
         """Requeues forwarded writes that `leader` did not propose.
@@ -410,7 +414,8 @@ class Proposals:
         The writes are sent again as soon as there is a new leader. If the leader stays the same, they are sent again
         after the next tick.
         """
-        queue = self.leader_requests if pending[0].asks else self.queue  # One forward holds only one kind of request.
+        # One forward holds only one kind of request.
+        queue = self.leader_requests if pending[0].is_leader_request else self.queue
         queue.extendleft(reversed(pending))
         self._unreachable_leader = leader
 
@@ -425,8 +430,8 @@ class Proposals:
         The outcome of these writes is unknown, and they are never sent again. See safety rule 8 (write outcomes).
         """
         why = "the connection to the leader broke after the write was forwarded; the write may have been applied"
-        for handed in self._forwards.pop_sent_to(peer):
-            self._reject_batch(handed, unknown_outcome("forward_broken", why))
+        for batch in self._forwards.pop_sent_to(peer):
+            self._reject_batch(batch, unknown_outcome("forward_broken", why))
 
     # -- outcomes ---------------------------------------------------------------------------------------------------
 
@@ -436,18 +441,18 @@ class Proposals:
         `results` has one result per command. If this member had proposed a different entry at that index, the writes of
         that overwritten entry fail.
         """
-        handed = self._proposed.pop(entry.index, None)
-        while handed is not None:
-            if handed.term == entry.term and self.may_conflict:
-                self._complete_executed(handed.pending, results)
-            elif handed.term == entry.term:
-                self.in_flight_bytes -= handed.size
-                for pending, result in zip(handed.pending, results, strict=True):
+        batch = self._proposed.pop(entry.index, None)
+        while batch is not None:
+            if batch.term == entry.term and self.may_conflict:
+                self._complete_executed(batch.pending, results)
+            elif batch.term == entry.term:
+                self.in_flight_bytes -= batch.size
+                for pending, result in zip(batch.pending, results, strict=True):
                     self._outputs.resolve(pending.waiter, result)
             else:
                 why = "this write was not applied, because another leader overwrote its log entry; try again"
-                self._reject_batch(handed, RequestError("superseded", why))
-            handed = handed.older
+                self._reject_batch(batch, RequestError("superseded", why))
+            batch = batch.older
 
     def installed(self, index: int) -> None:
         """Fails the writes that were proposed at or before `index`, after a snapshot has replaced those entries.
@@ -468,8 +473,8 @@ class Proposals:
         # Try again, because the transport may have buffer space or an open stream by now.
         self._unreachable_leader = NOBODY
         why = "the leader did not respond in time; the write may have been applied"
-        for handed in self._forwards.pop_overdue(now - self._limits.undecided_seconds):
-            self._reject_batch(handed, unknown_outcome("timeout", why))
+        for batch in self._forwards.pop_overdue(now - self._limits.undecided_seconds):
+            self._reject_batch(batch, unknown_outcome("timeout", why))
         self._expire_proposals(now)
 
     def _expire_proposals(self, now: float) -> None:
@@ -484,8 +489,8 @@ class Proposals:
         why = "this member lost its leadership before the outcome was known; the write may have been applied"
         while self._proposed:
             index, first = next(iter(self._proposed.items()))
-            leads = self._core.role is Role.LEADER and first.term == self._core.term
-            if leads or now - first.at <= self._limits.undecided_seconds:
+            is_leader = self._core.role is Role.LEADER and first.term == self._core.term
+            if is_leader or now - first.at <= self._limits.undecided_seconds:
                 break
             del self._proposed[index]
             self._reject_chain(first, unknown_outcome("leadership_lost", why))
@@ -504,22 +509,22 @@ class Proposals:
             self._reject_chain(first, unknown_outcome("stopping", why))
         self._proposed.clear()
 
-    def _reject(self, pending: PendingWrite, refused: RequestError) -> None:
+    def _reject(self, pending: PendingWrite, error: RequestError) -> None:
         self.in_flight_bytes -= pending.size
-        self._outputs.reject(pending.waiter, refused)
+        self._outputs.reject(pending.waiter, error)
 
-    def _reject_batch(self, handed: ProposedBatch, refused: RequestError) -> None:
-        self.in_flight_bytes -= handed.size
-        for pending in handed.pending:
-            self._outputs.reject(pending.waiter, refused)
+    def _reject_batch(self, batch: ProposedBatch, error: RequestError) -> None:
+        self.in_flight_bytes -= batch.size
+        for pending in batch.pending:
+            self._outputs.reject(pending.waiter, error)
 
-    def _reject_chain(self, first: ProposedBatch, refused: RequestError) -> None:
+    def _reject_chain(self, first: ProposedBatch, error: RequestError) -> None:
         """Rejects the writes of every batch that this member proposed at one log index.
 
         A member can propose at the same index again in a later term. `first` is the newest batch, and links to the
         older batches.
         """
-        handed: ProposedBatch | None = first
-        while handed is not None:
-            self._reject_batch(handed, refused)
-            handed = handed.older
+        batch: ProposedBatch | None = first
+        while batch is not None:
+            self._reject_batch(batch, error)
+            batch = batch.older

@@ -41,27 +41,27 @@ class PendingLeaderRequest:
     __slots__ = ("_reject", "request")
 
     def __init__(
-        self, asked: PendingWrite | Forward, reject: Callable[[PendingWrite | Forward, RequestError], None]
+        self, request: PendingWrite | Forward, reject: Callable[[PendingWrite | Forward, RequestError], None]
     ) -> None:
         """`request` is one request from a local client, or all the requests that a peer forwarded in one message."""
-        self.request, self._reject = asked, reject
+        self.request, self._reject = request, reject
 
     def done(self) -> bool:
         return False
 
-    def set_exception(self, refused: RequestError) -> None:
-        self._reject(self.request, refused)
+    def set_exception(self, error: RequestError) -> None:
+        self._reject(self.request, error)
 
 
 class Reads:
-    def __init__(self, core: Core, most: int, first_context: int = 0) -> None:
+    def __init__(self, core: Core, limit: int, first_context: int = 0) -> None:
         """Read index requests are numbered from `first_context`.
 
         The numbers must differ from all numbers that this member used before it restarted. Otherwise a late response
         with an old index could be matched to a new read.
         """
         self._core = core
-        self._limit = most
+        self._limit = limit
         self.queued: deque[tuple[Any, float]] = deque()
         # by context: (reads, time sent, leader at that time)
         self._in_flight: dict[int, tuple[Group, float, NodeId]] = {}
@@ -104,17 +104,17 @@ class Reads:
         If `index` is not applied yet, the reads wait until it is, and only the leader-only requests are returned. An
         `index` of -1 means that the read index request was rejected, so all of its waiters are requeued.
         """
-        asked, _, leader = self._in_flight.pop(context, ([], 0.0, NO_ONE_YET))
+        group, _, leader = self._in_flight.pop(context, ([], 0.0, NO_ONE_YET))
         if index < 0:
             if leader == self._core.leader:
                 self._rejected_by = leader
-            self.queued.extendleft(reversed(asked))
+            self.queued.extendleft(reversed(group))
             return []
         if index > applied_index:
-            if reads := [one for one in asked if one[0].__class__ is not PendingLeaderRequest]:
+            if reads := [read for read in group if read[0].__class__ is not PendingLeaderRequest]:
                 heapq.heappush(self._waiting, (index, context, reads))
-            return self._release([one for one in asked if one[0].__class__ is PendingLeaderRequest])
-        return self._release(asked)
+            return self._release([read for read in group if read[0].__class__ is PendingLeaderRequest])
+        return self._release(group)
 
     def applied(self, applied_index: int) -> list[Any]:
         """Returns the waiters whose reads can be served, because the log is applied up to `applied_index`."""
@@ -123,37 +123,37 @@ class Reads:
             readable.extend(self._release(heapq.heappop(self._waiting)[2]))
         return readable
 
-    def requeue_overdue(self, now: float, patience_seconds: float) -> None:
+    def requeue_overdue(self, now: float, timeout_seconds: float) -> None:
         """Requeues the reads that have waited too long for a read index, oldest first. Called at each tick.
 
         After a leader rejects a read index request, the member stops sending requests to that leader. This call ends
         that pause.
         """
         self._rejected_by = NO_ONE_YET
-        for context, (asked, at, _) in reversed(list(self._in_flight.items())):
-            if now - at > patience_seconds:
+        for context, (group, sent_at, _) in reversed(list(self._in_flight.items())):
+            if now - sent_at > timeout_seconds:
                 del self._in_flight[context]
-                self.queued.extendleft(reversed(asked))
+                self.queued.extendleft(reversed(group))
 
-    def pop_expired(self, now: float, patience_seconds: float) -> list[Any]:
-        """Removes the reads that have been queued for longer than `patience_seconds`, and returns their waiters."""
-        late: Group = []
-        while self.queued and now - self.queued[0][1] > patience_seconds:
-            late.append(self.queued.popleft())
-        return self._release(late)
+    def pop_expired(self, now: float, timeout_seconds: float) -> list[Any]:
+        """Removes the reads that have been queued for longer than `timeout_seconds`, and returns their waiters."""
+        expired: Group = []
+        while self.queued and now - self.queued[0][1] > timeout_seconds:
+            expired.append(self.queued.popleft())
+        return self._release(expired)
 
     def drain(self) -> list[Any]:
         """Removes all pending reads, and returns their waiters."""
-        everything: Group = list(self.queued)
-        for asked, _, _ in self._in_flight.values():
-            everything.extend(asked)
-        for _, _, asked in self._waiting:
-            everything.extend(asked)
+        pending: Group = list(self.queued)
+        for group, _, _ in self._in_flight.values():
+            pending.extend(group)
+        for _, _, group in self._waiting:
+            pending.extend(group)
         self.queued.clear()
         self._in_flight.clear()
         self._waiting.clear()
-        return self._release(everything)
+        return self._release(pending)
 
-    def _release(self, asked: Group) -> list[Any]:
-        self._count -= len(asked)
-        return [waiter for waiter, _ in asked]
+    def _release(self, group: Group) -> list[Any]:
+        self._count -= len(group)
+        return [waiter for waiter, _ in group]

@@ -57,7 +57,7 @@ class Replica:
         self.outputs = Outputs()
         self.reports = PeerReports(core, self.outputs, self.limits.report_seconds, now)
         self.writes = Proposals(core, self.limits, self.outputs, self.reports, first_number, self._queue_leader_request)
-        self.reject_leader_request: Callable[[PendingWrite | Forward, RequestError], None] = lambda asked, refused: None
+        self.reject_leader_request: Callable[[PendingWrite | Forward, RequestError], None] = lambda request, error: None
         self._reads = Reads(core, self.limits.waiting_reads, first_number)
         self._ticked_at = now
         self._busy_tick_seconds = min(self.limits.report_seconds, core.options.election_timeout_seconds / 4)
@@ -80,7 +80,8 @@ class Replica:
     def receive(self, message: PeerMessage, now: float) -> None:
         """Handles a peer message. Raises StateDiverged if the other members show that this member's state is wrong."""
         if message.__class__ not in _RUNTIME_MESSAGES:  # Raft messages are the most common, so they are checked first.
-            self.core.step(message, now)  # type: ignore[arg-type]  # A message that is not in _RUNTIME_MESSAGES is a Raft message.
+            # A message that is not in _RUNTIME_MESSAGES is a Raft message.
+            self.core.step(message, now)  # type: ignore[arg-type]
         elif isinstance(message, Forward):
             self.writes.on_forward(message, now)
         elif isinstance(message, ForwardReply):
@@ -101,11 +102,13 @@ class Replica:
         if isinstance(message, Forward):
             self.writes.not_sent(message)
 
-    def _queue_leader_request(self, asked: PendingWrite | Forward, now: float) -> None:
+    def _queue_leader_request(self, request: PendingWrite | Forward, now: float) -> None:
         try:
-            self._reads.add(PendingLeaderRequest(asked, self.reject_leader_request), now)
+            self._reads.add(PendingLeaderRequest(request, self.reject_leader_request), now)
         except RequestError as e:
-            for waiter in [asked.waiter] if isinstance(asked, PendingWrite) else [slot for slot, *_ in unpack(asked)]:
+            for waiter in (
+                [request.waiter] if isinstance(request, PendingWrite) else [slot for slot, *_ in unpack(request)]
+            ):
                 self.outputs.reject(waiter, e)
 
     def note_version(self, peer: NodeId, version: int, class_version: int = 0) -> None:
@@ -142,16 +145,16 @@ class Replica:
             self._expire_reads(now, self.limits.leaderless_seconds, no_leader())
         self.writes.tick(now)
         self._reads.requeue_overdue(now, self.core.options.election_timeout_seconds / 2)
-        refused = no_leader("the leader is not responding to this member; try again, or use another member")
-        self._expire_reads(now, self.limits.undecided_seconds, refused)
+        error = no_leader("the leader is not responding to this member; try again, or use another member")
+        self._expire_reads(now, self.limits.undecided_seconds, error)
         if self.core.role is Role.LEADER:
             self._raise_versions(now)
         self.reports.tick(now)
         return True
 
-    def _expire_reads(self, now: float, patience_seconds: float, refused: RequestError) -> None:
-        for waiter in self._reads.pop_expired(now, patience_seconds):
-            self.outputs.reject(waiter, refused)
+    def _expire_reads(self, now: float, timeout_seconds: float, error: RequestError) -> None:
+        for waiter in self._reads.pop_expired(now, timeout_seconds):
+            self.outputs.reject(waiter, error)
 
     def applied(self, entries: Sequence[Entry], results: Sequence[Sequence[Result]]) -> None:
         """Records that `entries` were applied.
@@ -184,11 +187,11 @@ class Replica:
     @property
     def deadline(self) -> float:
         """The time at which `tick` must be called next, on the caller's monotonic clock."""
-        waits = self.writes.in_flight_bytes or self._reads
-        own = self._ticked_at + (self._busy_tick_seconds if waits else self.limits.report_seconds)
+        is_busy = self.writes.in_flight_bytes or self._reads
+        next_tick = self._ticked_at + (self._busy_tick_seconds if is_busy else self.limits.report_seconds)
         deadline = self.core.deadline
-        if own < deadline:
-            deadline = own
+        if next_tick < deadline:
+            deadline = next_tick
         if self.writes.queue or self.writes.leader_requests:
             return min(deadline, self.writes.flush_at)
         return deadline
@@ -201,10 +204,10 @@ class Replica:
     def has_work(self) -> bool:
         """Returns True if the driver should run another iteration now, for example to send the rest of a long queue."""
         outputs = self.outputs
-        waits = outputs.outbox or outputs.results or outputs.rejections or outputs.readable
-        queued = (self.writes.queue or self.writes.leader_requests) and self.writes.has_work
-        asks = self._reads.queued and self._reads.can_request_index
-        return bool(waits or queued or asks) or self.core.has_ready()
+        has_outputs = outputs.outbox or outputs.results or outputs.rejections or outputs.readable
+        has_writes = (self.writes.queue or self.writes.leader_requests) and self.writes.has_work
+        needs_read_index = self._reads.queued and self._reads.can_request_index
+        return bool(has_outputs or has_writes or needs_read_index) or self.core.has_ready()
 
     def iterate(self, now: float, wall_ms: Callable[[], int]) -> IterationWork:
         """Runs one iteration, and returns what the driver must now write, send, apply and deliver to clients.
@@ -231,10 +234,10 @@ class Replica:
         core = self.core
         if not core.noop_committed:
             return
-        placed = core.placed.configuration
-        everyone = members_of(placed.voters, placed.learners, placed.outgoing)
-        mine = (self.supported_version, self.class_version)
-        versions = [mine if m == core.node_id else self.peer_versions.get(m, (0, 0)) for m in everyone]
+        configuration = core.placed.configuration
+        member_ids = members_of(configuration.voters, configuration.learners, configuration.outgoing)
+        own_versions = (self.supported_version, self.class_version)
+        versions = [own_versions if m == core.node_id else self.peer_versions.get(m, (0, 0)) for m in member_ids]
         lowest, lowest_class = (min(column) for column in zip(*versions, strict=True)) if versions else (0, 0)
         # A leader can activate only the class version that it runs. If some member runs an older version, nothing is
         # activated. That changes when the member is upgraded, or when a member with the older version becomes leader.
@@ -243,7 +246,7 @@ class Replica:
         )
         can_execute = 0 < self.executes_since <= lowest
         self.unmatched = []
-        if can_execute and self.cluster_version < self.executes_since and not self._states_match(everyone):
+        if can_execute and self.cluster_version < self.executes_since and not self._states_match(member_ids):
             lowest = self.executes_since - 1
         if lowest > self.cluster_version:
             self._propose_version(EntryKind.VERSION, lowest, msgspec.msgpack.encode, now)
@@ -251,11 +254,11 @@ class Replica:
         # members support that mode but it is not active yet, a new class version is postponed until it is. The
         # exception is a class version that is needed to repair diverged states.
         self.legacy_migration = not self.writes.executes and (not can_execute or bool(self.reports.finding.differing))
-        rehearsed = not self.active_class_version or self.dry_run_class_version == self.pending_class_version
-        if self.pending_class_version and self.legacy_migration and rehearsed:
+        dry_run_passed = not self.active_class_version or self.dry_run_class_version == self.pending_class_version
+        if self.pending_class_version and self.legacy_migration and dry_run_passed:
             self._propose_version(EntryKind.MACHINE, self.pending_class_version, self.declaration, now)
 
-    def _states_match(self, everyone: Iterable[NodeId]) -> bool:
+    def _states_match(self, member_ids: Iterable[NodeId]) -> bool:
         """Returns True if every member is known to have the same state hash as this leader.
 
         The leader checks this before it activates cluster version 3. In that version, only the leader executes
@@ -265,7 +268,7 @@ class Replica:
         if self.core.term_at(self.applied_index) != self.core.term:
             return False
         self.unmatched = [
-            member for member in everyone if self.active_class_version and not self.reports.matches(member)
+            member for member in member_ids if self.active_class_version and not self.reports.matches(member)
         ]
         return not self.unmatched
 

@@ -64,11 +64,11 @@ class StateHashes:
         """Records the hash at `index`. Indices must not decrease, and an existing hash is not overwritten."""
         if self.since is None:
             self.since = index
-        table, kept = (
+        table, limit = (
             (self._recent, RECENT_KEPT) if index % CHECKPOINT_ENTRIES else (self._checkpoints, CHECKPOINTS_KEPT)
         )
         table.setdefault(index, state_hash)
-        if len(table) > kept:
+        if len(table) > limit:
             del table[next(iter(table))]
 
     def at(self, index: int) -> str | None:
@@ -89,16 +89,16 @@ class StateHashes:
         return (*checkpoints[-CHECKPOINTS_REPORTED:], *recent[-RECENT_REPORTED:])
 
 
-def merge_reported(before: StateHashes | None, since: int | None, told: Sequence[tuple[int, str]]) -> StateHashes:
+def merge_reported(before: StateHashes | None, since: int | None, reported: Sequence[tuple[int, str]]) -> StateHashes:
     """Adds the hashes that a peer has reported (`latest`) to its earlier hashes (`before`), and returns the result.
 
     If the peer has restarted or installed a snapshot, its earlier hashes are dropped, because they do not describe its
     current state.
     """
     same = before is not None and before.since == since
-    if before is None or not same or any(before.at(index) not in (None, state_hash) for index, state_hash in told):
+    if before is None or not same or any(before.at(index) not in (None, state_hash) for index, state_hash in reported):
         before = StateHashes(since)  # A changed hash reveals a restart, even if `since` is unchanged.
-    for index, state_hash in told[-MAX_HASHES_ACCEPTED:]:
+    for index, state_hash in reported[-MAX_HASHES_ACCEPTED:]:
         before.note(index, state_hash)
     return before
 
@@ -133,18 +133,20 @@ def compare(
     mismatch from `before` is reported again. That old mismatch is dropped once the member or the leader restarts or
     installs a snapshot.
     """
-    mine = own.known
+    own_hashes = own.known
     members = (m.id for m in (*configuration.voters, *configuration.learners) if m.id in reports and m.id != leader)
     known = {peer: reports[peer].known for peer in members}
     differing = {}
     for peer, table in known.items():
-        last = max(table.keys() & mine.keys(), default=None)
+        last = max(table.keys() & own_hashes.keys(), default=None)
         if last is None:
-            if (seen := before.get(peer)) is not None and seen >= max(reports[peer].since or 0, own.since or 0):
-                differing[peer] = seen
-        elif table[last] != mine[last]:
+            if (differed_at := before.get(peer)) is not None and differed_at >= max(
+                reports[peer].since or 0, own.since or 0
+            ):
+                differing[peer] = differed_at
+        elif table[last] != own_hashes[last]:
             differing[peer] = last
-    if not any(mine.get(index, hash_) != hash_ for table in known.values() for index, hash_ in table.items()):
+    if not any(own_hashes.get(index, hash_) != hash_ for table in known.values() for index, hash_ in table.items()):
         return DivergenceFinding(differing)
     if configuration.outgoing:
         return DivergenceFinding(differing)
@@ -152,12 +154,12 @@ def compare(
     witnesses = {v: reports[v] for v in voters if v in known and v in present} | {leader: own}
     if leader not in voters:
         del witnesses[leader]
-    odd = {}
-    for member, table in (*known.items(), (leader, mine)):
+    outliers = {}
+    for member, table in (*known.items(), (leader, own_hashes)):
         others = {v: states for v, states in witnesses.items() if v != member}
-        if (found := _find_outlier(table, others.values(), max(2, majority(len(voters))))) is not None:
-            odd[member] = found
-    return DivergenceFinding(differing, odd)
+        if (outlier := _find_outlier(table, others.values(), max(2, majority(len(voters))))) is not None:
+            outliers[member] = outlier
+    return DivergenceFinding(differing, outliers)
 
 
 def _find_outlier(table: Mapping[int, str], witnesses: Iterable[StateHashes], needed: int) -> Outlier | None:
@@ -167,11 +169,13 @@ def _find_outlier(table: Mapping[int, str], witnesses: Iterable[StateHashes], ne
     Returns that index and the witnesses' hash, or None. The search goes from the latest index to the oldest, first
     through the checkpoints and then through the other indices.
     """
-    seen = [(states.known, _first_matching_index(states, table)) for states in witnesses]
+    evidence = [(states.known, _first_matching_index(states, table)) for states in witnesses]
     for index in sorted(table, key=lambda i: (i % CHECKPOINT_ENTRIES == 0, i), reverse=True):
-        said = Counter(t[index] for t, alike in seen if alike < index and t.get(index, table[index]) != table[index])
-        for state_hash, times in said.most_common(1):
-            if times >= needed:
+        hash_counts = Counter(
+            t[index] for t, matched_at in evidence if matched_at < index and t.get(index, table[index]) != table[index]
+        )
+        for state_hash, count in hash_counts.most_common(1):
+            if count >= needed:
                 return Outlier(index, state_hash)
     return None
 

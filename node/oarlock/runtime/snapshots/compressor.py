@@ -26,18 +26,19 @@ from oarlock.storage.snapshots import SnapshotStore
 class Compressor:
     """Compresses one snapshot at a time.
 
-    The constructor takes three callbacks. `in_thread` runs a function in the snapshot thread. `is_spare` returns True
-    if a snapshot's uncompressed file is not needed. `doubt` is called for a snapshot that does not match its digest.
+    The constructor takes three callbacks. `in_thread` runs a function in the snapshot thread. `is_fallback` returns
+    True if a snapshot's uncompressed file is not needed. `reverify` is called for a snapshot that does not match its
+    digest.
     """
 
     def __init__(
         self,
         store: SnapshotStore,
         in_thread: Callable[[Callable[[], Any]], Awaitable[Any]],
-        is_spare: Callable[[SnapshotMeta], bool],
-        doubt: Callable[[SnapshotMeta], None],
+        is_fallback: Callable[[SnapshotMeta], bool],
+        reverify: Callable[[SnapshotMeta], None],
     ) -> None:
-        self._store, self._in_thread, self._is_fallback, self._reverify = store, in_thread, is_spare, doubt
+        self._store, self._in_thread, self._is_fallback, self._reverify = store, in_thread, is_fallback, reverify
         self.task: asyncio.Task[None] | None = None
         self._failed: SnapshotMeta | None = None  # a snapshot whose compression failed and is not retried
         self._saved: dict[str, int] = {}  # the bytes saved, by the digest of each compressed snapshot
@@ -70,18 +71,18 @@ class Compressor:
             self.task = asyncio.get_running_loop().create_task(self._compress(meta))
 
     async def _compress(self, meta: SnapshotMeta) -> None:
-        work = self._store.compression(meta)
+        compression = self._store.compression(meta)
 
-        def end() -> None:
-            work.abandon()
+        def clean_up() -> None:
+            compression.abandon()
             self._saved = self._saved | self._savings([meta])
 
         try:
-            await self._in_thread(work.begin)
-            while await self._in_thread(work.step) and self._is_fallback(meta):  # noqa: ASYNC110
+            await self._in_thread(compression.begin)
+            while await self._in_thread(compression.step) and self._is_fallback(meta):  # noqa: ASYNC110
                 await asyncio.sleep(STEP_BYTES / BYTES_PER_SECOND)
             if self._is_fallback(meta):
-                await self._in_thread(work.finish)
+                await self._in_thread(compression.finish)
                 log.info("snapshot_compressed", index=meta.index)
         except Corrupt:
             # Verification is rate-limited. If it is skipped, the next compression requests it again.
@@ -91,5 +92,5 @@ class Compressor:
                 self._failed = meta
                 log.warning("snapshot_not_compressed", index=meta.index, why=str(e))
         with suppress(Exception):  # Any leftover files are deleted together with the snapshot.
-            await self._in_thread(end)
+            await self._in_thread(clean_up)
         self.task = None

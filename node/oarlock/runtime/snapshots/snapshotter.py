@@ -160,9 +160,11 @@ class Snapshotter:
                 return
         older = 0 if newest is None or self._pins else log.before + sum(m.size_bytes for m in self._metas[:-1])
         replaced = log.after + (newest.size_bytes if newest is not None else 0) if entries else 0
-        room = SpaceFigures(free_bytes, pages.copy, replaced, older)
-        bound, worth = settings.low_space_bytes, settings.segment_bytes
-        match next_step(room, due=is_due, accepts_puts=accepts_puts, worth_bytes=worth, bound_bytes=bound):
+        space = SpaceFigures(free_bytes, pages.copy, replaced, older)
+        low_space_bytes, min_gain_bytes = settings.low_space_bytes, settings.segment_bytes
+        match next_step(
+            space, due=is_due, accepts_puts=accepts_puts, min_gain_bytes=min_gain_bytes, low_space_bytes=low_space_bytes
+        ):
             case SpaceAction.TAKE:
                 self._start().add_done_callback(_retrieve_exception)
             case SpaceAction.PRUNE | SpaceAction.PRUNE_AND_TAKE as step:
@@ -170,7 +172,7 @@ class Snapshotter:
                 self._checking = asyncio.get_running_loop().create_task(work)
             case SpaceAction.NOTHING if self._metas and owner.environment.cluster_version >= COMPRESSED_SNAPSHOTS_SINCE:
                 oldest = self._metas[0]
-                if worth <= oldest.size_bytes <= free_bytes - pages.copy - 2 * bound:
+                if min_gain_bytes <= oldest.size_bytes <= free_bytes - pages.copy - 2 * low_space_bytes:
                     self.compressor.start(oldest)
 
     def _is_fallback(self, meta: SnapshotMeta) -> bool:
@@ -188,9 +190,9 @@ class Snapshotter:
             if newest is not None and await self._has_intact(newest):
                 async with self._files_lock:
                     if self._metas and _same(self._metas[-1], newest):  # No fetched snapshot awaits installation.
-                        gone = await self._in_thread(self._prune_to_newest)
+                        deleted = await self._in_thread(self._prune_to_newest)
                         log.warning(
-                            "old_snapshots_deleted", indices=[m.index for m in gone], why="the disk is low on space"
+                            "old_snapshots_deleted", indices=[m.index for m in deleted], why="the disk is low on space"
                         )
                 if (released := self.release_log()) is not None:
                     await released
@@ -272,7 +274,7 @@ class Snapshotter:
 
     async def _take(self) -> SnapshotMeta:
         owner = self._owner
-        began = owner.host.work_clock()
+        started_at = owner.host.work_clock()
         try:
             if self.suspended:
                 raise overloaded("this member is replacing its state with the leader's; try again later")
@@ -307,7 +309,7 @@ class Snapshotter:
         self.failure = None
         owner.metrics.snapshots_taken += 1
         owner.metrics.snapshot_bytes += meta.size_bytes
-        owner.metrics.snapshot_seconds.observe(owner.host.work_clock() - began)
+        owner.metrics.snapshot_seconds.observe(owner.host.work_clock() - started_at)
         owner.history.record("snapshot_taken", meta.term, meta.index)
         log.info("snapshot_taken", index=meta.index, term=meta.term, bytes=meta.size_bytes)
         owner.snapshot_published(meta)
@@ -318,10 +320,10 @@ class Snapshotter:
 
         Without this check, writing the snapshot would fill the disk and then fail.
         """
-        need = self._owner.environment.page_usage().copy
+        needed_bytes = self._owner.environment.page_usage().copy
         free = await self._in_thread(self._owner.host.files.free_bytes, path.parent)
-        if free < need:
-            raise RequestError("out_of_space", f"a snapshot needs {need} bytes, but only {free} bytes are free")
+        if free < needed_bytes:
+            raise RequestError("out_of_space", f"a snapshot needs {needed_bytes} bytes, but only {free} bytes are free")
 
     async def _copy_state(self, path: Path) -> StateContent:
         """Copies the current state. Retries if an installed snapshot replaces the state before the copy has started."""
@@ -338,12 +340,12 @@ class Snapshotter:
 
         The rate is doubled while a caller is waiting for the snapshot.
         """
-        settling = IncrementalSync(path, self._owner.host.files)
+        sync = IncrementalSync(path, self._owner.host.files)
         now = self._owner.host.monotonic
         while True:
             next_at = now() + (SYNC_STEP_SECONDS / 2 if self._waiting_callers else SYNC_STEP_SECONDS)
-            if not await self._in_thread(settling.step):
-                return settling.digest, settling.size
+            if not await self._in_thread(sync.step):
+                return sync.digest, sync.size
             await asyncio.sleep(next_at - now())
 
     async def _wait_until_durable(self, index: int) -> None:
@@ -352,9 +354,9 @@ class Snapshotter:
         A leader can apply an entry as soon as a quorum of followers has stored it. At that point, the entry may not be
         durable on the leader's own disk. See safety rules 6 (segment deletion) and 21 (state file reuse).
         """
-        end = self._owner.host.monotonic() + DURABLE_SECONDS
+        deadline = self._owner.host.monotonic() + DURABLE_SECONDS
         while self._owner.core.durable_index < index:
-            if self._owner.host.monotonic() > end:
+            if self._owner.host.monotonic() > deadline:
                 raise RequestError("disk_slow", "the log did not become durable in time for the snapshot")
             await asyncio.sleep(0.01)
 
@@ -530,9 +532,9 @@ class Snapshotter:
             if now - pin.at > PIN_SECONDS or wal_bytes > PIN_CAP_BYTES:
                 self._unpin(key)
 
-    def oldest_pin(self, otherwise: int) -> int:
-        """Returns the minimum of `otherwise` and the log indices of the snapshots that peers are fetching."""
-        return min([otherwise, *(pin.meta.index for pin in self._pins.values())])
+    def oldest_pin(self, default: int) -> int:
+        """Returns the minimum of `default` and the log indices of the snapshots that peers are fetching."""
+        return min([default, *(pin.meta.index for pin in self._pins.values())])
 
     def keep_from(self) -> int:
         """Returns the index of the oldest kept snapshot. The log may be deleted from disk up to that index.
@@ -579,8 +581,8 @@ class Snapshotter:
 
     def _fresh_copy_path(self) -> Path:
         """Returns the staging path after deleting any interrupted copy. Runs in the snapshot thread."""
-        nowhere = PlacedConfiguration(0, 0, Configuration())
-        path = self._store.staging(SnapshotMeta(0, 0, 0, nowhere, 0, 0, ""))
+        no_configuration = PlacedConfiguration(0, 0, Configuration())
+        path = self._store.staging(SnapshotMeta(0, 0, 0, no_configuration, 0, 0, ""))
         path.unlink(missing_ok=True)
         return path
 
@@ -595,9 +597,9 @@ class Snapshotter:
 
     def _prune_to_newest(self) -> list[SnapshotMeta]:
         """Deletes the older snapshots and returns their metadata. Runs in the snapshot thread."""
-        gone = self._store.prune(kept=1)
+        deleted = self._store.prune(kept=1)
         self._reload_metas()
-        return gone
+        return deleted
 
     def _prune_before(self, index: int) -> None:
         """Deletes the snapshots before `index`. Runs in the snapshot thread."""
@@ -637,14 +639,14 @@ def trailing_index(core: Core, index: int, trailing_bytes: int) -> int:
     The result is lower than `index`, so that about `trailing_bytes` of entries up to `index` stay in memory. A peer
     that lags slightly can then catch up without a snapshot.
     """
-    left, at = trailing_bytes, index
-    while at >= core.first_index and left > 0:
-        for entry in reversed(core.entries(max(core.first_index, at - TRAILING_STEP_ENTRIES), at)):
-            left -= len(entry.data) + ENTRY_OVERHEAD_BYTES
-            at = entry.index - 1
-            if left <= 0:
+    remaining_bytes, position = trailing_bytes, index
+    while position >= core.first_index and remaining_bytes > 0:
+        for entry in reversed(core.entries(max(core.first_index, position - TRAILING_STEP_ENTRIES), position)):
+            remaining_bytes -= len(entry.data) + ENTRY_OVERHEAD_BYTES
+            position = entry.index - 1
+            if remaining_bytes <= 0:
                 break
-    return max(at, 0)
+    return max(position, 0)
 
 
 def _same(one: SnapshotMeta, other: SnapshotMeta) -> bool:

@@ -55,8 +55,8 @@ class StateRepair:
     def offer(self) -> None:
         """On the leader, offers a snapshot to the members that must replace their state. Called once a second."""
         owner, core = self._owner, self._owner.replica.core
-        astray = owner.replica.reports.peers_with_other_origin if core.role is Role.LEADER else []
-        peers = [peer for peer in astray if not owner.snapshots.is_serving(peer)]
+        diverged = owner.replica.reports.peers_with_other_origin if core.role is Role.LEADER else []
+        peers = [peer for peer in diverged if not owner.snapshots.is_serving(peer)]
         now, newest = owner.host.monotonic(), owner.snapshots.newest
         if not peers or now < self._not_before:
             self._offered_from = None

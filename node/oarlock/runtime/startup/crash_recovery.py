@@ -85,7 +85,7 @@ def open_log(directory: DataDirectory, segment_bytes: int, new_nonce: Callable[[
     files = directory.files
     store = SnapshotStore(directory.snapshots, files)
     store.discard_partial()
-    begins_restored = restore_staging.finish_or_discard(directory, store)
+    is_restoring = restore_staging.finish_or_discard(directory, store)
     try:
         wal, log = Wal.open(directory.wal, files, segment_bytes=segment_bytes, new_nonce=new_nonce)
     except storage_errors.OutOfSpace:
@@ -96,13 +96,13 @@ def open_log(directory: DataDirectory, segment_bytes: int, new_nonce: Callable[[
         if directory.identity.cluster_id is not None and not wal.is_initialized:
             raise Corrupt("this member belongs to a cluster, but its log is missing")  # Its votes are lost too.
         snapshot = _find_base_snapshot(store, log.marker, log.entries)
-        if begins_restored and snapshot is None:
+        if is_restoring and snapshot is None:
             raise Corrupt("the snapshot that the restore created is damaged or missing; repeat the restore")
     except BaseException:
         wal.close()
         raise
-    begins_restored = begins_restored and log.marker is None and not log.entries
-    return OpenedLog(wal, log, store, snapshot, entries_after(snapshot, log.entries), begins_restored)
+    is_restoring = is_restoring and log.marker is None and not log.entries
+    return OpenedLog(wal, log, store, snapshot, entries_after(snapshot, log.entries), is_restoring)
 
 
 def recover(
@@ -124,10 +124,10 @@ def recover(
     opened = open_log(directory, segment_bytes, new_nonce)
     wal, log, store, snapshot, entries, _ = opened
     base_index, last_index = opened.base_index, opened.last_index
-    with contextlib.ExitStack() as unless_whole:
-        unless_whole.callback(wal.close)
+    with contextlib.ExitStack() as cleanup:
+        cleanup.callback(wal.close)
         environment, reused = _open_state(directory, machine, store, snapshot, entries)
-        unless_whole.callback(environment.close)
+        cleanup.callback(environment.close)
         commit = min(max(log.hard_state.commit, base_index, environment.applied.index), last_index)
         term, vote = log.hard_state.term, log.hard_state.vote
         if snapshot is not None and snapshot.term > term:  # The snapshot was stored before its term was written.
@@ -142,7 +142,7 @@ def recover(
                 directory.free_bytes(), ballast_bytes, segment_bytes, environment.page_usage().copy
             ):
                 reserve_space(directory.ballast, environment.path, ballast_bytes)
-        unless_whole.pop_all()
+        cleanup.pop_all()
     return StartupState(wal, store, snapshot, hard_state, entries, environment, log.cut_bytes, reused)
 
 
@@ -165,8 +165,8 @@ def _find_base_snapshot(
         return meta
     if marker is not None or (entries and entries[0].index > 1):
         needed = marker.index if marker is not None else entries[0].index - 1
-        what = ", ".join(store.damaged()) or "no snapshot is recent enough"
-        raise Corrupt(f"the log starts after index {needed}, but no intact snapshot covers that index ({what})")
+        cause = ", ".join(store.damaged()) or "no snapshot is recent enough"
+        raise Corrupt(f"the log starts after index {needed}, but no intact snapshot covers that index ({cause})")
     return None
 
 
@@ -201,17 +201,17 @@ def _open_state(
 ) -> tuple[Environment, bool]:
     current = newest_state(directory)
     if current is not None and _is_reusable(directory, current) and _is_confirmed_by_log(current, snapshot, entries):
-        drop_states(directory, but=current)
+        drop_states(directory, keep=current)
         return Environment.open(current, machine), True
     if machine.executes_since and replay_check.has_legacy_calls(machine, snapshot, entries):
         is_reproduced = current is not None and _is_reproduced(directory, machine, store, snapshot, entries, current)
         if not is_reproduced:
             _reject_retired_calls(machine, store, entries)
-    fresh = next_state(directory)
+    new_path = next_state(directory)
     drop_states(directory)  # This comes first, because the copy may need the space.
     if snapshot is not None:
-        copy_snapshot(store, snapshot, fresh)
-    return Environment.open(fresh, machine), False
+        copy_snapshot(store, snapshot, new_path)
+    return Environment.open(new_path, machine), False
 
 
 def _is_reproduced(
@@ -229,7 +229,7 @@ def _is_reproduced(
     trial = directory.state / TRIAL_STATE
     why = "the previous state file is damaged, or its last applied entry is not among the entries to replay"
     try:
-        drop_states(directory, but=previous)
+        drop_states(directory, keep=previous)
         if (before := replay_check.verified_state(previous, machine, entries)) is not None:
             if snapshot is not None:
                 copy_snapshot(store, snapshot, trial)
@@ -239,7 +239,7 @@ def _is_reproduced(
     except StateOutOfSpace as error:
         why = str(error)
     finally:
-        drop_states(directory, but=previous)
+        drop_states(directory, keep=previous)
     log.warning(
         "replay_not_checked",
         why=why,
@@ -325,12 +325,12 @@ def next_state(directory: DataDirectory) -> Path:
     return directory.state / f"state-{max(map(_number, _states(directory)), default=0) + 1}.mdb"
 
 
-def drop_states(directory: DataDirectory, but: Path | None = None) -> None:
-    """Deletes the state files and any leftovers of interrupted copies. If `but` is given, that file is kept."""
+def drop_states(directory: DataDirectory, keep: Path | None = None) -> None:
+    """Deletes the state files and any leftovers of interrupted copies. If `keep` is given, that file is kept."""
     if not directory.state.is_dir():
         return
     for path in directory.state.iterdir():
-        if but is None or not path.name.startswith(but.name):
+        if keep is None or not path.name.startswith(keep.name):
             path.unlink() if path.is_file() else shutil.rmtree(path)
 
 

@@ -30,16 +30,16 @@ def foreign_origin(
     """
     if identity.cluster_id is None:
         return None
-    here = (settings.scope, scope_of(settings.peer_url))
+    own_scopes = (settings.scope, scope_of(settings.peer_url))
     if identity.scope:
-        return None if identity.scope in here else identity.scope
+        return None if identity.scope in own_scopes else identity.scope
     previous = previous_url(identity.node_id, settings, configurations)
     own = stored_member(identity.node_id, configurations)
     if settings.scope and own is not None and previous is None:
         return None  # The member has not moved, and is given a scope for the first time.
     for member in (*([own] if own else []), *members_in(configurations)):
-        if (found := scope_of(member.peer_url)) and found not in here:
-            return found
+        if (scope := scope_of(member.peer_url)) and scope not in own_scopes:
+            return scope
     if settings.effective_scope and previous is not None and not scope_of(previous):
         return address_of(previous)
     return None
@@ -48,7 +48,11 @@ def foreign_origin(
 def members_in(configurations: Sequence[PlacedConfiguration]) -> list[Member]:
     """Returns the voters, outgoing voters and learners, beginning with those of the latest configuration."""
     latest_first = [placed.configuration for placed in reversed(configurations)]
-    return [member for one in latest_first for member in (*one.voters, *one.learners, *one.outgoing)]
+    return [
+        member
+        for configuration in latest_first
+        for member in (*configuration.voters, *configuration.learners, *configuration.outgoing)
+    ]
 
 
 def stored_member(node_id: NodeId, configurations: Sequence[PlacedConfiguration]) -> Member | None:
@@ -70,7 +74,7 @@ def without_original_urls(placed: PlacedConfiguration, node_id: NodeId, settings
     the original cluster.
     """
 
-    def moved(member: Member) -> Member:
+    def with_new_urls(member: Member) -> Member:
         if member.id == node_id:
             return replace(member, peer_url=settings.peer_url, client_url=settings.client_url)
         name = member.id.rpartition("-")[0]
@@ -78,5 +82,5 @@ def without_original_urls(placed: PlacedConfiguration, node_id: NodeId, settings
         return replace(member, peer_url=peer_url, client_url=client_url)
 
     stored = placed.configuration
-    groups = {name: tuple(map(moved, getattr(stored, name))) for name in ("voters", "learners", "outgoing")}
+    groups = {name: tuple(map(with_new_urls, getattr(stored, name))) for name in ("voters", "learners", "outgoing")}
     return replace(placed, configuration=replace(stored, **groups))

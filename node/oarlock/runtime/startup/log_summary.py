@@ -53,25 +53,25 @@ def peek_log_summary(directory: DataDirectory) -> LogSummary:
         readable_metas(directory.snapshots, files), key=lambda meta: meta.index, default=None
     )
     try:
-        found = scan(directory.wal, files) if files.exists(directory.wal) else None
-        if found is None or not found.segments:
+        log_scan = scan(directory.wal, files) if files.exists(directory.wal) else None
+        if log_scan is None or not log_scan.segments:
             raise Corrupt("this member belongs to a cluster, but its log is missing")
     except (Corrupt, NewerFormat) as e:
-        broken = disabled_by(e)
+        disabled = disabled_by(e)
         salvaged = _salvage_configurations(directory, snapshot)
-        return LogSummary(configurations=salvaged, failure=broken.why, outdated=broken.state == "Outdated")
-    log = found.recovered
+        return LogSummary(configurations=salvaged, failure=disabled.why, outdated=disabled.state == "Outdated")
+    log = log_scan.recovered
     if log.marker is not None and (snapshot is None or snapshot.index < log.marker.index):
         snapshot = log.marker
     return summarize_log(snapshot, log.hard_state, entries_after(snapshot, log.entries))
 
 
 def _salvage_configurations(directory: DataDirectory, snapshot: SnapshotMeta | None) -> tuple[PlacedConfiguration, ...]:
-    found = [snapshot.placed] if snapshot is not None else []
+    configurations = [snapshot.placed] if snapshot is not None else []
     with suppress(Corrupt, NewerFormat, FileNotFoundError):
         for _, _, frame in log_dump.scan(directory.wal, directory.files):
-            found += placed_in(frame.entries)
-    return (max(found, key=lambda placed: (placed.term, placed.index)),) if found else ()
+            configurations += placed_in(frame.entries)
+    return (max(configurations, key=lambda placed: (placed.term, placed.index)),) if configurations else ()
 
 
 def summarize_log(snapshot: SnapshotMeta | None, hard_state: HardState, entries: Sequence[Entry]) -> LogSummary:
@@ -83,12 +83,12 @@ def summarize_log(snapshot: SnapshotMeta | None, hard_state: HardState, entries:
     base = snapshot.placed if snapshot is not None else NOTHING_PLACED
     later = placed_in(entries)
     committed = Configurations(base, later).at(commit)
-    in_force = [one for one in (base, *later) if one.index >= committed.index]
+    active = [placed for placed in (base, *later) if placed.index >= committed.index]
     return LogSummary(
         term=max(hard_state.term, last_term),
         last_term=last_term,
         last_index=last_index,
         commit_index=commit,
-        configurations=tuple(one for one in in_force if one.configuration.voters),
+        configurations=tuple(placed for placed in active if placed.configuration.voters),
         committed_index=committed.index,
     )

@@ -27,17 +27,17 @@ _STAGING, _PARTIAL, _RECEIVED, _READY = "restore", "partial", "received", "ready
 
 def start_upload(directory: DataDirectory) -> int:
     """Deletes any previously uploaded backup, and returns the handle of a new file for an upload. Raises OSError."""
-    files, home = directory.files, directory.path / _STAGING
+    files, staging = directory.files, directory.path / _STAGING
     discard(directory)
-    files.mkdir(home)
-    files.mkdir(home / _PARTIAL)
-    return files.create(home / _PARTIAL / STATE_FILE)
+    files.mkdir(staging)
+    files.mkdir(staging / _PARTIAL)
+    return files.create(staging / _PARTIAL / STATE_FILE)
 
 
 def finish_upload(directory: DataDirectory) -> None:
     """Marks the uploaded backup as complete. Raises OSError."""
-    home = directory.path / _STAGING
-    directory.files.rename(home / _PARTIAL, home / _RECEIVED)
+    staging = directory.path / _STAGING
+    directory.files.rename(staging / _PARTIAL, staging / _RECEIVED)
 
 
 def discard(directory: DataDirectory) -> None:
@@ -61,8 +61,8 @@ def prepare(
 
     Raises the same errors as `restore`. If the backup itself is rejected, the uploaded file is left unchanged.
     """
-    files, home = directory.files, directory.path / _STAGING
-    path = home / _RECEIVED / STATE_FILE
+    files, staging = directory.files, directory.path / _STAGING
+    path = staging / _RECEIVED / STATE_FILE
     restored = restore(
         path,
         machine,
@@ -74,17 +74,19 @@ def prepare(
         jump=jump,
     )
     digest, size = digest_file(path, files)
-    place, content = restored.content.applied, restored.content
-    meta = SnapshotMeta(place.index, place.term, place.time_ms, content.placed, content.cluster_version, size, digest)
+    applied, content = restored.content.applied, restored.content
+    meta = SnapshotMeta(
+        applied.index, applied.term, applied.time_ms, content.placed, content.cluster_version, size, digest
+    )
     handle = files.open(path)
     try:
         files.sync(handle)
     finally:
         files.close(handle)
-    write_file(files, home / META_FILE, encode_meta(meta))
-    files.sync_directory(home / _RECEIVED)
-    files.rename(home / _RECEIVED, home / _READY)
-    files.sync_directory(home)
+    write_file(files, staging / META_FILE, encode_meta(meta))
+    files.sync_directory(staging / _RECEIVED)
+    files.rename(staging / _RECEIVED, staging / _READY)
+    files.sync_directory(staging)
     files.sync_directory(directory.path)
     return restored
 
@@ -94,8 +96,8 @@ def pending_meta(directory: DataDirectory) -> SnapshotMeta | None:
 
     Returns None if no restore is pending, or if the metadata is missing or damaged.
     """
-    plan = directory.identity.bootstrap
-    if plan is None or plan.restored is None or plan.done:
+    bootstrap = directory.identity.bootstrap
+    if bootstrap is None or bootstrap.restored is None or bootstrap.done:
         return None
     try:
         return decode_meta(read_file(directory.files, directory.path / _STAGING / META_FILE))
@@ -112,10 +114,10 @@ def finish_or_discard(directory: DataDirectory, store: SnapshotStore) -> bool:
     Returns True if the member is starting a restored cluster, whose only snapshot is the restored state. Raises
     Corrupt, OutOfSpace, WalFailed or OSError.
     """
-    files, home = directory.files, directory.path / _STAGING
-    plan = directory.identity.bootstrap
-    begins = plan is not None and plan.restored is not None and not plan.done
-    if begins and files.exists(home / _READY):
-        store.publish(home / _READY / STATE_FILE, decode_meta(read_file(files, home / META_FILE)))
+    files, staging = directory.files, directory.path / _STAGING
+    bootstrap = directory.identity.bootstrap
+    is_restoring = bootstrap is not None and bootstrap.restored is not None and not bootstrap.done
+    if is_restoring and files.exists(staging / _READY):
+        store.publish(staging / _READY / STATE_FILE, decode_meta(read_file(files, staging / META_FILE)))
     discard(directory)
-    return begins
+    return is_restoring
