@@ -16,12 +16,12 @@ from typing import NamedTuple
 from prometheus_client import ProcessCollector
 from prometheus_client.core import Metric
 from tests.support.in_process_member import running_member
+from tests.support.tls_files import read_credentials
 from tools.markdown import GENERATED
 
 from oarlock import Machine, command
 from oarlock.api.prometheus import MemberCollector
 from oarlock.cli.commands.dev_ca import DevCa
-from oarlock.tls import read_credentials
 from oarlock.typed import TypedMachine
 from oarlock_operator.metrics import Metrics
 

@@ -24,6 +24,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from pydantic import BaseModel
 from tests.property.fuzz_support import bends, bent
+from tests.support.encoding import encode_frame, payload_of
 from tests.support.state_machine_driver import Driver
 from tests.unit.peers.support import EXAMPLE_IDS, EXAMPLES
 
@@ -44,7 +45,7 @@ from oarlock.machine.command import Batch, Command, decode_batch, encode_batch
 from oarlock.machine.permissions import Permissions
 from oarlock.peers.asgi import _stream_kind
 from oarlock.peers.client import DialAddress, _decode_rejection
-from oarlock.peers.frames import FrameError, FrameReader, encode_frame
+from oarlock.peers.frames import FrameError, FrameReader
 from oarlock.peers.handshake import BadHandshake, Handshake, HandshakeKind, decode_handshake, encode_handshake
 from oarlock.peers.incoming import Link
 from oarlock.peers.messages import KINDS, PeerMessage, StreamKind, Undecodable, decode_message, encode_message
@@ -70,7 +71,6 @@ from oarlock.storage.segment import decode_segment_header, encode_segment_header
 from oarlock.storage.snapshots import decode_meta, encode_meta
 from oarlock.tls import certificate_infos
 from oarlock.typed import TypedMachine
-from oarlock.typed.call_encoding import payload_of
 from oarlock.wire.admin_models import (
     BootstrapRequest,
     ConfigurationRequest,

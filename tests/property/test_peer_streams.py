@@ -7,9 +7,10 @@ import random
 from itertools import product
 
 import pytest
+from tests.support.encoding import encode_frame
 
 from oarlock.peers.client import HandshakeRejected, check_response
-from oarlock.peers.frames import HEADER_BYTES, FrameError, FrameReader, encode_frame
+from oarlock.peers.frames import HEADER_BYTES, FrameError, FrameReader
 from oarlock.peers.handshake import Handshake, HandshakeKind, HandshakeResult, LocalIdentity, check_identity
 from oarlock.peers.messages import StreamKind
 from oarlock.peers.options import PeerCounters

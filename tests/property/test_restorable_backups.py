@@ -15,6 +15,7 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 from tests.support.backup_files import intact_backup
+from tests.support.encoding import payload_of
 from tests.support.legacy_member import LegacyMember
 from tests.support.state_machine_driver import Driver
 
@@ -24,7 +25,7 @@ from oarlock.kv import KvMachine, encode_delete, encode_put, list_page
 from oarlock.machine.restore import restore
 from oarlock.raft.types import Configuration
 from oarlock.typed import TypedMachine
-from oarlock.typed.call_encoding import call_of, payload_of
+from oarlock.typed.call_encoding import call_of
 
 History = list[list[tuple[str, int]]]  # batches of a name and the size of its new value; the size 0 deletes it
 sizes = st.sampled_from([0, 4, 2000, 4072, 4073, 10_000, 70_000]) | st.integers(0, 20_000)

@@ -7,6 +7,7 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
+from tests.support.encoding import payload_of
 from tests.support.in_process_member import running_member
 from tests.support.state_machine_driver import Driver
 
@@ -20,7 +21,7 @@ from oarlock.raft.types import EntryKind
 from oarlock.runtime.startup.crash_recovery import copy_state
 from oarlock.service.locks import MAX_LISTED_BYTES
 from oarlock.typed import Machine, TypedMachine, command
-from oarlock.typed.call_encoding import call_of, payload_of, value_of
+from oarlock.typed.call_encoding import call_of, value_of
 from oarlock.typed.runtime_state import KEPT_RESULT_BYTES
 
 

@@ -14,13 +14,13 @@ from typing import Any
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from tests.support.encoding import payload_of
 from tests.support.state_machine_driver import TickingClock, never
 
 from oarlock import Machine, Rejected, Table, Value, command
 from oarlock.machine import Batch, Command, Environment, encode_batch
 from oarlock.raft.types import Entry, EntryKind
 from oarlock.typed import TypedMachine, metadata
-from oarlock.typed.call_encoding import payload_of
 from oarlock.typed.rows.digest import add_digests, digest
 from oarlock.typed.rows.stored import ROWS
 

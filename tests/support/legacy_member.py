@@ -8,12 +8,13 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, Self
 
+from tests.support.encoding import payload_of
 from tests.support.state_machine_driver import Driver
 
 from oarlock import Machine
 from oarlock.raft.types import EntryKind
 from oarlock.typed import TypedMachine
-from oarlock.typed.call_encoding import call_of, payload_of, value_of
+from oarlock.typed.call_encoding import call_of, value_of
 
 
 class LegacyMember:

@@ -14,6 +14,7 @@ import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
+from tests.support.tls_files import read_certificate, read_credentials
 from tests.unit.tls_support import listening
 
 from oarlock.api.http import acceptor as accepting
@@ -33,8 +34,6 @@ from oarlock.tls import (
     client_context_from_file,
     matches_host,
     peer_names,
-    read_credentials,
-    read_shown,
 )
 from oarlock.tls.ca import KeyPair, is_signed_by_any, issue, new_ca
 
@@ -67,7 +66,7 @@ def files(authority: DevCa) -> TlsFiles:
     ],
 )
 def test_hostname_is_matched_against_the_certificate_names(files: TlsFiles, host: str, fits: bool) -> None:
-    assert matches_host(read_shown(files.certificate).names, host) is fits
+    assert matches_host(read_certificate(files.certificate).names, host) is fits
 
 
 def test_peer_certificate_names_are_normalized(files: TlsFiles) -> None:
@@ -295,12 +294,12 @@ async def test_certificate_is_reloaded_once_its_key_matches(
     new = authority.issue("m1-new", ["m1.example"])
     used.certificate.write_bytes(new.certificate.read_bytes())  # without its key: half of a change
     await asyncio.sleep(0.1)
-    assert certificates.now.certificate == read_shown(files.certificate)
+    assert certificates.now.certificate == read_certificate(files.certificate)
     used.key.write_bytes(new.key.read_bytes())
     async with asyncio.timeout(10):
         while not told:  # noqa: ASYNC110
             await asyncio.sleep(0.01)
-    assert certificates.now.certificate == read_shown(new.certificate)
+    assert certificates.now.certificate == read_certificate(new.certificate)
     following.cancel()
 
 

@@ -14,13 +14,14 @@ from pathlib import Path
 
 import pytest
 from tests.support.openssl_certificates import NAMES, NEW_KEY, openssl, plain_ca, signed
+from tests.support.tls_files import read_certificate, read_credentials
 
 from oarlock import tls
 from oarlock.cli.process import cert_reload
 from oarlock.cli.process.cert_reload import CertificateReloader
 from oarlock.peers.client import PeerClient
 from oarlock.peers.tokens import ClusterTokens
-from oarlock.tls import TlsError, TlsFiles, client_context_from_file, pem, read_credentials, read_shown
+from oarlock.tls import TlsError, TlsFiles, client_context_from_file, pem
 from oarlock.tls.ca import issue, new_ca
 from oarlock_operator import admin_client
 
@@ -161,7 +162,7 @@ def test_each_ca_of_a_joined_file_is_trusted_unless_it_is_commented_out(files: T
 
 def test_one_file_may_hold_the_key_and_the_certificate(files: TlsFiles) -> None:
     files.key.write_bytes(files.key.read_bytes() + files.certificate.read_bytes())
-    assert read_credentials(files._replace(certificate=files.key)).certificate == read_shown(files.certificate)
+    assert read_credentials(files._replace(certificate=files.key)).certificate == read_certificate(files.certificate)
 
 
 @pytest.mark.parametrize("copies", [1, 500])
@@ -227,7 +228,7 @@ def assert_rejected(certificates: CertificateReloader, files: TlsFiles, good: Tl
     assert certificates.now is before
     install(good, files)
     assert certificates.reload()
-    assert (certificates.now.certificate, certificates.now.problems) == (read_shown(good.certificate), ())
+    assert (certificates.now.certificate, certificates.now.problems) == (read_certificate(good.certificate), ())
     return str(caught.value)
 
 
@@ -364,7 +365,7 @@ def test_reload_uses_the_same_bytes_that_it_validated(
     monkeypatch.setattr(cert_reload, "read_pem", read_then_change)
     assert certificates.reload()
     assert handshake(certificates.now.peer_client, certificates.now.peer_port).getpeercert()
-    assert certificates.now.certificate == read_shown(second.certificate)
+    assert certificates.now.certificate == read_certificate(second.certificate)
 
 
 async def test_a_certificate_is_loaded_when_it_becomes_valid(files: TlsFiles, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -36,13 +36,6 @@ class FrameError(Exception):
         self.code = code
 
 
-def encode_frame(payload: bytes) -> bytes:
-    """Returns the frame for a payload. Raises ValueError if the payload exceeds MAX_FRAME_BYTES."""
-    if len(payload) > MAX_FRAME_BYTES:
-        raise ValueError(f"a frame holds at most {MAX_FRAME_BYTES} bytes, not {len(payload)}")
-    return HEADER.pack(len(payload), google_crc32c.value(payload)) + payload
-
-
 class FrameReader:
     """Splits one stream into payloads, and skips empty frames."""
 

@@ -8,7 +8,7 @@ Invariants:
   `LeaderState` must also have been initialized for the current term. A deposed leader therefore serves nothing, even if
   it does not know that it was deposed. See safety rule 9 (linearizable reads).
 * A request does not wait until all committed entries are applied, because that can take longer than a lease's TTL.
-  Instead, the `LeaderState` inspects ("previews") the unapplied entries, and decides whether the request depends on them.
+  Instead, the `LeaderState` previews the unapplied entries, and decides whether the request depends on them.
 * If a request cannot be served yet, it is retried at every tick and whenever more entries have been applied.
 """
 

@@ -30,9 +30,7 @@ from oarlock.tls.contexts import (
     matches_host,
     parse_certificates,
     peer_names,
-    read_credentials,
     read_pem,
-    read_shown,
 )
 from oarlock.tls.pem import TlsError
 
@@ -62,7 +60,5 @@ __all__ = [
     "matches_host",
     "parse_certificates",
     "peer_names",
-    "read_credentials",
     "read_pem",
-    "read_shown",
 ]

@@ -123,11 +123,6 @@ class Credentials(NamedTuple):
     client_ca: ClientCa | None = None
 
 
-def read_credentials(files: TlsFiles) -> Credentials:
-    """Reads the files and builds the contexts. Raises TlsError."""
-    return build_credentials(files, read_pem(files))
-
-
 def read_pem(files: TlsFiles) -> TlsPem:
     """Reads the certificate, key and CA files. Each file is read only once.
 
@@ -267,11 +262,6 @@ def default_client_context(ca_file: str | None = None) -> ssl.SSLContext:
     """
     file = os.environ.get(CA_VARIABLE, "") if ca_file is None else ca_file
     return client_context_from_file(Path(file) if file else None)
-
-
-def read_shown(path: Path) -> CertificateInfo:
-    """Returns the details of the first certificate in a file. Raises TlsError."""
-    return _first_certificate_info(pem_files.certificates(pem_files.read(path), path), path)
 
 
 def _first_certificate_info(pem: bytes, path: Path) -> CertificateInfo:

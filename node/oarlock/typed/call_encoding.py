@@ -71,11 +71,6 @@ def fingerprint_of(call: Call, arguments: dict[str, Any]) -> bytes:
     ).digest()
 
 
-def payload_of(call: Call, arguments: tuple[Any, ...], named: Mapping[str, Any], *, keyed: bool = False) -> bytes:
-    """Encodes a call in a format that every cluster version accepts. Raises TypeError if the arguments do not match."""
-    return encode_legacy_call(call, call.signature.bind(arguments, named), keyed=keyed)
-
-
 def value_of(call: Call, result: Result) -> Any:
     """Returns the command's return value. Raises Error or one of its subclasses if the command did not succeed."""
     if result.status == Status.OK:

@@ -15,10 +15,11 @@ import pytest
 from tests.etcd.transport import programs
 from tests.etcd.transport.interop_service import METHODS
 from tests.support.grpc_server import serving, until
+from tests.support.tls_files import read_credentials
 
 from oarlock.api.http.acceptor import TlsPolicy
 from oarlock.cli.commands.dev_ca import DevCa
-from oarlock.tls import Mode, read_credentials
+from oarlock.tls import Mode
 
 CASES = (
     "empty_unary",

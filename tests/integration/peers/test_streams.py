@@ -9,11 +9,12 @@ from dataclasses import replace
 
 import msgspec
 import pytest
+from tests.support.encoding import encode_frame
 from tests.support.process_cluster import free_ports
 from tests.support.transport_harness import FAST, TestMember, ask, meet, open_raw, running, until
 
 from oarlock.peers.client import HandshakeRejected, PeerUnreachable
-from oarlock.peers.frames import HEADER, MAX_FRAME_BYTES, encode_frame
+from oarlock.peers.frames import HEADER, MAX_FRAME_BYTES
 from oarlock.peers.handshake import HEADER_NAME, HandshakeKind, HandshakeResult, decode_handshake, encode_handshake
 from oarlock.peers.messages import Forward, ForwardedCommand, StreamKind, encode_message
 from oarlock.peers.options import PeerOptions

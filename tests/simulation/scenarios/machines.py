@@ -22,6 +22,7 @@ from tests.simulation.infrastructure.command_thread import draw_delay
 from tests.simulation.infrastructure.process import Process
 from tests.simulation.infrastructure.scheduler import Loop
 from tests.simulation.scenario import Scenario
+from tests.support.encoding import payload_of
 
 from oarlock import Machine as UserMachine
 from oarlock import Rejected, Table, Value, command
@@ -30,7 +31,6 @@ from oarlock.machine.environment import Environment
 from oarlock.raft.types import Entry, EntryKind, NodeId
 from oarlock.runtime.errors import RequestError
 from oarlock.typed import TypedMachine
-from oarlock.typed.call_encoding import payload_of
 from oarlock.typed.log_entries import Executed, decode_execution, decode_version_entry
 
 START = 100  # in each account

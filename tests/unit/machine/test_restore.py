@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 from tests.support.counter_machine import CounterMachine
+from tests.support.encoding import payload_of
 from tests.support.legacy_member import LegacyMember
 from tests.support.state_machine_driver import Driver
 from tests.unit.machine.support import OLD
@@ -27,7 +28,7 @@ from oarlock.machine.verify import inspect, inspect_any
 from oarlock.raft.types import Configuration, Member
 from oarlock.revision_jump import EPOCH_SECONDS, MARGIN, PER_SECOND
 from oarlock.typed import TypedMachine
-from oarlock.typed.call_encoding import call_of, payload_of
+from oarlock.typed.call_encoding import call_of
 from oarlock.typed.restore import AnyMachine
 
 NEW = Configuration(voters=(Member("new-0000000000000001", "http://new:2380", "http://new:2379"),), min_voters=3)

@@ -3,16 +3,9 @@
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from tests.support.encoding import encode_frame
 
-from oarlock.peers.frames import (
-    EMPTY_FRAME,
-    HEADER,
-    HEADER_BYTES,
-    MAX_FRAME_BYTES,
-    FrameError,
-    FrameReader,
-    encode_frame,
-)
+from oarlock.peers.frames import EMPTY_FRAME, HEADER, HEADER_BYTES, MAX_FRAME_BYTES, FrameError, FrameReader
 
 
 @given(payloads=st.lists(st.binary(max_size=300), max_size=20), sizes=st.lists(st.integers(1, 400), min_size=1))
@@ -60,8 +53,6 @@ def test_truncated_stream_yields_only_complete_frames() -> None:
 def test_oversized_frame_is_rejected_by_its_header() -> None:
     """F5, rules 31 and 33: a longer frame than the bound is refused by its header, before a byte of it is kept."""
     assert FrameReader().feed(encode_frame(bytes(MAX_FRAME_BYTES))) == [bytes(MAX_FRAME_BYTES)]
-    with pytest.raises(ValueError, match="at most"):
-        encode_frame(bytes(MAX_FRAME_BYTES + 1))
     reader = FrameReader()
     with pytest.raises(FrameError) as error:
         reader.feed(HEADER.pack(MAX_FRAME_BYTES + 1, 0) + b"x" * 100)

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from tests.support.encoding import payload_of
 from tests.support.state_machine_driver import Driver, publish
 from tests.unit.runtime.support import bank
 
@@ -24,7 +25,6 @@ from oarlock.storage.frame import Frame
 from oarlock.storage.snapshots import SnapshotStore
 from oarlock.storage.wal import Wal
 from oarlock.typed import TypedMachine
-from oarlock.typed.call_encoding import payload_of
 
 SEGMENT_BYTES = 1 << 16
 

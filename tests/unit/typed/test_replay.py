@@ -10,6 +10,7 @@ from typing import Any
 
 import msgspec
 import pytest
+from tests.support.encoding import payload_of
 from tests.support.legacy_member import LegacyMember
 from tests.support.state_machine_driver import Driver
 
@@ -20,7 +21,6 @@ from oarlock.codec.legacy.schema import has_grown
 from oarlock.machine import Command
 from oarlock.raft.types import EntryKind
 from oarlock.typed import TypedMachine
-from oarlock.typed.call_encoding import payload_of
 
 
 def test_recursion_limit_is_independent_of_the_callers_stack_depth() -> None:
