@@ -290,6 +290,15 @@ spec:
                   have no console, and ignore this field. Disabling or re-enabling
                   the console starts a rolling update.
                 type: boolean
+              electionTimeoutMilliseconds:
+                description: Election timeout T in milliseconds. A follower starts
+                  an election if it receives nothing from the leader for a random
+                  time between T and 2T. If unset, the timeout is 1000. A change starts
+                  a rolling update.
+                format: int32
+                maximum: 10000
+                minimum: 300
+                type: integer
               etcdMetrics:
                 description: If true, the members also export etcd's most important
                   metrics under their etcd names. The PodMonitor of the operator's
@@ -395,6 +404,14 @@ spec:
                 x-kubernetes-validations:
                 - message: exactly one of persistentVolumeClaim and s3 must be set
                   rule: has(self.persistentVolumeClaim) != has(self.s3)
+              heartbeatIntervalMilliseconds:
+                description: Interval between the leader's heartbeats in milliseconds.
+                  It must be at most a third of the election timeout. If unset, the
+                  interval is 100. A change starts a rolling update.
+                format: int32
+                maximum: 1000
+                minimum: 10
+                type: integer
               hibernated:
                 default: false
                 description: If true, the operator stops all members but keeps their
@@ -569,6 +586,24 @@ spec:
                 minimum: 0
                 pattern: ^all$
                 x-kubernetes-int-or-string: true
+              logLevel:
+                description: 'Minimum level of the events that the members log: debug,
+                  info, warning or error. If unset, the level is info. A change starts
+                  a rolling update.'
+                enum:
+                - debug
+                - info
+                - warning
+                - error
+                type: string
+              maxConnections:
+                description: Maximum number of connections on each port of a member.
+                  A low open file limit in the container reduces this number. If unset,
+                  the limit is 4096. A change starts a rolling update.
+                format: int32
+                maximum: 1000000
+                minimum: 64
+                type: integer
               minReadySeconds:
                 default: 30
                 description: Number of seconds for which an updated member must stay
@@ -763,6 +798,14 @@ spec:
                 format: int32
                 maximum: 9
                 minimum: 1
+                type: integer
+              requestTimeoutMilliseconds:
+                description: Timeout for a client's read or write in milliseconds.
+                  If unset, the timeout is 5000. A longer timeout also extends the
+                  Pods' termination grace period. A change starts a rolling update.
+                format: int32
+                maximum: 30000
+                minimum: 500
                 type: integer
               resources:
                 description: Compute resources of each member's container. If unset,
@@ -1009,6 +1052,11 @@ spec:
             - message: finalBackupDestination must be set when finalBackup is Required
               rule: '!has(self.finalBackup) || self.finalBackup != ''Required'' ||
                 has(self.finalBackupDestination)'
+            - message: heartbeatIntervalMilliseconds must be at most a third of electionTimeoutMilliseconds,
+                which defaults to 1000
+              rule: '!has(self.heartbeatIntervalMilliseconds) || 3 * self.heartbeatIntervalMilliseconds
+                <= (has(self.electionTimeoutMilliseconds) ? self.electionTimeoutMilliseconds
+                : 1000)'
           status:
             description: The observed state of the cluster.
             properties:

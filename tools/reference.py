@@ -10,10 +10,14 @@ Only the text between markers like these is replaced. The rest of the page is wr
 from __future__ import annotations
 
 import re
+import textwrap
+from pathlib import Path
 from typing import Any
 
 from oarlock_operator import crd
+from oarlock_operator.api.spec import RECORDED_FIELDS
 
+BACKUP_GUIDE = Path(__file__).resolve().parents[1] / "docs/guides/backup-and-restore.md"
 MARKED = re.compile(r"(<!-- generated: (\w+) -->\n).*?(<!-- end -->\n)", re.DOTALL)
 
 
@@ -25,6 +29,16 @@ def fill(text: str) -> str:
             f"docs/reference/custom-resources.md has the markers {found}, but needs exactly {sorted(parts)}"
         )
     return MARKED.sub(lambda match: f"{match[1]}{parts[match[2]]}{match[3]}", text)
+
+
+def render_backup_guide() -> str:
+    """Returns the backup guide with the current list of the spec fields that a backup records."""
+    *others, last = (f"`{name}`" for name in RECORDED_FIELDS)
+    sentence = _lines(textwrap.wrap(f"The manifest records {', '.join(others)} and {last}.", 120))
+    text, count = MARKED.subn(lambda match: f"{match[1]}{sentence}{match[3]}", BACKUP_GUIDE.read_text())
+    if count != 1:
+        raise ValueError(f"{BACKUP_GUIDE.name} needs one marker for the recorded fields, and has {count}")
+    return text
 
 
 def generated() -> dict[str, str]:

@@ -22,7 +22,17 @@ ROOT = Path(__file__).resolve().parents[1]
 sys.path[:0] = [str(ROOT)]
 
 from charts.dashboards import oarlock as dashboard  # noqa: E402
-from tools import cli_reference, error_reference, helm, metrics, protos, python_reference, reference, values  # noqa: E402
+from tools import (  # noqa: E402
+    cli_reference,
+    cluster_chart,
+    error_reference,
+    helm,
+    metrics,
+    protos,
+    python_reference,
+    reference,
+    values,
+)
 from tools.console import runbook as console_runbook  # noqa: E402
 
 from charts import alerts  # noqa: E402
@@ -89,7 +99,7 @@ def main(arguments: list[str]) -> int:
         print(__doc__, file=sys.stderr)
         return 2
     problems = []
-    # In this order: Helm reads the CRDs from the chart's files.
+    # In this order: Helm reads the CRDs from the chart's files, and helm-values.md is made from values.yaml.
     for file, render in (
         (protos.PACKAGE / "descriptors.binpb", protos.descriptors),
         *((protos.PACKAGE / f"{source.stem}.pyi", partial(protos.stub, source)) for source in protos.SOURCES),
@@ -98,6 +108,9 @@ def main(arguments: list[str]) -> int:
         (CHART / "files/raftbackups.yaml", lambda: crd.render(names.BACKUP_PLURAL)),
         (CHART / "files/raftbackupschedules.yaml", lambda: crd.render(names.SCHEDULE_PLURAL)),
         updated("custom-resources.md", reference.fill),
+        (cluster_chart.CHART / "values.schema.json", cluster_chart.render_schema),
+        (cluster_chart.CHART / "values.yaml", cluster_chart.render_values),
+        (reference.BACKUP_GUIDE, reference.render_backup_guide),
         updated("helm-values.md", values.fill),
         updated("errors.md", error_reference.render),
         (REFERENCE / "metrics.md", metrics.render),

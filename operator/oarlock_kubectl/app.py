@@ -48,7 +48,6 @@ from oarlock_kubectl.render import members, members_rows, summary, tree
 from oarlock_kubectl.restore.command import restore
 from oarlock_operator import names
 
-TRANSFER_SECONDS = 15
 PIPED_WIDTH = 1_000_000  # wide enough that no line of the tree is wrapped in a pipe or a file
 PAUSE_SECONDS = 5.0  # the refresh interval of --watch; each refresh starts a process in a Pod
 
@@ -216,9 +215,10 @@ def transfer(
             reason="unknown_member",
         )
     leader = seen.pod(names.member_name(seen.leader.node_id)) or seen.pods[0]
-    wait = f"--timeout={TRANSFER_SECONDS}"
+    seconds = seen.timing.transfer_seconds
+    wait = f"--timeout={seconds:g}"
     asked = ("member", "transfer", target, TOKEN_FILE, f"--peer={own_url(leader)}", wait)
-    told = kubectl.member(leader["metadata"]["name"], *asked, changes=True, seconds=TRANSFER_SECONDS + 10)
+    told = kubectl.member(leader["metadata"]["name"], *asked, changes=True, seconds=seconds + 10)
     print_note(f"{names.member_name(told['leader'])} is the leader in term {told['term']}")
     print_change("", told, output)
 

@@ -20,10 +20,10 @@ from oarlock_kubectl.kubectl import CLUSTERS, FoundObjects, Kubectl, Manifest, m
 from oarlock_kubectl.member_commands import TOKEN_FILE, own_url
 from oarlock_kubectl.observed_state import EXEC, ObservedCluster, OutsideNamespace, is_ready, why_absent
 from oarlock_operator import names
+from oarlock_operator.state.timing import timing_of_pod
 
 Told = TypeVar("Told")
 
-PATIENCE = "--timeout=2"  # how long to wait for each member that does not respond
 DEPENDENTS = (names.BACKUP_PLURAL, names.SCHEDULE_PLURAL, names.USER_PLURAL)
 OPERATOR = "app.kubernetes.io/name=oarlock-operator"
 
@@ -175,8 +175,9 @@ def ask(kubectl: Kubectl, pods: Iterable[Manifest]) -> tuple[dict[str, StatusRes
 def _question(kubectl: Kubectl, pod: Manifest) -> Callable[[], dict[str, StatusResponse] | CommandError]:
     def question() -> dict[str, StatusResponse] | CommandError:
         name = pod["metadata"]["name"]
+        timeout = f"--timeout={timing_of_pod(pod).read_seconds - 1:g}"  # for each member that does not respond
         try:
-            return understood(kubectl.member(name, "member", "status", TOKEN_FILE, PATIENCE, f"--peer={own_url(pod)}"))
+            return understood(kubectl.member(name, "member", "status", TOKEN_FILE, timeout, f"--peer={own_url(pod)}"))
         except CommandError as e:
             return e
 

@@ -15,6 +15,7 @@ from typing import Any
 from oarlock.wire.admin_models import ConfigurationModel, Role, State, StatusResponse
 from oarlock_operator import names
 from oarlock_operator.api.status import Condition, Status
+from oarlock_operator.state.timing import Timing, slowest_timing, timing_of_pod
 
 Manifest = Mapping[str, Any]
 EXEC = "pods/exec"  # If this key is in `denied`, no member was queried.
@@ -99,6 +100,11 @@ class ObservedCluster:
         return self.renewed is not None and (self.now - self.renewed).total_seconds() < patience
 
     # .. members ..
+
+    @cached_property
+    def timing(self) -> Timing:
+        """The longest timing settings of any Pod."""
+        return slowest_timing(map(timing_of_pod, self.pods))
 
     @cached_property
     def leader(self) -> StatusResponse | None:

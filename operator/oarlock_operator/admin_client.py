@@ -32,10 +32,6 @@ from .state.observed import Endpoint
 
 _Answer = TypeVar("_Answer", bound=BaseModel)
 
-READ_TIMEOUT = httpx.Timeout(3.0, connect=1.0)
-CHANGE_TIMEOUT = httpx.Timeout(20.0, connect=1.0)
-"""The timeout for a request to change the membership. The member responds once the change is committed, or once its own
-timeout for the commit expires."""
 COPY_TIMEOUT = httpx.Timeout(300.0, connect=5.0)
 """The timeout for each chunk of a snapshot download. The member takes the snapshot before it sends the first chunk."""
 
@@ -68,7 +64,9 @@ class MemberClient:
         return await self._call("GET", "status", endpoint, admin_models.StatusResponse)
 
     async def barrier(self, endpoint: Endpoint) -> admin_models.BarrierResponse:
-        return await self._call("GET", "barrier", endpoint, admin_models.BarrierResponse)
+        """Performs a linearizable read. It has its own timeout, because the timeout for clients may be shorter."""
+        call = f"barrier?timeout_seconds={endpoint.timing.read_seconds}"
+        return await self._call("GET", call, endpoint, admin_models.BarrierResponse)
 
     async def bootstrap(
         self, endpoint: Endpoint, request: admin_models.BootstrapRequest
@@ -165,6 +163,8 @@ class MemberClient:
 
     async def _send(self, method: str, call: str, endpoint: Endpoint, request: BaseModel | None) -> httpx.Response:
         headers = {"Authorization": f"Bearer {endpoint.token}"}
+        timing = endpoint.timing
+        seconds = timing.read_seconds if method == "GET" else timing.change_seconds
         content = None
         if request is not None:
             headers["Content-Type"] = "application/json"
@@ -175,7 +175,7 @@ class MemberClient:
                 f"{url_of(endpoint, names.PEER_PORT)}/admin/{call}",
                 headers=headers,
                 content=content,
-                timeout=READ_TIMEOUT if method == "GET" else CHANGE_TIMEOUT,
+                timeout=httpx.Timeout(seconds, connect=timing.read_seconds / 3),
                 extensions=_extensions(endpoint),
             )
         except httpx.HTTPError as error:

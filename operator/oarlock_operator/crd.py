@@ -17,7 +17,7 @@ import yaml
 from . import names
 from .api.backup import BackupSpec, BackupStatus, ScheduleSpec, ScheduleStatus
 from .api.base import Model
-from .api.spec import Spec
+from .api.spec import SPEC_RULES, Spec
 from .api.status import Status
 from .api.user import UserSpec, UserStatus
 
@@ -85,12 +85,7 @@ def definition() -> dict[str, Any]:
     """Returns the CustomResourceDefinition of RaftCluster."""
     spec = structural(Spec.model_json_schema(by_alias=True))
     spec["description"] = "The desired state of the cluster."
-    spec["x-kubernetes-validations"] = [
-        {
-            "rule": "!has(self.finalBackup) || self.finalBackup != 'Required' || has(self.finalBackupDestination)",
-            "message": "finalBackupDestination must be set when finalBackup is Required",
-        }
-    ]
+    spec["x-kubernetes-validations"] = SPEC_RULES
     spec["default"] = {}  # applies the defaults even if an object has no spec; /scale needs the replica count
     for name in ("storage",):
         spec["properties"][name]["default"] = {}

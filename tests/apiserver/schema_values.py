@@ -87,6 +87,8 @@ def _object(rng: random.Random, schema: Schema, definitions: Schema | None) -> d
     made = {key: value(rng, field, key, definitions) for key, field in fields.items() if key in chosen}
     if made.get("mode") not in ("Permissive", "Required"):
         made.pop("clientCA", None)
+    if heartbeat := made.get("heartbeatIntervalMilliseconds"):
+        made["heartbeatIntervalMilliseconds"] = min(heartbeat, (made.get("electionTimeoutMilliseconds") or 1000) // 3)
     if made.get("keepRevision"):
         made.pop("bumpRevision", None)
         made.pop("minRevision", None)

@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 from tests.charts.rendering import CLUSTER, REFUSED, manifests, notes, restricted, run, sets
+from tests.operator.member_settings import extreme_settings
 
 from oarlock_operator.api.spec import Spec
 
@@ -75,10 +76,7 @@ def test_every_value_reaches_the_spec() -> None:
         },
         resources={"requests": {"cpu": "500m", "memory": "1Gi"}, "limits": {"memory": "1Gi"}},
         minReadySeconds=0,
-        etcdMetrics=True,
-        commandTimeoutSeconds=86400,
-        keepRevisions="all",
-        console=False,
+        **extreme_settings("maximum"),
         hibernated=True,
         snapshots={"entries": 5000, "intervalSeconds": 600},
         auth={"enabled": False, "userNamespaces": ["team"]},
@@ -103,10 +101,7 @@ def test_every_value_reaches_the_spec() -> None:
         },
         "resources": {"requests": {"cpu": "500m", "memory": "1Gi"}, "limits": {"memory": "1Gi"}},
         "minReadySeconds": 0,
-        "etcdMetrics": True,
-        "commandTimeoutSeconds": 86400,
-        "keepRevisions": "all",
-        "console": False,
+        **extreme_settings("maximum"),
         "hibernated": True,
         "snapshots": {"entries": 5000, "intervalSeconds": 600},
         "auth": {"enabled": False, "userNamespaces": ["team"]},
@@ -125,6 +120,18 @@ def test_every_value_reaches_the_spec() -> None:
 def test_values_of_an_older_release_still_render() -> None:
     """`helm upgrade --reuse-values` brings them, without what is new."""
     assert "auth" not in spec(auth=None)
+
+
+def test_false_and_all_are_rendered_as_in_earlier_releases() -> None:
+    assert spec(etcdMetrics=False, hibernated=False, keepRevisions="all") == spec() | {
+        "hibernated": False,
+        "keepRevisions": "all",
+    }
+
+
+def test_heartbeat_too_near_the_election_timeout_is_rejected() -> None:
+    assert spec(heartbeatIntervalMilliseconds=333)["heartbeatIntervalMilliseconds"] == 333
+    assert "at most a third" in run("template", "db", CLUSTER, "--set", "heartbeatIntervalMilliseconds=334").stderr
 
 
 def test_large_numbers_stay_integers() -> None:
@@ -159,6 +166,8 @@ def test_helm_test_gets_a_certificate_only_if_the_members_require_one() -> None:
 
 WRONG = {
     "replicas=0": {"replicas": 0},
+    "logLevel=trace": {"logLevel": "trace"},
+    "an election timeout in seconds": {"electionTimeoutMilliseconds": 5},
     "keepRevisions=-1": {"keepRevisions": -1},
     "keepRevisions=some": {"keepRevisions": "some"},
     "two client CAs": {"tls": {"mode": "Required", "clientCA": {"secretName": "a", "configMapName": "b"}}},

@@ -33,6 +33,8 @@ REFUSED_SPECS: list[tuple[Object, str]] = [
     ({"resources": {"requests": {"cpu": "much"}}}, "spec.resources.requests.cpu"),
     ({"snapshots": {"entries": 99}}, "spec.snapshots.entries"),
     ({"snapshots": {"intervalSeconds": 29}}, "spec.snapshots.intervalSeconds"),
+    ({"heartbeatIntervalMilliseconds": 334}, "at most a third"),
+    ({"heartbeatIntervalMilliseconds": 101, "electionTimeoutMilliseconds": 300}, "at most a third"),
     ({"replica": 3}, 'unknown field "replica"'),
     ({"storage": {"sise": "1Gi"}}, 'unknown field "sise"'),
 ]

@@ -10,12 +10,12 @@ metadata:
     {{- toYaml . | nindent 4 }}
   {{- end }}
 spec:
-  {{- /* Omitted unless it is set, so that `kubectl scale` can own the field. */}}
-  {{- if not (kindIs "invalid" .Values.replicas) }}
-  replicas: {{ .Values.replicas }}
+  {{- $fields := omit .Values "global" "name" "annotations" "test" }}
+  {{- /* These fields are copied unchanged. An unset field is omitted, so that `kubectl scale` can own `replicas`. */}}
+  {{- range $key, $value := omit $fields "image" "storage" "etcdMetrics" "tls" "snapshots" "auth" }}
+  {{- if not (has (toJson $value) (list "null" "{}" `""`)) }}
+  {{- toYaml (dict $key $value) | nindent 2 }}
   {{- end }}
-  {{- if not (kindIs "invalid" .Values.hibernated) }}
-  hibernated: {{ .Values.hibernated }}
   {{- end }}
   {{- with include "oarlock-cluster.image" . }}
   image: {{ . | quote }}
@@ -29,47 +29,11 @@ spec:
     retention:
       {{- toYaml . | nindent 6 }}
     {{- end }}
-  {{- with .Values.resources }}
-  resources:
-    {{- toYaml . | nindent 4 }}
-  {{- end }}
-  {{- if not (kindIs "invalid" .Values.minReadySeconds) }}
-  minReadySeconds: {{ .Values.minReadySeconds }}
-  {{- end }}
   {{- if .Values.etcdMetrics }}
   etcdMetrics: true
   {{- end }}
-  {{- with .Values.commandTimeoutSeconds }}
-  commandTimeoutSeconds: {{ . }}
-  {{- end }}
-  {{- if not (kindIs "invalid" .Values.keepRevisions) }}
-  keepRevisions: {{ ternary "all" (int64 .Values.keepRevisions) (kindIs "string" .Values.keepRevisions) }}
-  {{- end }}
-  {{- if not (kindIs "invalid" .Values.console) }}
-  console: {{ .Values.console }}
-  {{- end }}
-  {{- with .Values.pod }}
-  pod:
-    {{- toYaml . | nindent 4 }}
-  {{- end }}
-  {{- with .Values.bootstrap }}
-  bootstrap:
-    {{- toYaml . | nindent 4 }}
-  {{- end }}
-  {{- with .Values.finalBackup }}
-  finalBackup: {{ . | quote }}
-  {{- end }}
-  {{- with .Values.job }}
-  job:
-    {{- toYaml . | nindent 4 }}
-  {{- end }}
-  {{- with .Values.finalBackupDestination }}
-  finalBackupDestination:
-    {{- toYaml . | nindent 4 }}
-  {{- end }}
-  {{- with .Values.service }}
-  service:
-    {{- toYaml . | nindent 4 }}
+  {{- if gt (mul 3 (.Values.heartbeatIntervalMilliseconds | default 0)) (int64 (.Values.electionTimeoutMilliseconds | default 1000)) }}
+  {{- fail "heartbeatIntervalMilliseconds must be at most a third of electionTimeoutMilliseconds, which defaults to 1000" }}
   {{- end }}
   {{- if and (.Values.tls).clientCA (ne (include "oarlock-cluster.scheme" .) "https") }}
   {{- fail "tls.clientCA requires tls.mode Permissive or Required" }}

@@ -198,6 +198,44 @@ spec:
                 description: Whether the members serve the web console at /console on the client port. If unset, the console
                   is enabled. Older images have no console, and ignore this field. Disabling or re-enabling the console starts
                   a rolling update.
+              electionTimeoutMilliseconds:
+                maximum: 10000
+                minimum: 300
+                type: integer
+                description: Election timeout T in milliseconds. A follower starts an election if it receives nothing from
+                  the leader for a random time between T and 2T. If unset, the timeout is 1000. A change starts a rolling
+                  update.
+                format: int32
+              heartbeatIntervalMilliseconds:
+                maximum: 1000
+                minimum: 10
+                type: integer
+                description: Interval between the leader's heartbeats in milliseconds. It must be at most a third of the election
+                  timeout. If unset, the interval is 100. A change starts a rolling update.
+                format: int32
+              requestTimeoutMilliseconds:
+                maximum: 30000
+                minimum: 500
+                type: integer
+                description: Timeout for a client's read or write in milliseconds. If unset, the timeout is 5000. A longer
+                  timeout also extends the Pods' termination grace period. A change starts a rolling update.
+                format: int32
+              maxConnections:
+                maximum: 1000000
+                minimum: 64
+                type: integer
+                description: Maximum number of connections on each port of a member. A low open file limit in the container
+                  reduces this number. If unset, the limit is 4096. A change starts a rolling update.
+                format: int32
+              logLevel:
+                enum:
+                - debug
+                - info
+                - warning
+                - error
+                type: string
+                description: 'Minimum level of the events that the members log: debug, info, warning or error. If unset, the
+                  level is info. A change starts a rolling update.'
               pod:
                 description: Settings for the members' Pods. A change starts a rolling update.
                 properties:
@@ -880,6 +918,10 @@ spec:
             x-kubernetes-validations:
             - rule: '!has(self.finalBackup) || self.finalBackup != ''Required'' || has(self.finalBackupDestination)'
               message: finalBackupDestination must be set when finalBackup is Required
+            - rule: '!has(self.heartbeatIntervalMilliseconds) || 3 * self.heartbeatIntervalMilliseconds <= (has(self.electionTimeoutMilliseconds)
+                ? self.electionTimeoutMilliseconds : 1000)'
+              message: heartbeatIntervalMilliseconds must be at most a third of electionTimeoutMilliseconds, which defaults
+                to 1000
             default: {}
           status:
             properties:

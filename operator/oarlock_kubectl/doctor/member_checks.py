@@ -12,7 +12,7 @@ from oarlock_kubectl.member_commands import TOKEN_FILE, own_url
 from oarlock_kubectl.observed_state import EXEC, ObservedCluster, is_ready, why_absent
 from oarlock_operator import names
 
-CONTACT_SECONDS = 10.0  # The leader sends a heartbeat to its followers every 100 ms.
+CONTACT_SECONDS = 10.0  # A shorter silence is not reported, however short the election timeout is.
 SOON = timedelta(days=14)
 _USELESS = (State.IDLE, State.STALE, State.CORRUPT, State.REMOVED)
 
@@ -129,7 +129,9 @@ def contact(seen: ObservedCluster) -> Iterator[Finding]:
             pass
         elif said is not None and said.state is State.ISOLATED:
             why = f"it has no contact with a leader. {said.reason}".rstrip(". ")
-        elif one != seen.leader.node_id and age is not None and age > CONTACT_SECONDS:
+        elif (
+            one != seen.leader.node_id and age is not None and age > max(CONTACT_SECONDS, seen.timing.election_seconds)
+        ):
             why = (
                 f"it is running, but the leader has received nothing from it for {age:.0f} s: check the network "
                 "between them"

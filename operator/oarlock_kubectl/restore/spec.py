@@ -7,8 +7,9 @@ from typing import Any
 
 from oarlock_kubectl.kubectl import Manifest
 from oarlock_operator import names
+from oarlock_operator.api.spec import RECORDED_FIELDS
 from oarlock_operator.backups.job_protocol import BackupManifest
-from oarlock_operator.backups.recorded_spec import FIELDS, recall
+from oarlock_operator.backups.recorded_spec import recall
 
 NOT_FOR_A_COPY = {"tls": ("secretName", "alternativeNames"), "auth": ("userNamespaces",)}
 """The spec fields that are omitted when a backup is restored as a copy. They are specific to the original cluster:
@@ -48,7 +49,7 @@ def manifest(
 
 
 def _copied(original: Mapping[str, Any]) -> tuple[dict[str, Any], list[str]]:
-    spec = {key: value for key, value in original.items() if key in FIELDS}
+    spec = {key: value for key, value in original.items() if key in RECORDED_FIELDS}
     for section, fields in NOT_FOR_A_COPY.items():
         if section in spec:
             spec[section] = {key: value for key, value in spec[section].items() if key not in fields}

@@ -7,6 +7,7 @@ a change, it reports the problem in a condition.
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from typing import Annotated, Any, Literal
 
 from pydantic import Field, WithJsonSchema
@@ -323,9 +324,39 @@ class Bootstrap(Model):
     ] = None
 
 
+@dataclass(frozen=True, slots=True)
+class Usage:
+    """Declares where the value of a `Spec` field goes. Every field has exactly one `Usage`."""
+
+    recorded: bool = True  # whether a backup records the field, so that a restored cluster inherits it
+    # The environment variable that passes the value to the members. Older images ignore an unknown variable, whereas
+    # they would reject an unknown argument.
+    variable: str = ""
+    omit: bool | None = None  # the member's default for a switch; the variable is not set for this value
+
+
+RECORDED, NOT_RECORDED = Usage(), Usage(recorded=False)
+
+DEFAULT_ELECTION_TIMEOUT_MS = 1000
+SPEC_RULES = [
+    {
+        "rule": "!has(self.finalBackup) || self.finalBackup != 'Required' || has(self.finalBackupDestination)",
+        "message": "finalBackupDestination must be set when finalBackup is Required",
+    },
+    {  # The default heartbeat interval suits every allowed election timeout.
+        "rule": "!has(self.heartbeatIntervalMilliseconds) || 3 * self.heartbeatIntervalMilliseconds <= "
+        f"(has(self.electionTimeoutMilliseconds) ? self.electionTimeoutMilliseconds : {DEFAULT_ELECTION_TIMEOUT_MS})",
+        "message": "heartbeatIntervalMilliseconds must be at most a third of electionTimeoutMilliseconds, which "
+        f"defaults to {DEFAULT_ELECTION_TIMEOUT_MS}",
+    },
+]
+
+
 class Spec(Model):
+    # Do not reorder the fields that have a variable. That would change the Pod template and restart every member.
     replicas: Annotated[
         int,
+        RECORDED,
         Field(
             ge=1,
             le=9,
@@ -334,13 +365,14 @@ class Spec(Model):
             json_schema_extra={"format": "int32"},
         ),
     ] = 3
-    hibernated: bool = Field(
+    hibernated: Annotated[bool, NOT_RECORDED] = Field(
         default=False,
         description="If true, the operator stops all members but keeps their volumes, Secrets and Services. Set it to "
         "false to resume the cluster with the same members.",
     )
     image: Annotated[
         str | None,
+        RECORDED,
         Field(
             min_length=1,
             max_length=512,
@@ -348,9 +380,12 @@ class Spec(Model):
             "A change starts a rolling update.",
         ),
     ] = None
-    storage: Storage = Field(default=Storage(), description="Settings for each member's persistent volume.")
+    storage: Annotated[Storage, RECORDED] = Field(
+        default=Storage(), description="Settings for each member's persistent volume."
+    )
     resources: Annotated[
         Resources | None,
+        RECORDED,
         Field(
             description="Compute resources of each member's container. If unset, a new cluster requests 100m CPU and "
             "128Mi memory, unless a LimitRange supplies default requests. Set this field to {} to request no "
@@ -359,6 +394,7 @@ class Spec(Model):
     ] = None
     min_ready_seconds: Annotated[
         int,
+        RECORDED,
         Field(
             ge=0,
             le=3600,
@@ -370,6 +406,7 @@ class Spec(Model):
     ] = 30
     etcd_metrics: Annotated[
         bool | None,
+        Usage(variable="OARLOCK_ETCD_METRICS", omit=False),
         Field(
             description="If true, the members also export etcd's most important metrics under their etcd names. The "
             "PodMonitor of the operator's Helm chart then sets the members' job label to etcd/NAMESPACE/NAME, so that "
@@ -379,6 +416,7 @@ class Spec(Model):
     ] = None
     command_timeout_seconds: Annotated[
         int | None,
+        Usage(variable="OARLOCK_COMMAND_TIMEOUT"),
         Field(
             ge=1,
             le=86400,
@@ -389,6 +427,7 @@ class Spec(Model):
     ] = None
     keep_revisions: Annotated[
         Revisions | None,
+        Usage(variable="OARLOCK_KEEP_REVISIONS"),
         Field(
             description="Number of recent revisions that automatic compaction keeps. The last five minutes of history "
             "are kept regardless of this number. Set this field to `all` if the clients compact the history "
@@ -398,21 +437,79 @@ class Spec(Model):
     ] = None
     console: Annotated[
         bool | None,
+        Usage(variable="OARLOCK_CONSOLE", omit=True),
         Field(
             description="Whether the members serve the web console at /console on the client port. If unset, the "
             "console is enabled. Older images have no console, and ignore this field. Disabling or re-enabling the "
             "console starts a rolling update."
         ),
     ] = None
+    election_timeout_milliseconds: Annotated[
+        int | None,
+        Usage(variable="OARLOCK_ELECTION_TIMEOUT_MS"),
+        Field(
+            ge=300,
+            le=10_000,
+            description="Election timeout T in milliseconds. A follower starts an election if it receives nothing "
+            "from the leader for a random time between T and 2T. If unset, the timeout is 1000. A change starts a "
+            "rolling update.",
+            json_schema_extra={"format": "int32"},
+        ),
+    ] = None
+    heartbeat_interval_milliseconds: Annotated[
+        int | None,
+        Usage(variable="OARLOCK_HEARTBEAT_MS"),
+        Field(
+            ge=10,
+            le=1000,
+            description="Interval between the leader's heartbeats in milliseconds. It must be at most a third of the "
+            "election timeout. If unset, the interval is 100. A change starts a rolling update.",
+            json_schema_extra={"format": "int32"},
+        ),
+    ] = None
+    request_timeout_milliseconds: Annotated[
+        int | None,
+        Usage(variable="OARLOCK_REQUEST_TIMEOUT_MS"),
+        Field(
+            ge=500,
+            le=30_000,
+            description="Timeout for a client's read or write in milliseconds. If unset, the timeout is 5000. A "
+            "longer timeout also extends the Pods' termination grace period. A change starts a rolling update.",
+            json_schema_extra={"format": "int32"},
+        ),
+    ] = None
+    max_connections: Annotated[
+        int | None,
+        Usage(variable="OARLOCK_MAX_CONNECTIONS"),
+        Field(
+            ge=64,
+            le=1_000_000,
+            description="Maximum number of connections on each port of a member. A low open file limit in the "
+            "container reduces this number. If unset, the limit is 4096. A change starts a rolling update.",
+            json_schema_extra={"format": "int32"},
+        ),
+    ] = None
+    log_level: Annotated[
+        Literal["debug", "info", "warning", "error"] | None,
+        Usage(variable="OARLOCK_LOG_LEVEL"),
+        Field(
+            description="Minimum level of the events that the members log: debug, info, warning or error. If unset, "
+            "the level is info. A change starts a rolling update."
+        ),
+    ] = None
     pod: Annotated[
-        PodSettings | None, Field(description="Settings for the members' Pods. A change starts a rolling update.")
+        PodSettings | None,
+        RECORDED,
+        Field(description="Settings for the members' Pods. A change starts a rolling update."),
     ] = None
     service: Annotated[
         ServiceSettings | None,
+        NOT_RECORDED,
         Field(description="Settings for the Service that clients connect to. A change does not restart any member."),
     ] = None
     tls: Annotated[
         Tls | None,
+        RECORDED,
         Field(
             description="TLS settings. If unset, the cluster uses plaintext HTTP. You can enable or disable TLS on a "
             "running cluster without an outage.",
@@ -421,6 +518,7 @@ class Spec(Model):
     ] = None
     snapshots: Annotated[
         Snapshots | None,
+        RECORDED,
         Field(
             description="Triggers for additional snapshots. Regardless of this field, each member takes snapshots "
             "automatically as its log grows."
@@ -428,6 +526,7 @@ class Spec(Model):
     ] = None
     auth: Annotated[
         Auth | None,
+        RECORDED,
         Field(
             description="Client authentication settings. If unset, the operator neither enables nor disables "
             "authentication, and issues no tokens."
@@ -435,6 +534,7 @@ class Spec(Model):
     ] = None
     bootstrap: Annotated[
         Bootstrap | None,
+        NOT_RECORDED,
         Field(
             description="Initial data of the cluster. If unset, the cluster starts empty. This field is ignored after "
             "the cluster has been bootstrapped."
@@ -442,13 +542,14 @@ class Spec(Model):
     ] = None
     job: Annotated[
         JobSettings | None,
+        RECORDED,
         Field(
             description="Pod settings for the Jobs that back up and restore this cluster, including the final backup. "
             "By default, the Jobs inherit some settings from spec.pod. If you set a field here, it replaces the "
             "inherited value."
         ),
     ] = None
-    final_backup: Literal["None", "Required"] = Field(
+    final_backup: Annotated[Literal["None", "Required"], NOT_RECORDED] = Field(
         default="None",
         description="Whether to back up the cluster before it is deleted. With Required, the deletion of the "
         "RaftCluster waits until a final backup has been stored and verified. With None, the deletion proceeds "
@@ -456,6 +557,7 @@ class Spec(Model):
     )
     final_backup_destination: Annotated[
         FinalDestination | None,
+        NOT_RECORDED,
         Field(
             description="Where the final backup is stored. This field must be set if finalBackup is Required.",
             json_schema_extra=ONE_PLACE,
@@ -470,3 +572,22 @@ class Spec(Model):
     def last_backup_to(self) -> FinalDestination | None:
         """The destination of the final backup, or None if no final backup is required."""
         return self.final_backup_destination if self.final_backup == "Required" else None
+
+    def member_variables(self) -> dict[str, str]:
+        """Returns the environment variables for the member settings that this spec sets."""
+        return {
+            usage.variable: str(value).lower() if isinstance(value, bool) else str(value)
+            for name, usage in USAGE.items()
+            if usage.variable and (value := getattr(self, name)) is not None and value is not usage.omit
+        }
+
+
+def _find_usage(name: str) -> Usage:
+    for annotation in Spec.model_fields[name].metadata:
+        if isinstance(annotation, Usage):
+            return annotation
+    raise TypeError(f"Spec.{name} must be annotated with RECORDED, NOT_RECORDED or Usage(variable=...)")
+
+
+USAGE = {name: _find_usage(name) for name in Spec.model_fields}
+RECORDED_FIELDS = tuple(field.alias or name for name, field in Spec.model_fields.items() if USAGE[name].recorded)

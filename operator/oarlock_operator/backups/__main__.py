@@ -20,7 +20,9 @@ import structlog
 
 from .. import logs, names
 from ..admin_client import MemberClient, MemberError
+from ..api.spec import Spec
 from ..state.observed import Endpoint
+from ..state.timing import timing_of_spec
 from . import listing_format
 from .job_protocol import NAMESPACE_VARIABLE, ORDER_VARIABLE, SECRETS, JobOrder, JobOutcome, JobProgress
 from .worker import listing
@@ -80,8 +82,9 @@ async def carry_out(
                 print(line, flush=True)
             return JobOutcome(location=location)
         token, authorities = _secret("token").strip(), _secret("ca.crt")
+        timing = timing_of_spec(Spec.model_validate(order.spec or {}))
         endpoints = [
-            Endpoint(one.host, token, one.host if one.tls else "", authorities if one.tls else "")
+            Endpoint(one.host, token, one.host if one.tls else "", authorities if one.tls else "", timing=timing)
             for one in order.members
         ]
         if order.action == "restore":

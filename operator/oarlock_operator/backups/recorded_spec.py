@@ -8,24 +8,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from ..api.spec import Spec
+from ..api.spec import RECORDED_FIELDS, Spec
 
-FIELDS = (
-    "replicas",
-    "image",
-    "storage",
-    "resources",
-    "pod",
-    "job",
-    "tls",
-    "auth",
-    "snapshots",
-    "minReadySeconds",
-    "etcdMetrics",
-    "commandTimeoutSeconds",
-    "keepRevisions",
-    "console",
-)
 _WITH_ENV = ("pod", "job")
 _MACHINE = "OARLOCK_MACHINE"
 
@@ -36,7 +20,7 @@ def record(spec: Spec) -> dict[str, Any]:
     Literal `env` values are omitted, because they may be passwords. The only exception is OARLOCK_MACHINE.
     """
     whole = spec.model_dump(mode="json", by_alias=True, exclude_none=True)
-    kept = {field: whole[field] for field in FIELDS if field in whole}
+    kept = {field: whole[field] for field in RECORDED_FIELDS if field in whole}
     for variable in (one for section in _WITH_ENV for one in kept.get(section, {}).get("env", ())):
         if variable.get("value") and variable["name"] != _MACHINE:
             variable["value"] = None
@@ -48,7 +32,7 @@ def recall(recorded: Mapping[str, Any]) -> tuple[dict[str, Any], list[str]]:
 
     Also returns the names of the environment variables whose values the manifest does not record.
     """
-    spec = {field: recorded[field] for field in FIELDS if field in recorded}
+    spec = {field: recorded[field] for field in RECORDED_FIELDS if field in recorded}
     omitted = []
     for section in _WITH_ENV:
         if variables := spec.get(section, {}).get("env"):

@@ -206,7 +206,8 @@ async def act(action: Action, world: ObservedState, kube: Kube, members: MemberC
 
 async def _drain(action: StartDrain | EndDrain, world: ObservedState, members: MemberClient) -> str:
     """Sends the request to every member even if one of them fails, and then raises the first error."""
-    verb, ttl_seconds = ("started", drain.TTL_SECONDS) if isinstance(action, StartDrain) else ("ended", 0.0)
+    drain_seconds = drain.TTL_SECONDS + world.timing.extra_drain_seconds
+    verb, ttl_seconds = ("started", drain_seconds) if isinstance(action, StartDrain) else ("ended", 0.0)
     calls = []
     for node_id, pod in action.pods.items():
         request = DrainRequest(node_id=node_id, delay_seconds=drain.DELAY_SECONDS, ttl_seconds=ttl_seconds)

@@ -40,6 +40,7 @@ from ..state.observed import (
     Surroundings,
     Volume,
 )
+from ..state.timing import timing_of_pod
 from ..state.tls_stage import of_template
 
 log = structlog.get_logger(__name__)
@@ -356,6 +357,7 @@ def pod(cluster_name: str, raw: Manifest) -> Pod | None:
         tls_stage=of_template(raw),
         scope=copies.scope_of_pod(raw, meta["name"]),
         initializing=_initializing(raw),
+        timing=timing_of_pod(raw),
     )
 
 

@@ -15,7 +15,6 @@ from __future__ import annotations
 import re
 from decimal import Decimal
 
-from ..diagnosis import client_ca
 from ..k8s.client import Kube, KubeError
 from ..planner import pod_templates
 from ..planner.children import this
@@ -27,15 +26,15 @@ from ..state.observed import Manifest, ObservedState
 async def template_rejection(kube: Kube, world: ObservedState) -> str:
     """Returns why Pods with the new template would be unable to run, or an empty string.
 
-    The cause is either an error from the API server or a problem with the client CA. The result is empty if the Pods
-    are accepted, or if no update is about to start.
+    The cause is an error from the API server, a problem with the client CA, or a conflict of timing settings. The
+    result is empty if the Pods are accepted, or if no update is about to start.
     """
     live, want = world.statefulset, pod_templates.wanted(world)
     if live is None or world.cluster.deleting or pod_templates.is_recorded(world) or not pod_templates.outdated(world):
         return ""
     if pod_templates.failed(world):
         return ""  # A rollback to the last good template can only help.
-    if why := client_ca.obstacle(world):
+    if why := pod_templates.find_obstacle(world):
         return why
     try:
         await kube.apply(this(statefulset(world.cluster, world.live_replicas or 0, want, live), live), dry_run=True)

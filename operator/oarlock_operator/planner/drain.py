@@ -18,6 +18,7 @@ from ..state.observed import ObservedState, Pod, voters_of
 from .actions import Configure, Decision, EndDrain, KeepRights, StartDrain, Transfer, Wait
 
 DELAY_SECONDS = 8.0  # Two readiness probes must fail, which takes 4 s. The rest is for kube-proxy to remove the Pod.
+# A raised request timeout extends the next two limits by `Timing.extra_drain_seconds`.
 PATIENCE_SECONDS = 45.0  # A healthy member needs at most 10 s after the delay.
 TTL_SECONDS = 60.0  # This exceeds the patience, so the operator does not need to renew a drain.
 MAX_STEP_SECONDS = 10.0
@@ -69,7 +70,7 @@ def with_drain(world: ObservedState, diagnosis: Diagnosis, decision: Decision) -
     pending = {id_: pod for id_, pod in leaving.items() if drains[id_] not in (None, Drain.DRAINED)}
     if not pending or not isinstance(decision, Configure):
         return decision
-    if world.draining_seconds >= PATIENCE_SECONDS:
+    if world.draining_seconds >= PATIENCE_SECONDS + world.timing.extra_drain_seconds:
         return replace(decision, why=f"{decision.why}; {', '.join(pending)} did not drain in time")
     if unasked := {id_: pod for id_, pod in pending.items() if drains[id_] is Drain.NONE}:
         return StartDrain(unasked, decision, decision.why)

@@ -22,6 +22,7 @@ from ..diagnosis.tls_migration import follows, stage
 from ..resources import recorded_defaults
 from ..resources.statefulset import Template, template
 from ..state.observed import Manifest, ObservedState, Pod
+from ..state.timing import describe_conflict, timing_of_pod, timing_of_spec
 from ..state.tls_stage import of_template
 
 
@@ -108,11 +109,19 @@ def outdated(world: ObservedState) -> list[Pod]:
     return [pod for pod in world.pods if updated(world, pod) is False]
 
 
+def find_obstacle(world: ObservedState) -> str:
+    """Returns why members could not work with the spec's template even if Kubernetes accepts it, or an empty string."""
+    running = [pod.timing for pod in world.pods]
+    if world.statefulset is not None:  # A missing Pod may return with this template.
+        running.append(timing_of_pod(world.statefulset["spec"]["template"]))
+    return client_ca.obstacle(world) or describe_conflict(timing_of_spec(world.cluster.spec), running)
+
+
 def refusal(world: ObservedState) -> str:
     """Returns a message that explains why Kubernetes rejects the desired template, or an empty string."""
     if not world.refused:
         return ""
-    if world.refused == client_ca.obstacle(world):
+    if world.refused == find_obstacle(world):
         return f"{world.refused} Until then, no member is restarted."
     return (
         f"Kubernetes rejects the Pods that the spec describes, so no member is restarted: {world.refused.rstrip('.')}. "

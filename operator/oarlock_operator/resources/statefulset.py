@@ -23,9 +23,10 @@ from typing import Any
 
 from .. import names
 from ..api.pod import PodSettings
-from ..api.spec import ClientCa
+from ..api.spec import USAGE, ClientCa
 from ..quantities import quantity
 from ..state.observed import Cluster, Manifest
+from ..state.timing import DEFAULT_DRAIN_SECONDS, timing_of_pod
 from ..state.tls_stage import TlsStage
 from .common import child
 from .pod_settings import settle, without_ids
@@ -50,7 +51,6 @@ However, the member looks for a subdirectory named after the namespace in which 
 copied into another namespace, the two names differ, so its member finds no token. The member then exits before it opens
 its volume or contacts the original cluster."""
 NAMESPACE_VARIABLE = "OARLOCK_POD_NAMESPACE"  # `spec.pod.env` cannot set names with this prefix.
-ETCD_METRICS_VARIABLE = "OARLOCK_ETCD_METRICS"
 EVERY_ADDRESS = "*"
 """The wildcard listen address for all IPv4 and IPv6 addresses. Older images accept it too, but listen only on
 IPv4. An empty string cannot be used, because the first release rejects it. `[::]` would fail on a kernel without
@@ -77,13 +77,7 @@ def template(
     ops = stage is not TlsStage.PLAIN and cluster.spec.tls is not None and cluster.spec.tls.ops_port
     settings = cluster.spec.pod.model_dump_json(exclude_none=True) if cluster.spec.pod is not None else ""
     image = cluster.spec.image or default_image
-    options = {  # Older images would reject these as arguments, but they ignore unknown variables.
-        ETCD_METRICS_VARIABLE: "true" if cluster.spec.etcd_metrics else None,
-        "OARLOCK_COMMAND_TIMEOUT": cluster.spec.command_timeout_seconds,
-        "OARLOCK_KEEP_REVISIONS": cluster.spec.keep_revisions,
-        "OARLOCK_CONSOLE": "false" if cluster.spec.console is False else None,
-    }
-    variables = tuple((name, str(value)) for name, value in options.items() if value is not None)
+    variables = tuple(cluster.spec.member_variables().items())
     assigned_ids, client_ca = defaults.assigned_ids, cluster.spec.client_ca
     return _template(
         cluster.name, cluster.namespace, image, asked, stage, ops, settings, assigned_ids, variables, client_ca
@@ -104,7 +98,7 @@ def _template(
     client_ca: ClientCa | None,
 ) -> Template:
     metadata = {"labels": names.labels(name), "annotations": SCRAPED | names.UNPRUNED}
-    if ETCD_METRICS_VARIABLE in dict(variables):
+    if USAGE["etcd_metrics"].variable in dict(variables):
         metadata["annotations"][names.ETCD_METRICS_ANNOTATION] = "true"
     body = {"metadata": metadata, "spec": _pod(name, namespace, image, resources, stage.scheme)}
     if assigned_ids:
@@ -114,6 +108,7 @@ def _template(
         if client_ca is not None:
             _verify_clients(body, client_ca)
     body["spec"]["containers"][0]["env"] += [{"name": variable, "value": value} for variable, value in variables]
+    _extend_shutdown(body)
     if settings:
         settle(body, PodSettings.model_validate_json(settings))
     text = json.dumps(body, sort_keys=True, separators=(",", ":"))
@@ -201,6 +196,14 @@ def _claims(live: list[Manifest] | None, cluster: Cluster, defaults: Defaults) -
             "spec": spec,
         }
     ]
+
+
+def _extend_shutdown(body: Manifest) -> None:
+    """Gives a stopping member the time to finish requests with a raised timeout. Changes the template in place."""
+    if seconds := timing_of_pod(body).extra_drain_seconds:
+        variable = {"name": "OARLOCK_DRAIN_TIMEOUT_MS", "value": str(1000 * (DEFAULT_DRAIN_SECONDS + seconds))}
+        body["spec"]["containers"][0]["env"].append(variable)
+        body["spec"]["terminationGracePeriodSeconds"] += seconds
 
 
 def _encrypt(body: Manifest, name: str, client_url: str, stage: TlsStage, ops: bool) -> None:

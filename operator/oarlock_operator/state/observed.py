@@ -17,6 +17,7 @@ from oarlock.wire.admin_models import ConfigurationModel, StatusResponse
 from .. import names
 from ..api.spec import Spec
 from ..api.status import Status
+from .timing import DEFAULT_TIMING, Timing, slowest_timing
 from .tls_stage import TlsStage
 from .users import ObservedAuth
 
@@ -78,6 +79,7 @@ class Endpoint:
     authorities: str = ""  # The PEM certificates of the CAs that may have signed the member's certificate.
     # The operator's own CA, which signs the operator's client certificate. If None, no client certificate is sent.
     signer: KeyPair | None = field(default=None, repr=False)
+    timing: Timing = DEFAULT_TIMING  # determines the timeouts of the calls
 
 
 @dataclass(frozen=True, slots=True)
@@ -109,6 +111,7 @@ class Pod:
     tls_stage: TlsStage = TlsStage.PLAIN
     scope: str = ""  # the NAMESPACE/NAME of the cluster that the Pod's template was rendered for
     initializing: bool = False  # An init container has not finished. A backup tool may be filling the volume.
+    timing: Timing = DEFAULT_TIMING
 
     @property
     def started(self) -> bool:
@@ -256,9 +259,14 @@ class ObservedState:
     def endpoint(self, pod: Pod) -> Endpoint:
         """Returns the endpoint of the member in this Pod."""
         if pod.tls_stage is TlsStage.PLAIN:
-            return Endpoint(pod.ip, self.token)
+            return Endpoint(pod.ip, self.token, timing=self.timing)
         host = names.host(self.cluster.name, self.cluster.namespace, pod.name)
-        return Endpoint(pod.ip, self.token, host, self.authorities, self.signer)
+        return Endpoint(pod.ip, self.token, host, self.authorities, self.signer, self.timing)
+
+    @property
+    def timing(self) -> Timing:
+        """The longest timing settings of any Pod. They differ from the spec until a rolling update has finished."""
+        return slowest_timing(pod.timing for pod in self.pods)
 
     def urls(self, pod: str, scheme: str) -> tuple[str, str]:
         """Returns the peer URL and the client URL of the member in this Pod."""

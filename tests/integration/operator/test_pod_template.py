@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import json
 import os
 import pathlib
 import re
@@ -14,6 +15,7 @@ from functools import partial
 
 import httpx
 import pytest
+from tests.operator.member_settings import extreme_settings
 from tests.operator.resources.support import cluster
 from tests.support import releases
 from tests.support.process_cluster import PROGRAM, free_ports
@@ -31,11 +33,11 @@ CURRENT = "current"
 class Pod:
     """A pod of the template that was rendered for the namespace `default`. `root` stands for its file system."""
 
-    def __init__(self, root: pathlib.Path, version: str, namespace: str):
+    def __init__(self, root: pathlib.Path, version: str, namespace: str, **settings: object):
         self.root, self.secret = root, root / "secret"
         python = [sys.executable] if version == CURRENT else releases.python(version, root / "sources")
         # A user's variable with the customary name must have no effect on the check of the namespace.
-        spec = cluster(pod={"env": [{"name": "POD_NAMESPACE", "value": "default"}]})
+        spec = cluster(pod={"env": [{"name": "POD_NAMESPACE", "value": "default"}]}, **settings)
         (container,) = template(spec, "image").body["spec"]["containers"]
         self.secret.mkdir()
         (self.secret / "token").write_text(TOKEN)
@@ -83,14 +85,15 @@ VERSIONS = [releases.RELEASED[0], releases.V0_2_0, releases.NEWEST, CURRENT]
 
 
 @pytest.mark.parametrize("version", VERSIONS)
-def test_a_member_starts_and_listens(tmp_path: pathlib.Path, version: str) -> None:
-    pod = Pod(tmp_path, version, "default")
+def test_a_member_starts_and_listens(tmp_path: pathlib.Path, version: str, capfd: pytest.CaptureFixture[str]) -> None:
+    pod = Pod(tmp_path, version, "default", **extreme_settings("maximum"))
     hosts = ["127.0.0.1", "::1"] if version == CURRENT and socket.has_dualstack_ipv6() else ["127.0.0.1"]
     with pod.running():
         for host in hosts:
             for port in pod.ports.values():
                 socket.create_connection((host, port), 10).close()
     assert (tmp_path / "etc/oarlock/token/token").read_text() == TOKEN, "commands in the pod read this file"
+    assert '"info"' not in "".join(capfd.readouterr()), "spec.logLevel is error"
 
 
 @pytest.mark.parametrize("version", VERSIONS)
@@ -100,6 +103,16 @@ def test_a_pod_that_was_copied_to_another_namespace_starts_no_member(tmp_path: p
     assert done.returncode != 0
     assert "/etc/oarlock/namespace/staging/token" in done.stderr
     assert not (tmp_path / "data").exists()
+
+
+def test_a_member_receives_the_settings_of_the_spec(tmp_path: pathlib.Path, capfd: pytest.CaptureFixture[str]) -> None:
+    timing = {"electionTimeoutMilliseconds": 2500, "heartbeatIntervalMilliseconds": 250}
+    pod = Pod(tmp_path, CURRENT, "default", **timing, requestTimeoutMilliseconds=9000, maxConnections=70)
+    with pod.running():
+        assert pod.accepts(TOKEN)
+    (event,) = (json.loads(line) for line in "".join(capfd.readouterr()).splitlines() if "member_started" in line)
+    expected = {"election_timeout_ms": 2500, "heartbeat_ms": 250, "request_timeout_ms": 9000, "max_connections": 70}
+    assert event.items() >= expected.items()
 
 
 def test_a_token_is_rotated_through_both_mounts(tmp_path: pathlib.Path) -> None:

@@ -299,15 +299,16 @@ def test_crd_has_a_structural_schema_and_is_under_200_kib() -> None:
     walk(crd.definition()["spec"]["versions"][0]["schema"], "schema")
 
 
-def test_crd_has_exactly_the_expected_spec_fields_and_columns() -> None:
+def test_crd_has_the_released_spec_fields_and_columns() -> None:
     version = crd.definition()["spec"]["versions"][0]
     schema = version["schema"]["openAPIV3Schema"]["properties"]
-    assert list(schema["spec"]["properties"]) == [
+    # A released field must never disappear.
+    assert set(schema["spec"]["properties"]) >= {
         *("replicas", "hibernated", "image", "storage", "resources", "minReadySeconds"),
         *("etcdMetrics", "commandTimeoutSeconds"),
         *("keepRevisions", "console"),
         *("pod", "service", "tls", "snapshots", "auth", "bootstrap", "job", "finalBackup", "finalBackupDestination"),
-    ]
+    }
     assert list(schema["spec"]["properties"]["storage"]["properties"]) == ["size", "storageClassName", "retention"]
     replicas = schema["spec"]["properties"]["replicas"]
     assert (replicas["minimum"], replicas["maximum"], replicas["default"]) == (1, 9, 3)

@@ -23,6 +23,7 @@ from urllib.parse import urlsplit
 import typer
 
 from oarlock import stdio
+from oarlock.api.http.limits import Limits
 from oarlock.cli.inputs import argument_text, ip_argument
 from oarlock.cli.keep_revisions import KeepRevisions, parse_keep_revisions
 from oarlock.cli.output import USAGE, CommandError, fail
@@ -32,12 +33,11 @@ from oarlock.cli.process.machine_loader import load_machine, suspend_frozen, wat
 from oarlock.cli.process.preflight import check_addresses, check_directory, share_files, start_threads
 from oarlock.cli.process.token_reload import read_tokens, reload_tokens
 from oarlock.cluster_scope import check_scope
-from oarlock.runtime.settings import DEFAULT_KEEP_REVISIONS, NodeSettings
+from oarlock.runtime.settings import NodeSettings
 from oarlock.tls import Credentials, Mode, TlsError, TlsFiles
 from oarlock.wire.admin_models import NODE_ID
 
 if TYPE_CHECKING:
-    from oarlock.api.http.limits import Limits
     from oarlock.machine.interface import StateMachine
 
 NAME = re.compile(r"[a-z0-9]([-a-z0-9.]{0,98}[a-z0-9])?")
@@ -46,6 +46,10 @@ WILDCARDS = ("", "0.0.0.0", "::")
 
 FATAL_EXIT = 70
 STOP_SECONDS = 20.0
+
+# The options take their defaults from these two objects.
+SETTINGS = NodeSettings(name="", data_dir=Path(), peer_url="", client_url="", token="")
+LIMITS = Limits()
 
 
 @dataclass(frozen=True, slots=True)
@@ -120,7 +124,7 @@ def serve(
             max=86400,
             help="Seconds after which the leader aborts a state machine command. Migrations have no time limit.",
         ),
-    ] = 30.0,
+    ] = SETTINGS.command_timeout_seconds,
     name: Annotated[
         str | None,
         typer.Option(
@@ -206,7 +210,7 @@ def serve(
             help="Election timeout T in milliseconds. A follower starts an election if it receives nothing from the"
             " leader for a random time between T and 2T.",
         ),
-    ] = 1000,
+    ] = round(1000 * SETTINGS.election_timeout_seconds),
     heartbeat_ms: Annotated[
         int,
         typer.Option(
@@ -215,10 +219,10 @@ def serve(
             max=10_000,
             help="Heartbeat interval in milliseconds. It must be at most a third of the election timeout.",
         ),
-    ] = 100,
+    ] = round(1000 * SETTINGS.heartbeat_seconds),
     snapshot_entries: Annotated[
         int, typer.Option(envvar="OARLOCK_SNAPSHOT_ENTRIES", min=1, help="Take a snapshot after this many log entries.")
-    ] = 100_000,
+    ] = SETTINGS.snapshot_entries,
     snapshot_wal_mib: Annotated[
         int,
         typer.Option(
@@ -227,8 +231,8 @@ def serve(
             help="Take a snapshot when the log has grown by this many MiB. The threshold rises to a quarter of the"
             " last snapshot's size if that is larger.",
         ),
-    ] = 64,
-    keep_revisions: KeepRevisions = str(DEFAULT_KEEP_REVISIONS),
+    ] = SETTINGS.snapshot_wal_bytes >> 20,
+    keep_revisions: KeepRevisions = str(SETTINGS.keep_revisions),
     watch_progress_ms: Annotated[
         int,
         typer.Option(
@@ -238,11 +242,11 @@ def serve(
             help="Interval in milliseconds between progress notifications on an idle etcd watch. Only watches that"
             " set progress_notify receive these notifications.",
         ),
-    ] = 10_000,
+    ] = round(1000 * SETTINGS.watch_progress_seconds),
     console: Annotated[
         bool,
         typer.Option(envvar="OARLOCK_CONSOLE", help="Serve the web console at /console on the client port."),
-    ] = True,
+    ] = SETTINGS.console,
     max_connections: Annotated[
         int,
         typer.Option(
@@ -252,7 +256,7 @@ def serve(
             " the member makes space for a new connection by closing the connection that has been idle longest. If no"
             " connection is idle, the new connection gets status 503.",
         ),
-    ] = 4096,
+    ] = LIMITS.max_connections,
     idle_timeout_ms: Annotated[
         int,
         typer.Option(
@@ -261,7 +265,7 @@ def serve(
             help="Close client connections that have been idle for this many milliseconds. This value must exceed the"
             " idle timeout of any proxy in front of the member.",
         ),
-    ] = 3_660_000,
+    ] = round(1000 * LIMITS.idle_seconds),
     request_timeout_ms: Annotated[
         int,
         typer.Option(
@@ -269,7 +273,7 @@ def serve(
             min=100,
             help="Timeout for a read or a write in milliseconds, after which the request fails with status 504.",
         ),
-    ] = 5000,
+    ] = round(1000 * LIMITS.request_seconds),
     drain_timeout_ms: Annotated[
         int,
         typer.Option(
@@ -277,7 +281,7 @@ def serve(
             min=100,
             help="Time in milliseconds that requests in progress have to finish when the member stops or is removed.",
         ),
-    ] = 8000,
+    ] = round(1000 * LIMITS.drain_seconds),
     tls_cert: Annotated[
         Path | None,
         typer.Option(
@@ -326,7 +330,7 @@ def serve(
             help="Also export metrics under etcd's main metric names, such as etcd_server_has_leader, for use by"
             " existing alerts.",
         ),
-    ] = False,
+    ] = SETTINGS.etcd_metrics,
     log_format: Annotated[
         LogFormat | None,
         typer.Option(
@@ -388,8 +392,6 @@ def serve(
             further_peers=_further(peers),
         )
         runs = load_machine(machine, frozenset(skip or ()))
-        from oarlock.api.http.limits import Limits
-
         configure(chosen, log_level, member=own_name)
         connections = share_files(max_connections)
         check_addresses()
@@ -473,6 +475,10 @@ async def _run(
         state=node.status().state,
         client_url=settings.client_url,
         peer_url=settings.peer_url,
+        election_timeout_ms=round(1000 * settings.election_timeout_seconds),
+        heartbeat_ms=round(1000 * settings.heartbeat_seconds),
+        request_timeout_ms=round(1000 * limits.request_seconds),
+        max_connections=limits.max_connections,
     )
     following = [asyncio.create_task(reload_tokens(node.tokens, *token_files))]
     if certificates is not None:

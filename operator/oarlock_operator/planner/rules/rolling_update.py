@@ -335,8 +335,15 @@ def _idle_pod(world: ObservedState, diagnosis: Diagnosis, pod: Pod) -> bool:
     if seen.status is None:
         return not pod.ready and (bool(pod.why) or pod_templates.given_up(world, pod))
     if seen.status.state is State.ISOLATED:
-        return diagnosis.leader is None
+        return diagnosis.leader is None and not _awaits_election(world, pod, seen.status.leader_contact_age_seconds)
     return seen.status.state in (State.IDLE, State.OUTDATED)
+
+
+def _awaits_election(world: ObservedState, pod: Pod, contact_age_seconds: float | None) -> bool:
+    """Returns True if members with a longer election timeout than this Pod's may still be waiting for the leader."""
+    if contact_age_seconds is None:
+        return False
+    return pod.timing.election_seconds < contact_age_seconds <= world.timing.election_seconds
 
 
 # ---- helpers and messages
