@@ -43,7 +43,8 @@ def figure(kind: Kind, samples: Sequence[Sample]) -> str:
     if kind is Kind.DURATION:
         return seconds(value)
     if kind is Kind.CHECK:
-        return f"{'Passes' if samples[0].passed else 'Fails'}: {a_second(value)} (slowest {milliseconds(latency)})"
+        passes = sum(sample.passed for sample in samples)
+        return f"Passed {passes} of {len(samples)}: {a_second(value)} (slowest {milliseconds(latency)})"
     return f"{a_second(value)} (p99 {milliseconds(latency)})" if latency else a_second(value)
 
 

@@ -56,6 +56,7 @@ def test_duration_is_compared_with_the_shortest_duration_of_etcd() -> None:
 def test_check_meets_its_target_only_if_oarlock_passes() -> None:
     result = Result({"Oarlock": [Sample(998, 750, passed=False)], "etcd 3.6": [Sample(999, 20)]})
     assert cells("check", result)[-2:] == ["Passes", "**No**"]
+    assert "Passed 0 of 1: 998/s (slowest 750.0 ms)" in cells("check", result)
 
 
 def test_page_shows_the_ratio_but_not_the_target() -> None:

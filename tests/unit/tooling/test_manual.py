@@ -21,6 +21,7 @@ RELEASED_LINKS = (  # The alerts' links are checked in tests/charts/test_alerts.
     *("velero.md#restore-a-namespace", "runbook.md#available", "runbook.md#progressing", "runbook.md#degraded"),
     *("runbook.md#raftbackup", "runbook.md#raftusers", "runbook.md#clocks", "runbook.md#log-events"),
     *("runbook.md#lost-disks-and-volumes", "runbook.md#states-that-differ"),
+    *("guides/playground.md", "guides/console-overview.md#use-the-terminal"),
 )
 
 
