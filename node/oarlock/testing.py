@@ -16,14 +16,13 @@ Commands run as they do on a real member. Each command is atomic. If a command r
 
 from __future__ import annotations
 
-import functools
 import math
 import tempfile
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from types import TracebackType
-from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar, cast
+from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar
 
 import msgspec
 
@@ -35,6 +34,7 @@ from oarlock.machine.execution import Assignment
 from oarlock.raft.types import Entry, EntryKind
 from oarlock.typed import Machine, TypedMachine
 from oarlock.typed.call_encoding import call_of, query_of, submitted_call, value_of
+from oarlock.typed.calls import accepts_command_keyword
 from oarlock.typed.execution.wait_list import CLOCK_MS
 from oarlock.typed.user_errors import describe
 from oarlock.wait_time import checked_wait
@@ -42,26 +42,10 @@ from oarlock.wait_time import checked_wait
 M = TypeVar("M", bound=Machine)
 P = ParamSpec("P")
 R = TypeVar("R")
-F = TypeVar("F", bound=Callable[..., Any])
 
 ENDLESS_SECONDS = (
     3600.0  # An unlimited wait ends after this much simulated time, so that a test fails and does not hang.
 )
-
-
-def _accepts_command_keyword(do: F) -> F:
-    """Wraps a `do` method so that it also accepts its positional-only parameter `command` as a keyword.
-
-    An example is `do(command=Bank.open, who="ann")`.
-    """
-
-    @functools.wraps(do)
-    def wrapper(self: object, /, *arguments: Any, **named: Any) -> Any:
-        if not arguments and "command" in named:
-            arguments = (named.pop("command"),)
-        return do(self, *arguments, **named)
-
-    return cast(F, wrapper)
 
 
 class _Watched(TypedMachine):
@@ -109,7 +93,7 @@ class LocalMember(Generic[M]):
         self._environment.close()
         self._directory.cleanup()
 
-    @_accepts_command_keyword
+    @accepts_command_keyword
     def do(self, command: Callable[Concatenate[M, P], R], /, *arguments: P.args, **named: P.kwargs) -> R:
         """Runs a command and returns its result. Raises `Rejected`, `MachineError` or `TypeError`, like `Member.do`."""
         result: R = self._do(command, arguments, named)

@@ -8,12 +8,11 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import functools
 import random
 import re
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from typing import Any, TypeVar, cast
+from typing import Any
 
 from oarlock.client.retries import uuid7
 from oarlock.embedded.lifecycle import Lifecycle, public_error
@@ -38,8 +37,6 @@ from oarlock.typed.errors import VersionNotActive
 from oarlock.typed.log_entries import Wait, decode_failure
 from oarlock.typed.user_errors import describe, is_ctrl_c
 from oarlock.wait_time import checked_wait
-
-F = TypeVar("F", bound=Callable[..., Awaitable[Any]])
 
 FIRST_PAUSE_SECONDS = 0.02
 LAST_PAUSE_SECONDS = 0.5
@@ -67,22 +64,6 @@ def checked_keyed_wait(key: str, seconds: float) -> float:
             " could expire during a longer wait; wait without `once`, or use a different kind of key"
         )
     return seconds
-
-
-def accepts_command_keyword(do: F) -> F:
-    """Lets `do(command=Bank.open, who="ann")` work, although the parameter `command` is positional-only.
-
-    In a call such as `do(Shell.run, command="ls")`, the method is already given by position. The keyword `command` is
-    then an ordinary argument of that method.
-    """
-
-    @functools.wraps(do)
-    async def wrapper(self: object, /, *arguments: Any, **named: Any) -> Any:
-        if not arguments and "command" in named:
-            arguments = (named.pop("command"),)
-        return await do(self, *arguments, **named)
-
-    return cast(F, wrapper)
 
 
 @dataclass(slots=True)

@@ -18,7 +18,7 @@ from urllib.parse import urlsplit
 from oarlock.api.http.asgi import Receive, Scope, Send
 from oarlock.cluster_scope import check_scope
 from oarlock.embedded import cluster_admin
-from oarlock.embedded.calls import Calls, accepts_command_keyword, checked_key, checked_keyed_wait
+from oarlock.embedded.calls import Calls, checked_key, checked_keyed_wait
 from oarlock.embedded.cluster_admin import Peer
 from oarlock.embedded.events import Event, changes
 from oarlock.embedded.host_server import HostServer
@@ -27,6 +27,7 @@ from oarlock.embedded.live_queries import LiveQueries
 from oarlock.embedded.threaded import ThreadedMember
 from oarlock.runtime.settings import NodeSettings
 from oarlock.typed import Machine, TypedMachine
+from oarlock.typed.calls import accepts_command_keyword
 from oarlock.wire.token import decode_token
 
 M = TypeVar("M", bound=Machine)

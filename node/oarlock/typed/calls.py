@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import functools
+import inspect
 import typing
 from collections.abc import Callable, Mapping
 from typing import Any, Final, NamedTuple, TypeVar, overload
@@ -108,3 +110,22 @@ def _remedy(method: object) -> str:
     if (mark := mark_of(method)) is None:
         return "add the decorator to the method"
     return f"it is a @{mark.kind}; call it as a {mark.kind}, and check that this version of the class defines it"
+
+
+def accepts_command_keyword(do: F) -> F:
+    """Lets `do(command=Bank.open, who="ann")` work, although the parameter `command` is positional-only.
+
+    In a call such as `do(Shell.run, command="ls")`, the method is already given by position. The keyword `command` is
+    then an ordinary argument of that method. A coroutine function stays a coroutine function, so that frameworks and
+    mocks recognize it.
+    """
+
+    def wrapper(self: object, /, *arguments: Any, **named: Any) -> Any:
+        if not arguments and "command" in named:
+            arguments = (named.pop("command"),)
+        return do(self, *arguments, **named)
+
+    async def async_wrapper(self: object, /, *arguments: Any, **named: Any) -> Any:
+        return await wrapper(self, *arguments, **named)
+
+    return typing.cast(F, functools.wraps(do)(async_wrapper if inspect.iscoroutinefunction(do) else wrapper))
