@@ -58,12 +58,12 @@ if __name__ == "__main__":
     parser.add_argument("-p", default=4001, type=int, metavar="PORT")
     parser.add_argument("-join", metavar="HOST:PORT", help="a member of the cluster to join")
     parser.add_argument("path", type=Path, help="directory for the data")
-    given = parser.parse_args()
+    options = parser.parse_args()
     member = Member(
         Db,
-        name=f"raftd-{given.p}",
-        data_dir=given.path,
-        url=f"http://{given.h}:{given.p}/raft",
-        join=[f"http://{given.join}/raft"] if given.join else [],
+        name=f"raftd-{options.p}",
+        data_dir=options.path,
+        url=f"http://{options.h}:{options.p}/raft",
+        join=[f"http://{options.join}/raft"] if options.join else [],
     )
-    uvicorn.run(server(member), host=given.h, port=given.p)
+    uvicorn.run(server(member), host=options.h, port=options.p)

@@ -46,34 +46,34 @@ class Seats(Machine):
     @command
     def hold(self, seat: str, who: str) -> None:
         """Reserves a seat. Repeating the call does not extend the reservation."""
-        found = self._seat(seat)
-        if found.holder == who:
+        record = self._seat(seat)
+        if record.holder == who:
             return
-        if found.ticket is not None:
+        if record.ticket is not None:
             raise Rejected(f"seat {seat} is sold", code="seat_sold")
         if len(self.seats_of(who)) >= SEATS_PER_CUSTOMER:
             raise Rejected(f"a customer can have at most {SEATS_PER_CUSTOMER} seats", code="too_many_seats")
-        if found.holder is not None:
+        if record.holder is not None:
             raise NotYet(f"another customer holds seat {seat}")
-        found.holder = who
+        record.holder = who
         self.context.after(HOLD_SECONDS, Seats.release, seat, who, key=f"hold/{seat}")
 
     @command
     def buy(self, seat: str, who: str) -> UUID:
         """Sells a seat to its holder, and returns the ticket. Repeating the call returns the same ticket."""
-        found = self._seat(seat)
-        if found.holder != who:
+        record = self._seat(seat)
+        if record.holder != who:
             raise Rejected(f"{who} does not hold seat {seat}; the reservation may have expired", code="not_held")
-        found.ticket = found.ticket or uuid4()
+        record.ticket = record.ticket or uuid4()
         self.context.cancel(f"hold/{seat}")
-        return found.ticket
+        return record.ticket
 
     @command
     def release(self, seat: str, who: str) -> None:
         """Ends this customer's reservation, if there is one. A sold seat stays sold."""
-        found = self._seat(seat)
-        if found.holder == who and found.ticket is None:
-            found.holder = None
+        record = self._seat(seat)
+        if record.holder == who and record.ticket is None:
+            record.holder = None
             self.context.cancel(f"hold/{seat}")
 
     @query
@@ -89,7 +89,7 @@ class Seats(Machine):
     @query
     def available(self, row: str = "") -> list[str]:
         """Returns the free seats whose names start with `row`."""
-        return [seat for seat, found in self.seats.items(prefix=row) if found.holder is None]
+        return [seat for seat, record in self.seats.items(prefix=row) if record.holder is None]
 
     def _seat(self, seat: str) -> Seat:
         if seat not in self.seats:

@@ -9,7 +9,7 @@ from typing import Any
 import typer
 from tools.markdown import GENERATED, cell, escape, table
 
-from oarlock.cli.app import make
+from oarlock.cli.app import build_app
 from oarlock_kubectl.app import app as kubectl_app
 
 
@@ -18,7 +18,7 @@ def oarlock_page() -> str:
         "For walkthroughs, see [Use the command line](../guides/command-line.md) and "
         "[Run without Kubernetes](../guides/run-without-kubernetes.md)."
     )
-    return page("oarlock", make(), guides)
+    return page("oarlock", build_app(), guides)
 
 
 def kubectl_page() -> str:

@@ -50,8 +50,8 @@ def _write(level: str, event: str, values: dict[str, Any]) -> None:
         getattr(structlog.get_logger(), level)(event, **values)
         return
     exc_info = values.pop("exc_info", None)
-    said = f"{event} {_PLAIN(None, level, values)}" if values else event
-    _logger.log(logging.getLevelNamesMapping()[level.upper()], "%s", said, exc_info=exc_info)
+    message = f"{event} {_PLAIN(None, level, values)}" if values else event
+    _logger.log(logging.getLevelNamesMapping()[level.upper()], "%s", message, exc_info=exc_info)
 
 
 def _can_format(error: BaseException) -> bool:

@@ -50,9 +50,9 @@ def write_in_background() -> None:
     """Sends all later output on `sys.stdout` and `sys.stderr`, including tracebacks, through writer threads."""
     # Open /dev/null on each standard descriptor that is closed. Otherwise a data file could get that descriptor, and
     # the output of a crash would be written into the data file.
-    while (spare := os.open(os.devnull, os.O_RDWR)) <= 2:
+    while (descriptor := os.open(os.devnull, os.O_RDWR)) <= 2:
         pass
-    os.close(spare)
+    os.close(descriptor)
     for name in ("stdout", "stderr"):
         stream = getattr(sys, name)
         if stream is None:  # The process was started with this stream closed.
@@ -92,11 +92,11 @@ class BackgroundWriter(io.RawIOBase):
         self.dropped_lines = 0
         self.ended = False  # Set at interpreter shutdown, when the writer thread may be stopped with the lock held.
         self._descriptor = descriptor
-        self._bound = waiting_bytes
+        self._max_bytes = waiting_bytes
         self._waiting: deque[bytes] = deque()
         self._size = 0  # The total number of queued bytes.
         self._busy = False
-        self._cut = False  # True if only the beginning of the last line was written, as on a full disk.
+        self._line_incomplete = False  # True if only the beginning of the last line was written, as on a full disk.
         # The lock is reentrant because the garbage collector may run in the middle of `write`, and a finalizer may log.
         # Any function call can trigger such a nested `write`. The code below therefore never calls a function in the
         # middle of updating a field.
@@ -111,7 +111,7 @@ class BackgroundWriter(io.RawIOBase):
         with self._changed:
             self._waiting.append(text)
             self._size += size
-            while self._size > self._bound and self._waiting:
+            while self._size > self._max_bytes and self._waiting:
                 self._drop(self._take())
             self._changed.notify_all()
         return size
@@ -155,7 +155,7 @@ class BackgroundWriter(io.RawIOBase):
                     self._drop(text)
 
     def _write_out(self, text: bytes) -> None:
-        rest = whole = b"\n" + text if self._cut else text
+        rest = output = b"\n" + text if self._line_incomplete else text
         try:
             while rest:
                 try:
@@ -163,4 +163,4 @@ class BackgroundWriter(io.RawIOBase):
                 except BlockingIOError:  # Another process that shares the descriptor has made it non-blocking.
                     select.select((), (self._descriptor,), ())
         finally:
-            self._cut = bool(rest) and (self._cut or len(rest) < len(whole))
+            self._line_incomplete = bool(rest) and (self._line_incomplete or len(rest) < len(output))

@@ -83,8 +83,8 @@ def sync_directory(path: Path, opener: Callable[[Path, int], int] = os.open) -> 
     except OSError as error:
         if error.errno not in _UNSUPPORTED:
             raise
-        why = "the file system cannot sync directories, so files could be lost in a power failure; use a local disk"
-        raise OSError(error.errno, why, str(path)) from error
+        reason = "the file system cannot sync directories, so files could be lost in a power failure; use a local disk"
+        raise OSError(error.errno, reason, str(path)) from error
     finally:
         os.close(handle)
 
@@ -94,8 +94,8 @@ def write(handle: int, buffers: Sequence[bytes], offset: int) -> None:
     if not (_HAS_PWRITEV and _write_vectored(handle, buffers, offset, 0)):
         rest = memoryview(b"".join(buffers))
         while rest:
-            done = os.pwrite(handle, rest, offset)
-            rest, offset = rest[done:], offset + done
+            written = os.pwrite(handle, rest, offset)
+            rest, offset = rest[written:], offset + written
 
 
 def write_durably(handle: int, buffers: Sequence[bytes], offset: int) -> None:
@@ -116,11 +116,11 @@ def _write_vectored(handle: int, buffers: Sequence[bytes], offset: int, flags: i
         for start in range(0, len(buffers), MAX_BUFFERS):
             group = buffers[start : start + MAX_BUFFERS]
             want = sum(map(len, group))
-            done = os.pwritev(handle, group, offset, flags)
-            if done < want:  # Signals, quotas and the kernel's limit of 2 GiB cut a write short.
+            written = os.pwritev(handle, group, offset, flags)
+            if written < want:  # Signals, quotas and the kernel's limit of 2 GiB cut a write short.
                 rest = memoryview(b"".join(group))
-                while done < want:
-                    done += os.pwritev(handle, [rest[done:]], offset + done, flags)
+                while written < want:
+                    written += os.pwritev(handle, [rest[written:]], offset + written, flags)
             offset += want
     except NotImplementedError:  # Python was built with a C library that has no pwritev2.
         return False
@@ -186,18 +186,18 @@ def copy_in_kernel(source: int, destination: int, size: int) -> bool:
     """
     if not hasattr(os, "copy_file_range"):
         return False
-    left = size
-    while left > 0:
+    remaining = size
+    while remaining > 0:
         try:
-            copied = os.copy_file_range(source, destination, min(left, COPY_CHUNK_BYTES))
+            copied = os.copy_file_range(source, destination, min(remaining, COPY_CHUNK_BYTES))
         except OSError as error:
             if error.errno in _NO_KERNEL_COPY:
                 return False
             raise
         if copied == 0:  # Some file systems copy zero bytes instead of reporting that they cannot copy.
             return False
-        left -= copied
-        _evict(source, size - left)  # Otherwise the page cache would hold the data twice.
+        remaining -= copied
+        _evict(source, size - remaining)  # Otherwise the page cache would hold the data twice.
     return True
 
 
@@ -233,9 +233,9 @@ def is_only_handle(handle: int) -> bool:
 def keepalive_options(idle_seconds: int, interval_seconds: int, probes: int) -> list[tuple[int, int, int]]:
     """Returns the `setsockopt` arguments that enable TCP keepalive. Options that this system rejects are omitted."""
     idle = "TCP_KEEPIDLE" if hasattr(socket, "TCP_KEEPIDLE") else "TCP_KEEPALIVE"  # macOS uses the second name.
-    wanted = ((idle, idle_seconds), ("TCP_KEEPINTVL", interval_seconds), ("TCP_KEEPCNT", probes))
+    settings = ((idle, idle_seconds), ("TCP_KEEPINTVL", interval_seconds), ("TCP_KEEPCNT", probes))
     options = [(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)]
-    options += [(socket.IPPROTO_TCP, getattr(socket, name), value) for name, value in wanted if hasattr(socket, name)]
+    options += [(socket.IPPROTO_TCP, getattr(socket, name), value) for name, value in settings if hasattr(socket, name)]
     try:
         with socket.socket() as probe:
             return [option for option in options if try_socket_option(probe, *option)]

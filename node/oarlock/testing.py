@@ -48,7 +48,7 @@ ENDLESS_SECONDS = (
 )
 
 
-class _Watched(TypedMachine):
+class _ErrorRecordingMachine(TypedMachine):
     """A `TypedMachine` that stores the exceptions of commands, timers and migrations instead of logging them."""
 
     error: BaseException | None = None
@@ -148,7 +148,7 @@ class LocalMember(Generic[M]):
         end_ms, end_wall_time = self._time_ms + round(seconds * 1000), self.wall_time + seconds
         while (due_ms := self._due_ms()) <= end_ms:
             self._move_to(due_ms)
-            self._round()
+            self._run_round()
         self._time_ms, self.wall_time = end_ms, end_wall_time
         failure, self._machine.timer_error = self._machine.timer_error, None
         if failure is not None:
@@ -175,7 +175,7 @@ class LocalMember(Generic[M]):
 
     def _open(self, machine: type[M]) -> None:
         self._term += 1
-        self._machine = _Watched(machine)
+        self._machine = _ErrorRecordingMachine(machine)
         self._environment = Environment.open(Path(self._directory.name, "state.mdb"), self._machine)
         self._executor = self._machine.executor(self._term)
         self._settle()
@@ -183,7 +183,7 @@ class LocalMember(Generic[M]):
     def _activate(self) -> None:
         version = self._machine.cls.version
         if version > self._environment.class_version:
-            self._round(class_due=version)
+            self._run_round(class_due=version)
         if (error := self._machine.error) is not None:
             raise MachineError(
                 f"version {version} of {self._machine.name} cannot be activated: {describe(error)}"
@@ -195,7 +195,7 @@ class LocalMember(Generic[M]):
             payload = submitted_call(call, call.signature.bind(arguments, named), keyed=False)
         except InvalidArguments as error:
             raise TypeError(f"{call.name}: {error}") from None
-        (result,) = self._round([Command(payload)], own_work=False)
+        (result,) = self._run_round([Command(payload)], own_work=False)
         cause, self._machine.error = self._machine.error, None
         try:
             return value_of(call, result)
@@ -220,19 +220,21 @@ class LocalMember(Generic[M]):
             self.wall_time += (time_ms - self._time_ms) / 1000
             self._time_ms = time_ms
 
-    def _round(self, commands: Sequence[Command] = (), *, class_due: int = 0, own_work: bool = True) -> list[Result]:
+    def _run_round(
+        self, commands: Sequence[Command] = (), *, class_due: int = 0, own_work: bool = True
+    ) -> list[Result]:
         """Executes a batch of commands as a leader does, applies the entries, and returns the results of `commands`."""
         wall_ms = int(self.wall_time * 1000)
         with self._environment.thread_reader() as reader:
-            done = self._executor.run(reader, Assignment(commands, self._time_ms, wall_ms, class_due, own_work))
-        results = dict(done.unconfirmed + done.immediate)
-        for entry in done.entries:
+            executed = self._executor.run(reader, Assignment(commands, self._time_ms, wall_ms, class_due, own_work))
+        results = dict(executed.unconfirmed + executed.immediate)
+        for entry in executed.entries:
             applied = self._apply(EntryKind.COMMANDS, encode_batch(Batch(wall_ms, tuple(entry.commands))))
             results.update(zip(entry.positions, applied, strict=True))
-        for position, body in done.bodies.items():
+        for position, body in executed.bodies.items():
             results[position] = Result(results[position].status, results[position].revision, body)
-        if done.activation:
-            self._apply(EntryKind.MACHINE, done.activation)
+        if executed.activation:
+            self._apply(EntryKind.MACHINE, executed.activation)
         self._executor.finished(self._environment.applied.index)
         self._settle()
         return [results[position] for position in range(len(commands))]

@@ -19,7 +19,7 @@ from tests.support import releases
 from tests.support.declared_types import Declared, declared_types
 
 from oarlock.codec import Codec, Signature, can_read, canonical, documented_schemas, same_defaults
-from oarlock.codec.compiler import compiled, crashes_msgspec
+from oarlock.codec.compiler import compile_type, crashes_msgspec
 from oarlock.codec.json_schema import canonical_schema
 from oarlock.codec.node import walk
 
@@ -117,7 +117,7 @@ def test_values_arguments_and_results_read_back_unchanged(declared: Declared, da
 def test_old_encoding_and_schemas_equal_those_of_the_release(release: Any, declared: Declared, data: Any) -> None:
     codec, function = Codec(declared.type, "rows"), echo_of(declared.type)
     signature = Signature("echo", function, {})
-    if crashes_msgspec(walk(compiled(declared.type, "rows"))):
+    if crashes_msgspec(walk(compile_type(declared.type, "rows"))):
         return
     try:
         old, schema = release.Codec(declared.type), release.schema_of(declared.type)
@@ -127,7 +127,7 @@ def test_old_encoding_and_schemas_equal_those_of_the_release(release: Any, decla
         return
     call = release.Call("echo", function, SimpleNamespace(since=1), {})
     assert (codec.schema, signature.schema, codec.legacy.mutable) == (schema, call.schema, old.mutable)
-    generated = canonical_schema(compiled(declared.type, "rows"))
+    generated = canonical_schema(compile_type(declared.type, "rows"))
     assert can_read(schema, generated), "a type that gains a newly supported field must stay comparable"
     for value in data.draw(st.lists(declared.values, min_size=1, max_size=3)):
         stored, bound = outcome(old.encode, value), outcome(call.bind, value)

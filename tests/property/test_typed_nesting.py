@@ -12,7 +12,7 @@ from tests.support.legacy_member import LegacyMember
 
 from oarlock.codec import Codec, schema_of
 from oarlock.codec.legacy.encoding import pack
-from oarlock.codec.legacy.schema import has_grown
+from oarlock.codec.legacy.schema import only_adds_fields
 from oarlock.codec.wire import MAX_DEPTH
 from oarlock.errors import MachineError, Rejected
 from oarlock.testing import LocalMember
@@ -177,9 +177,9 @@ class Changed(msgspec.Struct, frozen=True):
 def test_a_nested_type_may_only_gain_fields_with_a_default() -> None:
     for shape in SHAPES[: -len(TRIPLES)]:
         old, grown, changed = (nested(shape, leaf) for leaf in (Old, Grown, Changed))
-        assert has_grown(schema_of(old.declared), schema_of(grown.declared)), shape
-        assert not has_grown(schema_of(old.declared), schema_of(changed.declared)), shape
-        assert not has_grown(schema_of(grown.declared), schema_of(old.declared)), shape
+        assert only_adds_fields(schema_of(old.declared), schema_of(grown.declared)), shape
+        assert not only_adds_fields(schema_of(old.declared), schema_of(changed.declared)), shape
+        assert not only_adds_fields(schema_of(grown.declared), schema_of(old.declared)), shape
         assert pack(old.wrap(Old("x"))) == pack(grown.wrap(Grown("x"))), shape
 
 

@@ -108,9 +108,9 @@ def _start_server() -> socket.socket:
 
 def _serve() -> None:
     """Returns in each process that is to run the command."""
-    from oarlock.cli.app import make
+    from oarlock.cli.app import build_app
 
-    make()
+    build_app()
     for module in LOADED_LATER:
         importlib.import_module(module)
     gc.freeze()  # or each process would copy all pages at its first collection

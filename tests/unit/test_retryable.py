@@ -141,5 +141,5 @@ async def test_embedded_membership_change_preserves_the_retryable_flag(error: Ca
         raise error
 
     with pytest.raises(Error) as caught:
-        await cluster_admin.change(["http://127.0.0.1:1"], "token", fail)
+        await cluster_admin.run_admin_call(["http://127.0.0.1:1"], "token", fail)
     assert caught.value.retryable is retryable

@@ -101,7 +101,7 @@ class AdminClient:
         self.check(url, response)
         del self._misses[url]
         if response.status_code != 200:
-            raise call_error(response, write=False, at=url)
+            raise call_error(response, write=False, url=url)
         try:
             return StatusResponse.model_validate_json(response.content)
         except ValidationError:
@@ -221,7 +221,7 @@ class AdminClient:
             problem = problem_of(response)
             transient_codes = {"not_leader", "no_leader", "precondition_failed", "overloaded", "not_ready", *wait_on}
             if problem["code"] not in transient_codes or problem.get("outcome") != "not_applied" or not self.pause():
-                raise call_error(response, write=True, at=url)
+                raise call_error(response, write=True, url=url)
 
     def post(self, url: str, path: str, body: dict[str, Any], response_type: type[Model], *, what: str) -> Model:
         """Sends a request that changes something, without retrying. Raises CallError, which carries the outcome."""
@@ -234,7 +234,7 @@ class AdminClient:
             raise CallError(f"{what}: {no_response(url, e, write=True)}", unknown=True, reason="no_answer") from None
         self.check(url, response, write=True)
         if response.status_code != 200:
-            raise call_error(response, write=True, at=url)
+            raise call_error(response, write=True, url=url)
         try:
             return response_type.model_validate_json(response.content)
         except ValidationError:

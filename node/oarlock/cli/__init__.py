@@ -22,6 +22,6 @@ def main() -> None:
         signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     if sys.argv[1:] and sys.argv[1] in WRAPPERS and signal.getsignal(signal.SIGINT) is signal.default_int_handler:
         signal.signal(signal.SIGINT, signal.SIG_DFL)  # Ctrl-C during the imports must not print a traceback
-    from oarlock.cli.app import make
+    from oarlock.cli.app import build_app
 
-    make(next(iter(sys.argv[1:]), ""))(prog_name="oarlock")
+    build_app(next(iter(sys.argv[1:]), ""))(prog_name="oarlock")

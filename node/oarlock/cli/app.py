@@ -33,8 +33,8 @@ COMMANDS = {  # Maps each command or command group to a module, and to the name 
 }
 
 
-def make(wanted: str = "") -> typer.Typer:
-    """Returns the Typer application. If `wanted` names a command, the application contains only that command.
+def build_app(command_name: str = "") -> typer.Typer:
+    """Returns the Typer application. If `command_name` names a command, the application contains only that command.
 
     Loading only one command saves time. For a typical command, importing all commands would take longer than the
     command's own work.
@@ -49,24 +49,24 @@ def make(wanted: str = "") -> typer.Typer:
         context_settings={"help_option_names": ["-h", "--help"]},
     )
     app.callback()(_root)
-    for name in [wanted] if wanted in COMMANDS else COMMANDS:
-        module, there = COMMANDS[name]
-        found = getattr(import_module(f"oarlock.cli.commands.{module}"), there)
-        if isinstance(found, typer.Typer):
-            app.add_typer(found, name=name)
+    for name in [command_name] if command_name in COMMANDS else COMMANDS:
+        module, attribute = COMMANDS[name]
+        target = getattr(import_module(f"oarlock.cli.commands.{module}"), attribute)
+        if isinstance(target, typer.Typer):
+            app.add_typer(target, name=name)
         elif name in ("serve", "dev"):
-            app.command(name)(found)
+            app.command(name)(target)
         elif module == "lock":
             from oarlock.cli.commands.lock import WrapperCommand
 
-            app.command(name, cls=WrapperCommand)(found)
+            app.command(name, cls=WrapperCommand)(target)
         else:
-            app.command(name, cls=OutputCommand)(found)
+            app.command(name, cls=OutputCommand)(target)
     return app
 
 
-def _version(wanted: bool) -> None:
-    if wanted:
+def _version(requested: bool) -> None:
+    if requested:
         typer.echo(f"oarlock {__version__}")
         raise typer.Exit
 

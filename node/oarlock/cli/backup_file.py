@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO, NamedTuple
 
 from oarlock.cli.backup_check import inspect_backup
-from oarlock.cli.download_target import ended_by_exceptions
+from oarlock.cli.download_target import exit_on_signals
 from oarlock.cli.inputs import read_up_to, stdin, stdin_is_terminal
 from oarlock.cli.output import USAGE, CommandError, print_note
 from oarlock.etcd_snapshot.bbolt_reader import is_bbolt
@@ -39,7 +39,7 @@ class BackupFile(NamedTuple):
     path: Path
     size: int
     sha256: str
-    found: StateReport
+    report: StateReport
     etcd: EtcdSource | None = None
 
 
@@ -50,13 +50,13 @@ def open_backup(name: str, prefix: str = "") -> Iterator[BackupFile]:
     The yielded path is valid until the block exits.
     """
     try:
-        with _as_file(name) as given, _as_backup(name, given, prefix) as (path, etcd):
+        with _as_file(name) as source, _as_backup(name, source, prefix) as (path, etcd):
             # Inspect before hashing, because the first page is enough to reject a file that is not a backup.
-            found = _inspect(name, path, prefix)
+            report = _inspect(name, path, prefix)
             with path.open("rb") as file:
                 digest = hashlib.file_digest(file, "sha256").hexdigest()
                 size = file.tell()
-            yield BackupFile(path, size, digest, found, etcd)
+            yield BackupFile(path, size, digest, report, etcd)
     except OSError as e:
         raise CommandError(f"{name} cannot be read: {e.strerror or e}", reason="file_error") from None
 
@@ -70,9 +70,9 @@ def _as_backup(name: str, path: Path, prefix: str) -> Iterator[tuple[Path, EtcdS
             print_note("verifying the backup")
         yield path, None
         return
-    from oarlock.cli.etcd_snapshot_file import converted
+    from oarlock.cli.etcd_snapshot_file import convert_to_backup
 
-    with converted(name, path, prefix) as (backup, source):
+    with convert_to_backup(name, path, prefix) as (backup, source):
         if backup.stat().st_size > LARGE_BYTES:
             print_note("verifying the converted data")
         yield backup, source
@@ -95,23 +95,23 @@ def _as_file(name: str) -> Iterator[Path]:
     if name == "-":
         if stdin_is_terminal():
             raise CommandError("cannot read a backup from a terminal: name a file, or redirect stdin", USAGE)
-        with _copied(stdin()) as path:
+        with _copy_to_temporary_file(stdin()) as path:
             yield path
     elif stat.S_ISREG(os.stat(name).st_mode):
         yield Path(name)
     else:
-        with open(name, "rb") as source, _copied(source) as path:
+        with open(name, "rb") as source, _copy_to_temporary_file(source) as path:
             yield path
 
 
 @contextlib.contextmanager
-def _copied(source: BinaryIO) -> Iterator[Path]:
+def _copy_to_temporary_file(source: BinaryIO) -> Iterator[Path]:
     """Copies a stream to a temporary file.
 
     If the first bytes show that the stream is neither a backup nor an etcd snapshot, the rest is not copied. `_inspect`
     needs only those bytes to reject the file.
     """
-    with ended_by_exceptions(), tempfile.NamedTemporaryFile(prefix="oarlock-") as file:
+    with exit_on_signals(), tempfile.NamedTemporaryFile(prefix="oarlock-") as file:
         head = read_up_to(source, HEAD_BYTES)
         file.write(head)
         while (LMDB_MAGIC in head or is_bbolt(head)) and (piece := read_up_to(source, PIECE_BYTES)):

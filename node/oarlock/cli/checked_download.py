@@ -14,7 +14,7 @@ from typing import IO, BinaryIO
 
 from oarlock.cli.backup_check import CheckResult, check_backup
 from oarlock.cli.backup_file import LARGE_BYTES
-from oarlock.cli.download_target import ended_by_exceptions, open_target
+from oarlock.cli.download_target import exit_on_signals, open_target
 from oarlock.cli.output import CommandError, print_note
 
 
@@ -56,14 +56,14 @@ class CheckedDownload:
             yield
         except OSError as e:
             self.close()
-            why = f"its temporary copy cannot be written ({e.strerror}); choose another directory with --scratch-dir"
-            self.result = CheckResult("unchecked", why)
+            reason = f"its temporary copy cannot be written ({e.strerror}); choose another directory with --scratch-dir"
+            self.result = CheckResult("unchecked", reason)
 
 
 @contextlib.contextmanager
 def checked_download(name: str, scratch: Path | None) -> Iterator[CheckedDownload]:
     """Works like `open_target`, but also raises CommandError if a restore would reject the written backup."""
-    with ended_by_exceptions(), open_target(name) as out, contextlib.closing(CheckedDownload(out, scratch)) as download:
+    with exit_on_signals(), open_target(name) as out, contextlib.closing(CheckedDownload(out, scratch)) as download:
         yield download
         download.check()
         if download.result.verdict == "damaged":

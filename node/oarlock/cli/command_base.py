@@ -30,16 +30,16 @@ class RootGroup(TyperGroup):
     """The root of a command tree. It redacts tokens from every usage error."""
 
     def make_context(self, *args: Any, **kwargs: Any) -> Any:
-        with _redacting(), _printing_help():
+        with _redact_errors(), _printing_help():
             return super().make_context(*args, **kwargs)
 
     def invoke(self, ctx: Any) -> Any:
-        with _redacting():
+        with _redact_errors():
             return super().invoke(ctx)
 
 
 @contextlib.contextmanager
-def _redacting() -> Iterator[None]:
+def _redact_errors() -> Iterator[None]:
     try:
         yield
     except typer.TyperException as e:
@@ -73,7 +73,7 @@ class OutputCommand(TyperCommand):
 
         def guarded(args: list[str]) -> tuple[dict[str, Any], Any, Any]:
             values, rest, order = parse([_GUARD + a if _NO_OPTION.match(a) else a for a in args])
-            return {name: _bare(value) for name, value in values.items()}, _bare(rest), order
+            return {name: _remove_guards(value) for name, value in values.items()}, _remove_guards(rest), order
 
         parser.parse_args = guarded
         return parser
@@ -108,10 +108,10 @@ def _check_numbers(parameters: dict[str, Any]) -> None:
             raise CommandError(f"the {name} must be a finite number of seconds, not {value}", USAGE)
 
 
-def _bare(value: Any) -> Any:
+def _remove_guards(value: Any) -> Any:
     if isinstance(value, str):
         return value.removeprefix(_GUARD)
-    return [_bare(one) for one in value] if isinstance(value, list) else value
+    return [_remove_guards(item) for item in value] if isinstance(value, list) else value
 
 
 def _wants_json(args: Sequence[str]) -> bool:

@@ -38,18 +38,18 @@ def open_target(name: str) -> Iterator[BinaryIO]:
     if not os.path.basename(name):
         raise CommandError(f"{name!r} is not a file name", USAGE)
     try:
-        before = _look(name)
+        before = _stat_target(name)
         if before is not None and (name == "-" or not stat.S_ISREG(before.st_mode) or _is_stdout(before)):
-            writing = _into(name, before)
+            writing = _write_in_place(name, before)
         else:
-            writing = _replacing(Path(os.path.realpath(name)), before)
+            writing = _replace_atomically(Path(os.path.realpath(name)), before)
         with writing as out:
             yield out
     except OSError as e:
         raise CommandError(f"{name} cannot be written: {e.strerror}", reason="file_error") from None
 
 
-def _look(name: str) -> os.stat_result | None:
+def _stat_target(name: str) -> os.stat_result | None:
     """Returns the `stat` result of the output file `name`, or None if it does not exist. Follows symbolic links."""
     try:
         return os.fstat(STDOUT) if name == "-" else os.stat(name)
@@ -57,25 +57,25 @@ def _look(name: str) -> os.stat_result | None:
         return None
 
 
-def _is_stdout(found: os.stat_result) -> bool:
+def _is_stdout(status: os.stat_result) -> bool:
     """Returns True if stdout is redirected to this file.
 
     Such a file must not be replaced, because stdout would still refer to the old file.
     """
     with contextlib.suppress(OSError):
-        return os.path.samestat(found, os.fstat(STDOUT))
+        return os.path.samestat(status, os.fstat(STDOUT))
     return False
 
 
 @contextlib.contextmanager
-def _into(name: str, found: os.stat_result) -> Iterator[BinaryIO]:
-    if stat.S_ISDIR(found.st_mode):
+def _write_in_place(name: str, status: os.stat_result) -> Iterator[BinaryIO]:
+    if stat.S_ISDIR(status.st_mode):
         raise CommandError(f"{name} is a directory: name a file in it", reason="file_error")
-    if stat.S_ISBLK(found.st_mode):
+    if stat.S_ISBLK(status.st_mode):
         raise CommandError(f"{name} is a block device, which would be overwritten: name a file", reason="file_error")
-    if name == "-" or _is_stdout(found):
+    if name == "-" or _is_stdout(status):
         descriptor = os.dup(STDOUT)
-    elif stat.S_ISFIFO(found.st_mode):
+    elif stat.S_ISFIFO(status.st_mode):
         descriptor = _open_pipe(name)
     else:
         descriptor = os.open(name, os.O_WRONLY)
@@ -95,8 +95,8 @@ def _open_pipe(name: str) -> int:
             if e.errno != errno.ENXIO:
                 raise
             if time.monotonic() >= deadline:
-                why = f"{name} is a pipe without a reader: start the reader first"
-                raise CommandError(why, reason="file_error") from None
+                reason = f"{name} is a pipe without a reader: start the reader first"
+                raise CommandError(reason, reason="file_error") from None
             time.sleep(POLL_SECONDS)
             continue
         os.set_blocking(descriptor, True)
@@ -104,9 +104,9 @@ def _open_pipe(name: str) -> int:
 
 
 @contextlib.contextmanager
-def _replacing(path: Path, before: os.stat_result | None) -> Iterator[BinaryIO]:
+def _replace_atomically(path: Path, before: os.stat_result | None) -> Iterator[BinaryIO]:
     """Yields a temporary file next to `path`. The file is renamed to `path` on success, and deleted on failure."""
-    with ended_by_exceptions():
+    with exit_on_signals():
         try:
             descriptor, partial = tempfile.mkstemp(prefix="oarlock-", suffix=".part", dir=path.parent)  # mode 0600
         except OSError as e:
@@ -118,7 +118,7 @@ def _replacing(path: Path, before: os.stat_result | None) -> Iterator[BinaryIO]:
                 yield out
                 out.flush()
                 if before is not None:
-                    _keep_rights(descriptor, before)
+                    _copy_permissions(descriptor, before)
                 system.sync(descriptor)
             os.replace(partial, path)
         except BaseException:
@@ -129,7 +129,7 @@ def _replacing(path: Path, before: os.stat_result | None) -> Iterator[BinaryIO]:
         system.sync_directory(path.parent)
 
 
-def _keep_rights(descriptor: int, before: os.stat_result) -> None:
+def _copy_permissions(descriptor: int, before: os.stat_result) -> None:
     """Gives the new file the owner, group and mode of the file that it replaces.
 
     If this process lacks the permission to set the owner or the group, the new file stays readable only by its owner.
@@ -140,7 +140,7 @@ def _keep_rights(descriptor: int, before: os.stat_result) -> None:
 
 
 @contextlib.contextmanager
-def ended_by_exceptions() -> Iterator[None]:
+def exit_on_signals() -> Iterator[None]:
     """Makes SIGTERM and SIGHUP raise SystemExit so that cleanup runs. An ignored signal stays ignored."""
 
     def end(number: int, frame: object) -> None:

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
-from oarlock.cli.download_target import ended_by_exceptions
+from oarlock.cli.download_target import exit_on_signals
 from oarlock.cli.output import CommandError, print_note
 from oarlock.cli.progress import progress_notes
 from oarlock.etcd_snapshot.bbolt_reader import SnapshotReader
@@ -29,12 +29,12 @@ class EtcdSource(NamedTuple):
 
 
 @contextlib.contextmanager
-def converted(name: str, path: Path, prefix: str) -> Iterator[tuple[Path, EtcdSource]]:
+def convert_to_backup(name: str, path: Path, prefix: str) -> Iterator[tuple[Path, EtcdSource]]:
     """Converts the etcd snapshot at `path` to a temporary Oarlock backup, which is deleted when the block exits.
 
     Yields the backup's path and a description of the snapshot. Raises CommandError or OSError.
     """
-    with ended_by_exceptions(), tempfile.TemporaryDirectory(prefix="oarlock-") as directory:
+    with exit_on_signals(), tempfile.TemporaryDirectory(prefix="oarlock-") as directory:
         backup = Path(directory) / "backup.snapshot"
         source = _convert(name, path, backup, prefix)
         version, orphaned = source.summary.etcd_version, source.summary.orphaned_keys
@@ -58,8 +58,8 @@ def _convert(name: str, path: Path, backup: Path, prefix: str) -> EtcdSource:
             print_note(line)
         raise CommandError(f"{name}: {e}", reason="bad_backup") from None
     except StateOutOfSpace as e:
-        why = (
+        reason = (
             f"{name} cannot be converted in {tempfile.gettempdir()} ({e}); set TMPDIR to a directory with more free"
             " space. The converted file can be several times as large as the snapshot"
         )
-        raise CommandError(why, reason="file_error") from None
+        raise CommandError(reason, reason="file_error") from None

@@ -21,21 +21,25 @@ def argument_bytes(argument: str) -> bytes:
     return os.fsencode(argument)
 
 
-def argument_text(argument: str, what: str) -> str:
+def argument_text(argument: str, description: str) -> str:
     """Returns an argument as text for a JSON body, which must be valid UTF-8. Raises CommandError."""
     try:
         return argument_bytes(argument).decode()
     except UnicodeDecodeError:
-        raise CommandError(f"{what} must be UTF-8 text, and {argument_bytes(argument)!r} is not", USAGE) from None
+        raise CommandError(
+            f"{description} must be UTF-8 text, and {argument_bytes(argument)!r} is not", USAGE
+        ) from None
 
 
-def ip_argument(argument: str, what: str) -> str:
+def ip_argument(argument: str, description: str) -> str:
     """Returns an IP address without brackets, or an empty string for an empty argument. Raises CommandError."""
-    text = argument_text(argument, what).strip()
+    text = argument_text(argument, description).strip()
     try:
         return text and str(ipaddress.ip_address(text.removeprefix("[").removesuffix("]")))
     except ValueError:
-        raise CommandError(f"{what} takes one IPv4 or IPv6 address without a port, not {text!r}", USAGE) from None
+        raise CommandError(
+            f"{description} takes one IPv4 or IPv6 address without a port, not {text!r}", USAGE
+        ) from None
 
 
 def stdin() -> BinaryIO:
@@ -64,7 +68,7 @@ def read_up_to(stream: BinaryIO, size: int) -> bytes:
     return bytes(data)
 
 
-def read_body(file: Path | None, what: str, limit: int) -> bytes:
+def read_body(file: Path | None, description: str, limit: int) -> bytes:
     """Returns the content of the file, or of stdin if `file` is None.
 
     Raises CommandError if the content cannot be read or is larger than `limit` bytes.
@@ -79,14 +83,14 @@ def read_body(file: Path | None, what: str, limit: int) -> bytes:
     except OSError as e:
         raise CommandError(f"{source} cannot be read: {e.strerror}", reason="file_error") from None
     if len(data) > limit:
-        raise too_large(f"{what} in {source}", limit)
+        raise too_large(f"{description} in {source}", limit)
     return data
 
 
-def too_large(what: str, limit: int) -> CommandError:
+def too_large(description: str, limit: int) -> CommandError:
     """Returns the error for input that exceeds `limit` bytes.
 
     The error code is `request_too_large`, as in a member's response.
     """
-    text = f"{what} is too large: the limit is {limit:,} bytes. Nothing was sent."
+    text = f"{description} is too large: the limit is {limit:,} bytes. Nothing was sent."
     return CommandError(text, problem={"code": "request_too_large", "status": 413, "retryable": False})

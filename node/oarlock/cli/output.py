@@ -61,7 +61,7 @@ def error_json(error: CallError) -> str:
     """Returns the error as one line of JSON, in the format of a member's error responses."""
     outcome = "unknown" if error.unknown else "not_applied"
     body = {"code": error.reason, **error.problem, "outcome": outcome, "detail": str(error)}
-    return json.dumps({name: redacted(one) if isinstance(one, str) else one for name, one in body.items()})
+    return json.dumps({name: redacted(value) if isinstance(value, str) else value for name, value in body.items()})
 
 
 def print_note(text: str) -> None:
@@ -95,9 +95,9 @@ def print_result(result: str | bytes, *, changed: bool = False) -> None:
     except OSError as e:
         if e.errno == errno.EPIPE and not changed:
             raise  # As in `oarlock list | head`, the reader needs no more output, so the command exits silently.
-        done = "the change was applied, but " if changed else ""
+        applied_note = "the change was applied, but " if changed else ""
         raise CommandError(
-            f"{done}the result cannot be written to stdout: {e.strerror}", UNKNOWN if changed else FAILED
+            f"{applied_note}the result cannot be written to stdout: {e.strerror}", UNKNOWN if changed else FAILED
         ) from None
 
 

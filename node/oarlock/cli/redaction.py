@@ -23,7 +23,7 @@ def redacted(text: str) -> str:
     """Returns the text without client tokens and without the credentials of URLs."""
     for token in _given_tokens():
         text = text.replace(token, HIDDEN)
-    text = _CLIENT_SECRET.sub(lambda found: HIDDEN if _mixes_case(found[0]) else found[0], text)
+    text = _CLIENT_SECRET.sub(lambda match: HIDDEN if _mixes_case(match[0]) else match[0], text)
     return without_credentials(text)
 
 
@@ -34,7 +34,7 @@ def without_credentials(text: str) -> str:
 
 def redacted_usage(text: str) -> str:
     """Works like `redacted`, but also hides possible cluster tokens, because a usage error can repeat any argument."""
-    return _LONG_WORD.sub(lambda found: HIDDEN if resembles_token(found[0]) else found[0], redacted(text))
+    return _LONG_WORD.sub(lambda match: HIDDEN if resembles_token(match[0]) else match[0], redacted(text))
 
 
 def resembles_token(word: str) -> bool:
@@ -49,7 +49,7 @@ def _mixes_case(word: str) -> bool:
 
 
 def _given_tokens() -> list[str]:
-    given = [os.environ.get("OARLOCK_CLIENT_TOKEN", "")]
-    given += [value for option, value in pairwise(sys.argv) if option == "--token"]
-    given += [argument.removeprefix("--token=") for argument in sys.argv if argument.startswith("--token=")]
-    return [word for text in given for word in text.split() if len(word) >= SHORTEST_TOKEN]
+    tokens = [os.environ.get("OARLOCK_CLIENT_TOKEN", "")]
+    tokens += [value for option, value in pairwise(sys.argv) if option == "--token"]
+    tokens += [argument.removeprefix("--token=") for argument in sys.argv if argument.startswith("--token=")]
+    return [word for text in tokens for word in text.split() if len(word) >= SHORTEST_TOKEN]

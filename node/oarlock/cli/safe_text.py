@@ -24,8 +24,8 @@ def escaped(text: str) -> str:
     A backslash is doubled only where it could be mistaken for the start of such an escape.
     """
 
-    def doubled(found: re.Match[str]) -> str:
-        return "\\\\" if found[1] in "\\ntrxuU" or not found[1].isprintable() else "\\"
+    def doubled(match: re.Match[str]) -> str:
+        return "\\\\" if match[1] in "\\ntrxuU" or not match[1].isprintable() else "\\"
 
     return printable(_BACKSLASH.sub(doubled, text))
 
@@ -56,7 +56,7 @@ def json_text(encoded: bytes) -> str:
     JSON allows some control characters to appear unescaped. This function escapes them, which does not change the JSON
     value.
     """
-    return _UNSAFE_IN_JSON.sub(lambda found: f"\\u{ord(found[0]):04x}", encoded.decode("utf-8", "surrogateescape"))
+    return _UNSAFE_IN_JSON.sub(lambda match: f"\\u{ord(match[0]):04x}", encoded.decode("utf-8", "surrogateescape"))
 
 
 def number(value: float) -> str:

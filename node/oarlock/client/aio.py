@@ -93,7 +93,7 @@ class AsyncClient:
             if tasks := [task for task in self._background.copy() if task.get_loop() is loop]:
                 await asyncio.wait(tasks, timeout=INTERRUPTED_SECONDS)
         finally:
-            for http in self._pools.unused(loop):
+            for http in self._pools.take_expired(loop):
                 await http.aclose()
 
     # -- keys -------------------------------------------------------------------------------------------------------
@@ -227,13 +227,13 @@ class AsyncClient:
 
     async def _stream(self, watch: StreamState[T]) -> AsyncGenerator[T, None]:
         pid, http, request = os.getpid(), self._pools.create(), watch.request()
-        answer = pieces = None
+        response = pieces = None
         try:
-            answer = await cancellable(http.send(request.build(http, request.seconds), stream=True))
-            if not answer.is_success:
-                await answer.aread()
-            watch.opened(answer)
-            pieces = answer.aiter_bytes()
+            response = await cancellable(http.send(request.build(http, request.seconds), stream=True))
+            if not response.is_success:
+                await response.aread()
+            watch.opened(response)
+            pieces = response.aiter_bytes()
             while (data := await cancellable(anext(pieces, None))) is not None:
                 for change in watch.take(data):
                     yield change
@@ -243,7 +243,7 @@ class AsyncClient:
             if os.getpid() == pid:
                 await http.aclose()
             else:
-                inherited.append((http, answer, pieces))
+                inherited.append((http, response, pieces))
 
     def transaction(self, work: Callable[Concatenate[Transaction, P], Awaitable[T]]) -> Callable[P, Awaitable[T]]:
         """Decorates an async function so that it runs as an optimistic transaction.
@@ -387,7 +387,7 @@ class Transaction:
         """
         draft = self.draft
         if not draft.known(key):
-            steps = self._client._calls.snapshot_of(key, draft.revision)
+            steps = self._client._calls.get_with_revision(key, draft.revision)
             draft.read[key], draft.revision = await self._client.run(steps)
         text = draft.text(key)
         return default if text is None else text

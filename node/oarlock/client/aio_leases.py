@@ -67,7 +67,7 @@ class Lease(LeaseBlock):
         self._forget(claim)
         released = await self._release(claim, kind)
         if kind is None:
-            claim.check_ended_well(released=released)
+            claim.raise_if_failed(released=released)
 
     async def _renew(self, claim: LeaseLifecycle) -> None:
         with contextlib.suppress(RuntimeError):  # the client has been closed, so the lease expires
@@ -85,13 +85,13 @@ class Lease(LeaseBlock):
         task = self._start_release(claim, released)
         deadline = time.monotonic() + claim.release_seconds(cause)
         cancellation: asyncio.CancelledError | None = None
-        while not released.done() and (left := deadline - time.monotonic()) > 0:
+        while not released.done() and (remaining := deadline - time.monotonic()) > 0:
             if task.cancelled():  # a program that shuts down cancels all tasks
                 task = self._start_release(claim, released)
             elif task.done():
                 task.result()
             try:
-                await asyncio.wait((task, released), timeout=min(left, 60), return_when=asyncio.FIRST_COMPLETED)
+                await asyncio.wait((task, released), timeout=min(remaining, 60), return_when=asyncio.FIRST_COMPLETED)
             except asyncio.CancelledError as error:
                 cancellation, deadline = error, min(deadline, time.monotonic() + INTERRUPTED_SECONDS)
         if cancellation is not None:
@@ -120,11 +120,11 @@ class Lock(Lease, LockBlock):
     """
 
     def __init__(
-        self, client: AsyncStepRunner, kind: str, name: str, said: dict[str, Any], ttl: float, wait: float | None
+        self, client: AsyncStepRunner, kind: str, name: str, body: dict[str, Any], ttl: float, wait: float | None
     ) -> None:
         super().__init__(client, ttl)
         self.name = name
-        self._new_claim = partial(LockLifecycle, client._calls, ttl, kind, name, said, wait)
+        self._new_claim = partial(LockLifecycle, client._calls, ttl, kind, name, body, wait)
 
 
 class Term(Lock):
@@ -135,4 +135,4 @@ class Term(Lock):
 
     async def proclaim(self, value: str) -> None:
         """Changes the value that this leader publishes. Raises `Lost` if the leadership has ended."""
-        await self._client.run(self._client._calls.proclaim(self._place, value))
+        await self._client.run(self._client._calls.proclaim(self._lock_entry, value))

@@ -64,7 +64,7 @@ async def perform(
 
 async def _attempt(request: AttemptStep, pools: Pools[httpx.AsyncClient]) -> httpx.Response | httpx.HTTPError:
     loop = asyncio.get_running_loop()
-    if loop not in pools.own():
+    if loop not in pools.for_this_process():
         _drop_closed_loops(pools)
     http = pools.borrow(loop)
     unused = [http]
@@ -75,14 +75,14 @@ async def _attempt(request: AttemptStep, pools: Pools[httpx.AsyncClient]) -> htt
     except httpx.HTTPError as error:
         return error
     finally:
-        for one in unused:
-            await one.aclose()
+        for idle_client in unused:
+            await idle_client.aclose()
 
 
 def _drop_closed_loops(pools: Pools[httpx.AsyncClient]) -> None:
-    for loop in [*pools.own()]:
+    for loop in [*pools.for_this_process()]:
         if isinstance(loop, asyncio.AbstractEventLoop) and loop.is_closed():
-            pools.own().pop(loop, None)
+            pools.for_this_process().pop(loop, None)
 
 
 async def cancellable(call: Awaitable[T]) -> T:

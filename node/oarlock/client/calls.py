@@ -19,7 +19,7 @@ from oarlock.client.encoding import (
     to_json,
 )
 from oarlock.client.endpoints import Endpoints, parse_urls
-from oarlock.client.responses import Item, checked, error_of, found, item_in, item_of, result_of, text_in
+from oarlock.client.responses import Item, check_response, error_of, item_in, item_of, result_of, text_in, was_found
 from oarlock.client.retries import Retrier, Steps, WriteIdentity, sent_at, uuid7
 from oarlock.client.typed_calls import Method, encode_call
 
@@ -81,44 +81,48 @@ class Calls:
         if ttl is not None:
             parameters["ttl_seconds"] = str(ttl)
         headers = conditions(if_revision, fence)
-        answer = yield from self.send("PUT", key_path(key, parameters), to_bytes(value), headers, write=WriteIdentity())
-        revision: int = checked(answer).json()["revision"]
+        response = yield from self.send(
+            "PUT", key_path(key, parameters), to_bytes(value), headers, write=WriteIdentity()
+        )
+        revision: int = check_response(response).json()["revision"]
         return revision
 
     def get(self, key: str, revision: int | None) -> Steps[Item | None]:
-        return item_of(key, (yield from self.send("GET", key_path(key, _at(revision)))))
+        return item_of(key, (yield from self.send("GET", key_path(key, _revision_parameters(revision)))))
 
     def delete(self, key: str, if_revision: int | None, fence: FenceSource | None) -> Steps[bool]:
-        answer = yield from self.send(
+        response = yield from self.send(
             "DELETE", key_path(key), b"", conditions(if_revision, fence), write=WriteIdentity()
         )
-        return found(answer, "key_not_found")
+        return was_found(response, "key_not_found")
 
     def delete_below(self, prefix: str, fence: FenceSource | None) -> Steps[int]:
         path = "/v1/kv" + query_of({"prefix": prefix} if to_bytes(prefix) else {"all": "true"})
-        answer = yield from self.send("DELETE", path, b"", conditions(None, fence), write=WriteIdentity())
-        count: int = checked(answer).json()["deleted"]
+        response = yield from self.send("DELETE", path, b"", conditions(None, fence), write=WriteIdentity())
+        count: int = check_response(response).json()["deleted"]
         return count
 
     def listing(self, prefix: str, revision: int | None = None, *, only_first: bool = False) -> Steps[KeyListing]:
         """Reads the keys that start with a prefix, at one revision. The timeout applies to each page separately."""
         items: list[Item] = []
-        path = "/v1/kv" + query_of({"prefix": prefix, **_at(revision), **({"limit": "1"} if only_first else {})})
+        path = "/v1/kv" + query_of(
+            {"prefix": prefix, **_revision_parameters(revision), **({"limit": "1"} if only_first else {})}
+        )
         while True:
-            answer = checked((yield from self.send("GET", path)))
-            body = answer.json()
+            response = check_response((yield from self.send("GET", path)))
+            body = response.json()
             items += map(item_in, body["items"])
             path = body.get("next", "")
             if only_first or not path:
-                return KeyListing(items, body["revision"], answer.headers.get("oarlock-cluster", ""))
+                return KeyListing(items, body["revision"], response.headers.get("oarlock-cluster", ""))
 
-    def snapshot_of(self, key: str, revision: int | None) -> Steps[tuple[Item | None, int]]:
+    def get_with_revision(self, key: str, revision: int | None) -> Steps[tuple[Item | None, int]]:
         """Reads a key, and returns its item together with the revision at which the store was read.
 
         The item is None if the key does not exist.
         """
-        answer = yield from self.send("GET", key_path(key, _at(revision)))
-        return item_of(key, answer), revision or int(answer.headers["oarlock-revision"])
+        response = yield from self.send("GET", key_path(key, _revision_parameters(revision)))
+        return item_of(key, response), revision or int(response.headers["oarlock-revision"])
 
     def transact(self, body: dict[str, Any] | bytes) -> Steps[dict[str, Any]]:
         """Sends a transaction to `/v1/txn`, and returns the decoded response.
@@ -126,42 +130,44 @@ class Calls:
         A dict is encoded as JSON. If `body` is bytes, it must already be JSON, and is sent unchanged.
         """
         content = body if isinstance(body, bytes) else to_json(body)
-        answer = yield from self.send("POST", "/v1/txn", content, JSON, write=WriteIdentity())
-        result: dict[str, Any] = checked(answer).json()
+        response = yield from self.send("POST", "/v1/txn", content, JSON, write=WriteIdentity())
+        result: dict[str, Any] = check_response(response).json()
         return result
 
     # -- leases -----------------------------------------------------------------------------------------------------
 
     def grant(self, ttl: float, write: WriteIdentity | None = None) -> Steps[str]:
-        answer = yield from self.send(
+        response = yield from self.send(
             "POST", "/v1/leases", to_json({"ttl_seconds": ttl}), JSON, write=write or WriteIdentity()
         )
-        lease: str = checked(answer).json()["lease"]
+        lease: str = check_response(response).json()["lease"]
         return lease
 
-    def keep(self, lease: str, ttl: float | None = None) -> Steps[float]:
+    def keep_alive(self, lease: str, ttl: float | None = None) -> Steps[float]:
         """Renews a lease, and returns the monotonic time at which the successful request was sent.
 
         The lease is valid for at least its TTL from that time.
         """
         path = f"{lease_path(lease)}/keepalive"
         if not ttl:
-            return sent_at(checked((yield from self.send("POST", path))))
+            return sent_at(check_response((yield from self.send("POST", path))))
         timeout = min(self.timeout, max(ttl, ELECTION_SECONDS))
-        return sent_at(checked((yield from self.send("POST", path, longest=ttl / ATTEMPTS_PER_TTL, timeout=timeout))))
+        return sent_at(
+            check_response((yield from self.send("POST", path, longest=ttl / ATTEMPTS_PER_TTL, timeout=timeout)))
+        )
 
     def revoke(self, lease: str, write: WriteIdentity | None = None, ttl: float = inf) -> Steps[bool]:
         """Revokes a lease. Returns False if the lease had already expired or been revoked."""
-        answer = yield from self.send(
+        response = yield from self.send(
             "DELETE", lease_path(lease), write=write or WriteIdentity(), longest=ttl / ATTEMPTS_PER_TTL
         )
-        return found(answer, "lease_not_found")
+        return was_found(response, "lease_not_found")
 
     def leases(self) -> Steps[list[dict[str, Any]]]:
         leases: list[dict[str, Any]] = []
         path = "/v1/leases"
         while path:
-            body = checked((yield from self.send("GET", path))).json()
+            body = check_response((yield from self.send("GET", path))).json()
             leases += body["leases"]
             path = body.get("next", "")
         return leases
@@ -184,27 +190,29 @@ class Calls:
         """
         *preferred, last = lock_paths(kind, name)
         for path in preferred:
-            answer = yield from self.send(method, path, content, headers, **options)
-            if answer.is_success or error_of(answer).code != "no_such_route":
-                return answer
+            response = yield from self.send(method, path, content, headers, **options)
+            if response.is_success or error_of(response).code != "no_such_route":
+                return response
         return (yield from self.send(method, last, content, headers, **options))
 
-    def leave(self, kind: str, place: LockEntry, write: WriteIdentity, ttl: float) -> Steps[bool]:
-        """Releases a lock, or resigns from an election. `place` is this client's entry in the queue.
+    def leave(self, kind: str, entry: LockEntry, write: WriteIdentity, ttl: float) -> Steps[bool]:
+        """Releases a lock, or resigns from an election. `entry` is this client's entry in the queue.
 
         Returns False if the client is no longer the holder.
         """
         options = {"write": write, "longest": ttl / ATTEMPTS_PER_TTL}
-        answer = yield from self.send_to_lock("DELETE", kind, place.name, b"", _if_token(place), **options)
-        return found(answer, "stale_fence")
+        response = yield from self.send_to_lock("DELETE", kind, entry.name, b"", _if_token(entry), **options)
+        return was_found(response, "stale_fence")
 
-    def proclaim(self, place: LockEntry, value: str) -> Steps[None]:
-        content, headers = to_json({"value": value}), _if_token(place) | JSON
-        checked((yield from self.send_to_lock("PUT", "elections", place.name, content, headers, write=WriteIdentity())))
+    def proclaim(self, entry: LockEntry, value: str) -> Steps[None]:
+        content, headers = to_json({"value": value}), _if_token(entry) | JSON
+        check_response(
+            (yield from self.send_to_lock("PUT", "elections", entry.name, content, headers, write=WriteIdentity()))
+        )
 
     def leader(self, name: str) -> Steps[str | None]:
-        answer = yield from self.send_to_lock("GET", "elections", name)
-        return text_in(answer.json(), "value") if found(answer, "not_elected") else None
+        response = yield from self.send_to_lock("GET", "elections", name)
+        return text_in(response.json(), "value") if was_found(response, "not_elected") else None
 
     # -- state machines ---------------------------------------------------------------------------------------------
 
@@ -231,11 +239,11 @@ def conditions(if_revision: int | None, fence: FenceSource | None) -> dict[str, 
     return headers
 
 
-def _if_token(place: LockEntry) -> dict[str, str]:
-    return {"if-match": f'"{place.token}"'}
+def _if_token(entry: LockEntry) -> dict[str, str]:
+    return {"if-match": f'"{entry.token}"'}
 
 
-def _at(revision: int | None) -> dict[str, str]:
+def _revision_parameters(revision: int | None) -> dict[str, str]:
     """Returns the query parameters for a read at `revision`.
 
     The parameter `min_revision` makes a lagging member wait until it has applied that revision, instead of rejecting

@@ -54,7 +54,7 @@ class CommandClient(Client):
         return self.run(self._calls.grant(ttl))
 
     def renew_lease(self, lease: str) -> None:
-        self.run(self._calls.keep(lease))
+        self.run(self._calls.keep_alive(lease))
 
     def revoke_lease(self, lease: str) -> None:
         self.run(self._calls.revoke(lease))
@@ -126,11 +126,11 @@ class CommandClient(Client):
                         response = http.request(method, url + path, content=content or None, headers=dict(headers))
                     diagnostics.check_port(url, response, write=write)
                     temporary = repeat and response.status_code in TEMPORARY
-                    moves_on = temporary or diagnostics.another_member_may_apply(response)
-                    settles = response.is_success or response.status_code in RECORDED
-                    if not moves_on and (settles or last is None or not last.unknown):
+                    try_next = temporary or diagnostics.another_member_may_apply(response)
+                    is_decisive = response.is_success or response.status_code in RECORDED
+                    if not try_next and (is_decisive or last is None or not last.unknown):
                         return response
-                    error, final = diagnostics.call_error(response, write=write, at=url), not moves_on
+                    error, final = diagnostics.call_error(response, write=write, url=url), not try_next
                 except CallError as e:
                     error, final = e, not repeat or isinstance(e, WrongEndpoint)
                 except httpx.InvalidURL as e:

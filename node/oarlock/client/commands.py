@@ -97,7 +97,9 @@ class CommandCall:
                 parameters |= {"wait_order": str(self._order)} if self._order else {}
             return self._call.path + query_of(parameters)
 
-        return self._retrier.send("POST", path, self._call.body, _JSON, write=self._write, wait=wait, parks=wait > 0)
+        return self._retrier.send(
+            "POST", path, self._call.body, _JSON, write=self._write, wait=wait, is_waiting_command=wait > 0
+        )
 
     def _result(self, response: httpx.Response) -> Any:
         try:

@@ -42,8 +42,14 @@ def trusted_context() -> ssl.SSLContext:
 def problem_of(response: httpx.Response) -> dict[str, Any]:
     """Returns the response's problem details (RFC 9457). If it has none, builds them from the HTTP status."""
     code = response.status_code
-    made = {"status": code, "code": "http_error", "detail": f"HTTP {code}", "retryable": False, "outcome": "unknown"}
-    return _problem(response) or made
+    fallback = {
+        "status": code,
+        "code": "http_error",
+        "detail": f"HTTP {code}",
+        "retryable": False,
+        "outcome": "unknown",
+    }
+    return _problem(response) or fallback
 
 
 def _problem(response: httpx.Response) -> dict[str, Any] | None:
@@ -65,9 +71,9 @@ def check_port(url: str, response: httpx.Response, *, admin: bool = False, write
     """
     problem = _problem(response) if response.status_code >= 400 else None
     code = problem["code"] if problem is not None else ""
-    wanted = "the peer URL, port 2380 by default" if admin else "the client URL, port 2379 by default"
+    expected = "the peer URL, port 2380 by default" if admin else "the client URL, port 2379 by default"
     if code in ("no_such_route", "method_not_allowed"):
-        text = f"{url} is the wrong port of a member: this command takes {wanted}"
+        text = f"{url} is the wrong port of a member: this command takes {expected}"
         if (path := httpx.URL(url).path) != "/":
             surplus = "/v1" if path.endswith("/v1") else path
             text = f"{url} has no such route: remove {surplus} from the URL, or check that the proxy removes that path"
@@ -75,7 +81,7 @@ def check_port(url: str, response: httpx.Response, *, admin: bool = False, write
             text += f". The member reports: {problem.get('detail')}"
         raise WrongEndpoint(text, reason="wrong_url")
     if code == "unauthorized" and not admin:
-        raise WrongEndpoint(f"{url} is a member's peer URL: this command takes {wanted}", reason="wrong_url")
+        raise WrongEndpoint(f"{url} is a member's peer URL: this command takes {expected}", reason="wrong_url")
     if problem is None and "oarlock-member" not in response.headers and not (admin and response.is_success):
         raise foreign_server(url, response, write=write)
 
@@ -99,11 +105,11 @@ def foreign_server(url: str, response: httpx.Response, *, write: bool) -> CallEr
 def connect_failed(url: str, error: httpx.HTTPError, *, write: bool = False) -> CallError:
     """Returns the error for a failed connection attempt. The request was not sent, so nothing was changed."""
     end = f". {NOT_APPLIED_SENTENCE}" if write else ""
-    text = f"{url} cannot be reached: {_why(error)}"
+    text = f"{url} cannot be reached: {_describe_error(error)}"
     cause: BaseException | None = error
     while cause is not None:
         if isinstance(cause, ssl.SSLCertVerificationError):
-            return WrongEndpoint(f"{text}. {_not_trusted(url, cause)}{end}", reason="wrong_certificate")
+            return WrongEndpoint(f"{text}. {_describe_untrusted(url, cause)}{end}", reason="wrong_certificate")
         if isinstance(cause, ssl.SSLError) and cause.reason in NOT_TLS:
             return WrongEndpoint(f"{text}. This port does not use TLS; use http://{end}", reason="wrong_url")
         cause = cause.__context__
@@ -113,7 +119,7 @@ def connect_failed(url: str, error: httpx.HTTPError, *, write: bool = False) -> 
 def no_response(url: str, error: httpx.HTTPError, *, write: bool = False) -> CallError:
     """Returns the error for a request that was sent but got no response. The outcome of such a request is unknown."""
     end = f". {UNKNOWN_SENTENCE}" if write else ""
-    text = f"{url} did not respond: {_why(error)}"
+    text = f"{url} did not respond: {_describe_error(error)}"
     closed = isinstance(error, (httpx.ReadError, httpx.RemoteProtocolError))
     if closed and url.startswith("https:"):
         text += f". {MAYBE_REJECTED}" if os.environ.get(CERT_VARIABLE) else ""
@@ -122,20 +128,20 @@ def no_response(url: str, error: httpx.HTTPError, *, write: bool = False) -> Cal
     return CallError(text + end, reason="no_answer", unknown=write)
 
 
-def _not_trusted(url: str, error: ssl.SSLCertVerificationError) -> str:
+def _describe_untrusted(url: str, error: ssl.SSLCertVerificationError) -> str:
     """Describes the certificate that the server presents, and how to fix the verification error."""
-    place = httpx.URL(url)
+    address = httpx.URL(url)
     remedy = REMEDIES.get(
         error.verify_code, "Pass the CA certificate with `oarlock --ca-file FILE COMMAND` or OARLOCK_CA_FILE"
     )
     try:
-        pem = ssl.get_server_certificate((place.host, place.port or 443), timeout=CONNECT_SECONDS)
+        pem = ssl.get_server_certificate((address.host, address.port or 443), timeout=CONNECT_SECONDS)
         return f"Its certificate is {certificate_infos(pem.encode())[0]}. {remedy}"
     except (OSError, ValueError):
         return remedy
 
 
-def _why(error: httpx.HTTPError) -> str:
+def _describe_error(error: httpx.HTTPError) -> str:
     return str(error).rstrip(".") or type(error).__name__
 
 
@@ -144,13 +150,13 @@ def speaks_tls(url: str) -> bool:
 
     This check is needed because a TLS server may close a plaintext connection without sending any error.
     """
-    place = httpx.URL(url)
+    address = httpx.URL(url)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
     context.verify_mode = ssl.CERT_NONE
     try:
-        with socket.create_connection((place.host, place.port or 80), CONNECT_SECONDS) as plain:
-            context.wrap_socket(plain).close()
+        with socket.create_connection((address.host, address.port or 80), CONNECT_SECONDS) as connection:
+            context.wrap_socket(connection).close()
     except OSError:
         return False
     return True
@@ -167,10 +173,10 @@ def another_member_may_apply(response: httpx.Response) -> bool:
     return problem.get("outcome") == "not_applied" and problem.get("retryable") is True
 
 
-def call_error(response: httpx.Response, *, write: bool, at: str = "") -> CallError:
-    """Converts a member's error response to a CallError. If `at` is a URL, the error message starts with that URL."""
+def call_error(response: httpx.Response, *, write: bool, url: str = "") -> CallError:
+    """Converts a member's error response to a CallError. If `url` is a URL, the error message starts with that URL."""
     problem = problem_of(response)
-    text = f"{at}{': ' if at else ''}{problem.get('detail') or problem.get('title')} ({problem['code']})"
+    text = f"{url}{': ' if url else ''}{problem.get('detail') or problem.get('title')} ({problem['code']})"
     if not write:
         return CallError(text, problem=problem)
     if problem.get("outcome") == "not_applied":

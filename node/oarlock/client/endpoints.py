@@ -26,9 +26,9 @@ def without_credentials(url: str) -> str:
     return _CREDENTIALS.sub("", url)
 
 
-def parse_urls(given: Iterable[str | Sequence[str]]) -> list[str]:
+def parse_urls(endpoints: Iterable[str | Sequence[str]]) -> list[str]:
     """Accepts URLs, lists of URLs, and URLs separated by commas. Raises ValueError."""
-    texts = [text for one in given for text in ([one] if isinstance(one, str) else one)]
+    texts = [text for endpoint in endpoints for text in ([endpoint] if isinstance(endpoint, str) else endpoint)]
     texts = texts or [os.environ.get("OARLOCK_ENDPOINTS", DEFAULT_ENDPOINTS)]
     urls = [url.strip().rstrip("/") for text in texts for url in text.split(",") if url.strip()]
     for url in urls:
@@ -79,7 +79,7 @@ class Endpoints:
         member, leader = headers.get("oarlock-member"), headers.get("oarlock-leader", "")
         if member:
             self._members[member] = url
-        untried = [one for one in self.urls if one not in self._tried] if leader else []
+        untried = [endpoint for endpoint in self.urls if endpoint not in self._tried] if leader else []
         self._first = self.urls.index(self._members.get(leader) or next(iter(untried), url))
 
     def failed(self, url: str, *, timed_out: bool) -> None:

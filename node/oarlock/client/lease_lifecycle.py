@@ -21,11 +21,11 @@ import httpx
 
 from oarlock.client.calls import JSON, Calls, LockEntry
 from oarlock.client.encoding import invalid, to_json
-from oarlock.client.responses import checked, error_of, is_members_error, is_temporary
+from oarlock.client.responses import check_response, error_of, is_members_error, is_temporary
 from oarlock.client.retries import (
+    ATTEMPT_SECONDS,
     HEARTBEAT_SECONDS,
     LAST_PAUSE_SECONDS,
-    PATIENCE_SECONDS,
     PauseStep,
     Steps,
     WriteIdentity,
@@ -43,7 +43,7 @@ RETRY_RELEASE_SECONDS = 60.0
 MAX_WAIT_SECONDS = 7 * 24 * 3600
 # The smallest `wait_seconds` that a waiting client sends. With 0, the member would treat a retry as a different
 # request under the same idempotency key.
-LEAST_WAIT_SECONDS = 0.001
+MIN_WAIT_SECONDS = 0.001
 # How long a request stays open on an older member, which sends no heartbeats. Such a member renews the queue entry only
 # after the request has waited for 3 s.
 OLD_MEMBER_WAIT_SECONDS = 4.0
@@ -90,13 +90,13 @@ class LeaseLifecycle:
         return max(0.0, self._renew_at - time.monotonic())
 
     def acquire(self) -> Steps[None]:
-        asked_at = time.monotonic()
+        sent_at_seconds = time.monotonic()
         yield from self._obtain()
         self._calls.waiters.discard(self)
-        self._renewed(asked_at)
+        self._record_renewal(sent_at_seconds)
         # After a slow acquisition, renew immediately so that the block starts with a full TTL.
-        if time.monotonic() > asked_at + min(self._ttl / 10, HEARTBEAT_SECONDS):
-            self._renewed((yield from self._calls.keep(self.lease, self._ttl)))
+        if time.monotonic() > sent_at_seconds + min(self._ttl / 10, HEARTBEAT_SECONDS):
+            self._record_renewal((yield from self._calls.keep_alive(self.lease, self._ttl)))
         self.acquired = True
 
     def _obtain(self) -> Steps[None]:
@@ -105,7 +105,7 @@ class LeaseLifecycle:
     def renew(self) -> Steps[bool]:
         """Sends a keepalive. Returns False if renewal should stop, because the lease is lost or the block has ended."""
         try:
-            self._renewed((yield from self._calls.keep(self.lease, self._ttl)))
+            self._record_renewal((yield from self._calls.keep_alive(self.lease, self._ttl)))
         except Lost:
             self._lost = self._lost or not self.ending
             return False
@@ -116,8 +116,8 @@ class LeaseLifecycle:
             self._renew_at = time.monotonic() + min(self._ttl / 10, LAST_PAUSE_SECONDS)
         return not self.ending
 
-    def _renewed(self, asked_at: float) -> None:
-        self._valid_until, self._renew_at = asked_at + self._ttl, asked_at + self._ttl / 3
+    def _record_renewal(self, sent_at_seconds: float) -> None:
+        self._valid_until, self._renew_at = sent_at_seconds + self._ttl, sent_at_seconds + self._ttl / 3
         self._renewal_fails = False
 
     def end(self) -> None:
@@ -145,7 +145,7 @@ class LeaseLifecycle:
         try:
             if not self.lease and self._acquiring.may_be_applied:
                 yield from self._find_lease()
-            if self.lease and not (yield from self._give_back()):
+            if self.lease and not (yield from self._send_release()):
                 self._lost = True
             self.failure = None
         except Error as error:
@@ -175,20 +175,22 @@ class LeaseLifecycle:
     def _find_lease(self) -> Steps[None]:
         yield from self._obtain()
 
-    def _give_back(self) -> Steps[bool]:
+    def _send_release(self) -> Steps[bool]:
         return (yield from self._calls.revoke(self.lease, self._release_write(), self._ttl))
 
-    def check_ended_well(self, *, released: bool) -> None:
+    def raise_if_failed(self, *, released: bool) -> None:
         """Raises Lost if the lease or lock was lost during the `with` block, and Error if releasing it failed.
 
         Pass `released=False` if the release is still in progress.
         """
         if self._lost:
-            what = "lock" if self.token else "lease"
-            raise Lost(f"the {what} was lost or may have been lost in the `with` block, so the work was not protected")
+            subject = "lock" if self.token else "lease"
+            raise Lost(
+                f"the {subject} was lost or may have been lost in the `with` block, so the work was not protected"
+            )
         if not released:
-            why = "no member confirmed the release within the timeout; the lease expires after its TTL"
-            raise Error(why, code="unreachable", outcome="unknown", retryable=True, status=503)
+            reason = "no member confirmed the release within the timeout; the lease expires after its TTL"
+            raise Error(reason, code="unreachable", outcome="unknown", retryable=True, status=503)
         if self.failure is not None:
             raise self.failure
 
@@ -220,7 +222,7 @@ class LockLifecycle(LeaseLifecycle):
         self._member_waits: float = HEARTBEAT_SECONDS
 
     @property
-    def place(self) -> LockEntry:
+    def lock_entry(self) -> LockEntry:
         return LockEntry(self._name, self.token, self.lease)
 
     def _obtain(self) -> Steps[None]:
@@ -232,18 +234,18 @@ class LockLifecycle(LeaseLifecycle):
         self._calls.waiters.add(self)
         while not self.ending:
             try:
-                answer = yield from self._request()
+                response = yield from self._request()
             except Error as failure:
-                yield from self._wait_out(failure)
+                yield from self._handle_wait_error(failure)
                 continue
             self._reached_cluster, self._warned = True, False
-            if answer.is_success:
-                self._note_entry(answer)
-                if answer.status_code != 202:
+            if response.is_success:
+                self._note_entry(response)
+                if response.status_code != 202:
                     return
                 self._member_waits = HEARTBEAT_SECONDS
                 continue
-            error = error_of(answer)
+            error = error_of(response)
             old_key = time.monotonic() - self._acquiring.created_at > KEY_LIFETIME_SECONDS
             if error.code == "idempotency_expired" and old_key and self.lease:
                 yield from self._calls.revoke(self.lease)
@@ -269,22 +271,26 @@ class LockLifecycle(LeaseLifecycle):
         return self._calls.send_to_lock("POST", self._kind, self._name, self._body, headers, **options)
 
     def _body(self) -> bytes:
-        left = min(MAX_WAIT_SECONDS, max(LEAST_WAIT_SECONDS, self._wait_until - time.monotonic()))
-        return to_json({**self._fields, "wait_seconds": left if self._waits else 0})
+        remaining = min(MAX_WAIT_SECONDS, max(MIN_WAIT_SECONDS, self._wait_until - time.monotonic()))
+        return to_json({**self._fields, "wait_seconds": remaining if self._waits else 0})
 
-    def _note_entry(self, answer: httpx.Response) -> None:
-        entry = checked(answer).json()
+    def _note_entry(self, response: httpx.Response) -> None:
+        entry = check_response(response).json()
         self.token, self.lease = entry["token"], entry["lease"]
 
-    def _wait_out(self, error: Error) -> Steps[None]:
+    def _handle_wait_error(self, error: Error) -> Steps[None]:
         """Handles an error during the wait for the lock. Returns normally if the caller should repeat the lock request.
 
         Raises `error` if it is permanent, if the wait has timed out, or if no member has ever responded.
         """
-        left = self._wait_until - time.monotonic()
-        if not is_temporary(error) or left <= 0:
+        remaining = self._wait_until - time.monotonic()
+        if not is_temporary(error) or remaining <= 0:
             raise error
-        if not is_members_error(error) and error.outcome == "unknown" and (yield from self._cluster_responds(left)):
+        if (
+            not is_members_error(error)
+            and error.outcome == "unknown"
+            and (yield from self._cluster_responds(remaining))
+        ):
             self._reached_cluster, self._member_waits = True, OLD_MEMBER_WAIT_SECONDS
             return
         self._reached_cluster = self._reached_cluster or is_members_error(error)
@@ -293,7 +299,7 @@ class LockLifecycle(LeaseLifecycle):
         if not self._warned:
             log.warning("Still waiting for %r, but the cluster is unavailable: %s", self._name, error)
         self._warned = True
-        yield PauseStep(min(left, LAST_PAUSE_SECONDS))
+        yield PauseStep(min(remaining, LAST_PAUSE_SECONDS))
 
     def _cluster_responds(self, seconds: float) -> Steps[bool]:
         """Sends a GET request for the lock, and returns True if any member responds.
@@ -302,7 +308,7 @@ class LockLifecycle(LeaseLifecycle):
         therefore does not prove that the cluster is unavailable, and this GET request settles the question.
         """
         try:
-            timeout = min(seconds, PATIENCE_SECONDS, self._calls.timeout / 3)
+            timeout = min(seconds, ATTEMPT_SECONDS, self._calls.timeout / 3)
             yield from self._calls.send_to_lock("GET", self._kind, self._name, timeout=timeout)
         except Error:
             return False
@@ -315,18 +321,18 @@ class LockLifecycle(LeaseLifecycle):
         response contains the lease ID. Otherwise, the member removes the client from the lock's queue.
         """
         self._wait_until = time.monotonic()
-        answer = yield from self._request()
-        if answer.is_success:
-            self._note_entry(answer)
+        response = yield from self._request()
+        if response.is_success:
+            self._note_entry(response)
         else:
             self._acquiring.may_be_applied = False
 
-    def _give_back(self) -> Steps[bool]:
+    def _send_release(self) -> Steps[bool]:
         """Releases the lock with its fencing token.
 
         If the lock was never acquired or has been lost, this method revokes the lock's lease instead. Revoking the
         lease also removes this client from the queue of clients that wait for the lock.
         """
         if self.acquired and not self._lost:
-            return (yield from self._calls.leave(self._kind, self.place, self._release_write(), self._ttl))
-        return (yield from super()._give_back())
+            return (yield from self._calls.leave(self._kind, self.lock_entry, self._release_write(), self._ttl))
+        return (yield from super()._send_release())

@@ -36,11 +36,13 @@ class LiveQueryState(StreamState[Any]):
         headers = {**HEADERS, "content-type": "application/json"}
         return AttemptStep("POST", self._url + self._call.path, headers, self._call.body, seconds)
 
-    def opened(self, answer: httpx.Response) -> None:
-        super().opened(answer)
-        if not answer.headers.get("content-type", "").startswith(HEADERS["accept"]):
-            why = "the member returned a single result, because it does not support live queries; upgrade Oarlock on it"
-            raise Error(why, code="no_streams", status=501, retryable=True)
+    def opened(self, response: httpx.Response) -> None:
+        super().opened(response)
+        if not response.headers.get("content-type", "").startswith(HEADERS["accept"]):
+            reason = (
+                "the member returned a single result, because it does not support live queries; upgrade Oarlock on it"
+            )
+            raise Error(reason, code="no_streams", status=501, retryable=True)
 
     def _cluster_replaced(self, evidence: str) -> None:
         log.warning(
@@ -68,7 +70,7 @@ class LiveQueryState(StreamState[Any]):
     def _items(self, message: dict[str, Any]) -> list[Any]:
         self._lines += 1
         self._reached_cluster = True
-        self._recovered()
+        self._record_recovery()
         return [message["result"]] if "result" in message else []
 
     def ended(self, cause: Exception | None) -> None:

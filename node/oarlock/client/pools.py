@@ -35,9 +35,9 @@ inherited: list[object] = []
 
 def default_headers(token: str | None) -> dict[str, str]:
     """Returns the headers of every request. Raises ValueError for an unusable token."""
-    given = clean_token(os.environ.get("OARLOCK_CLIENT_TOKEN", "") if token is None else token)
+    secret = clean_token(os.environ.get("OARLOCK_CLIENT_TOKEN", "") if token is None else token)
     headers = {"user-agent": USER_AGENT, "accept-encoding": "identity"}  # a compressing proxy would delay watch events
-    return headers | ({"authorization": f"Bearer {given}"} if given else {})
+    return headers | ({"authorization": f"Bearer {secret}"} if secret else {})
 
 
 class Pools(Generic[H]):
@@ -52,7 +52,7 @@ class Pools(Generic[H]):
         self.closed = False
         self._by_process: dict[int, dict[Hashable, deque[tuple[float, H]]]] = {}
 
-    def own(self) -> dict[Hashable, deque[tuple[float, H]]]:
+    def for_this_process(self) -> dict[Hashable, deque[tuple[float, H]]]:
         """Returns the connection pools of this process. A forked child does not get the pools of its parent.
 
         A fork is detected by comparing PIDs. Python's fork hooks would miss a fork that is made by C code.
@@ -66,25 +66,25 @@ class Pools(Generic[H]):
 
     def borrow(self, loop: Hashable = None) -> H:
         try:
-            return self.own()[loop].pop()[1]
+            return self.for_this_process()[loop].pop()[1]
         except LookupError:
             return self.create()
 
     def give_back(self, http: H, loop: Hashable = None) -> list[H]:
         """Puts an httpx client back into the pool, and returns the httpx clients that the caller has to close."""
-        self.own().setdefault(loop, deque()).append((time.monotonic(), http))
-        return self.unused(loop)
+        self.for_this_process().setdefault(loop, deque()).append((time.monotonic(), http))
+        return self.take_expired(loop)
 
-    def unused(self, loop: Hashable = None) -> list[H]:
+    def take_expired(self, loop: Hashable = None) -> list[H]:
         """Removes the httpx clients that have been idle for too long from the pool, and returns them for closing.
 
         If the pool is closed, all of its httpx clients are removed and returned.
         """
-        idle, found = self.own().get(loop, deque()), []
+        idle, expired = self.for_this_process().get(loop, deque()), []
         with contextlib.suppress(IndexError):  # another thread may empty the pool
             while self.closed or idle[0][0] < time.monotonic() - IDLE_SECONDS:
-                found.append(idle.popleft()[1])
-        return found
+                expired.append(idle.popleft()[1])
+        return expired
 
     def check_open(self) -> None:
         if self.closed:

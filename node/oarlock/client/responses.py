@@ -71,30 +71,30 @@ class Change(NamedTuple):
         return self.value.decode()
 
 
-def checked(answer: httpx.Response) -> httpx.Response:
-    if answer.is_success:
-        return answer
-    raise error_of(answer)
+def check_response(response: httpx.Response) -> httpx.Response:
+    if response.is_success:
+        return response
+    raise error_of(response)
 
 
-def found(answer: httpx.Response, absent: str) -> bool:
+def was_found(response: httpx.Response, absent: str) -> bool:
     """Returns True for a successful response, and False for an error whose code equals `absent`.
 
     Any other error is raised. That includes a 404 whose code is not `absent`, as from a proxy or a wrong URL.
     """
-    if answer.is_success:
+    if response.is_success:
         return True
-    error = error_of(answer)
+    error = error_of(response)
     if error.code != absent:
         raise error
     return False
 
 
-def result_of(answer: httpx.Response) -> Any:
+def result_of(response: httpx.Response) -> Any:
     """Returns the result of a state machine's command or query. Raises Rejected or Error if it failed."""
-    if answer.is_success:
-        return answer.json()["result"]
-    error = error_of(answer)
+    if response.is_success:
+        return response.json()["result"]
+    error = error_of(response)
     if error.status == 409 and error.outcome == "not_applied":
         raise NotYet(error.message) if error.code == "not_yet" else Rejected(error.message, code=error.code)
     if error.code in ("machine_error", "command_timeout"):
@@ -102,16 +102,18 @@ def result_of(answer: httpx.Response) -> Any:
     raise error
 
 
-def item_of(key: str, answer: httpx.Response) -> Item | None:
-    if not found(answer, "key_not_found"):
+def item_of(key: str, response: httpx.Response) -> Item | None:
+    if not was_found(response, "key_not_found"):
         return None
-    headers = answer.headers
+    headers = response.headers
     try:  # a proxy that compresses the response marks the ETag as weak
         revision, version = int(headers["etag"].removeprefix("W/").strip('"')), int(headers["oarlock-version"])
     except (KeyError, ValueError):
-        why = f"the response from {_base_url(answer)} has no usable ETag; configure the proxy to forward that header"
-        raise Error(why, code="http_error", status=502) from None
-    return Item(key, answer.content, revision, version, headers.get("oarlock-lease", ""))
+        reason = (
+            f"the response from {_base_url(response)} has no usable ETag; configure the proxy to forward that header"
+        )
+        raise Error(reason, code="http_error", status=502) from None
+    return Item(key, response.content, revision, version, headers.get("oarlock-lease", ""))
 
 
 def item_in(envelope: dict[str, Any]) -> Item:
@@ -146,12 +148,12 @@ def _bytes(holder: dict[str, Any], name: str) -> bytes:
     return base64.b64decode(holder.get(f"{name}_b64", ""))
 
 
-def is_from_member(answer: httpx.Response) -> bool:
+def is_from_member(response: httpx.Response) -> bool:
     """Returns True if a successful response comes from a member.
 
     The status alone does not show this, because other web servers and login pages also return 200.
     """
-    return "oarlock-member" in answer.headers
+    return "oarlock-member" in response.headers
 
 
 def is_members_error(error: Error) -> bool:
@@ -204,35 +206,37 @@ def error_of(answer: httpx.Response) -> Error:
     except (ValueError, KeyError, TypeError, AttributeError, RecursionError):
         return foreign_response(answer)
     if is_wrong_address(error):
-        why = f"{_base_url(answer)} is the wrong scheme, port or path for this call. The member reports: {error}"
-        return Error(why, code=error.code, outcome=error.outcome, status=error.status)
+        reason = f"{_base_url(answer)} is the wrong scheme, port or path for this call. The member reports: {error}"
+        return Error(reason, code=error.code, outcome=error.outcome, status=error.status)
     return error
 
 
-def foreign_response(answer: httpx.Response) -> Error:
-    status = answer.status_code
+def foreign_response(response: httpx.Response) -> Error:
+    status = response.status_code
     if status >= 500 or status in _TEMPORARY_STATUSES:
         remedy = "it probably comes from a proxy that cannot reach the member"
     elif status in (413, 414):
         remedy = "a proxy limits the size of requests; raise that limit"
     else:
         remedy = "check the endpoint's scheme, port and path"
-    why = f"{_base_url(answer)} returned HTTP {status}, and the response is not from an Oarlock member; {remedy}"
-    error = Error(why, code="http_error", outcome="unknown", status=status)
+    reason = f"{_base_url(response)} returned HTTP {status}, and the response is not from an Oarlock member; {remedy}"
+    error = Error(reason, code="http_error", outcome="unknown", status=status)
     error.retryable = is_temporary(error)
     return error
 
 
-def _base_url(answer: httpx.Response) -> str:
-    return without_credentials(str(answer.url)).partition("?")[0][:200]
+def _base_url(response: httpx.Response) -> str:
+    return without_credentials(str(response.url)).partition("?")[0][:200]
 
 
 def error_in(problem: dict[str, Any], status: int) -> Error:
     code, outcome = problem["code"], problem["outcome"]
     message = problem.get("detail") or problem["title"]
-    said: Outcome = "not_applied" if outcome == "not_applied" else "unknown"
+    reported_outcome: Outcome = "not_applied" if outcome == "not_applied" else "unknown"
     kind = _KINDS.get(code, Error)
-    error = kind(message, code=code, outcome=said, retryable=problem.get("retryable") is True, status=status)
+    error = kind(
+        message, code=code, outcome=reported_outcome, retryable=problem.get("retryable") is True, status=status
+    )
     if isinstance(error, Held):
         error.owner = text_in(problem, "owner") or text_in(problem, "value")
     return error

@@ -31,11 +31,11 @@ from oarlock.errors import Error
 T = TypeVar("T")
 
 CONNECT_SECONDS = 2.0
-PATIENCE_SECONDS = 2.0
+ATTEMPT_SECONDS = 2.0
 """How long the client waits for a member's response before it starts another attempt. The wait grows after each
 timeout, so that attempts do not pile up.
 """
-PATIENCE_GROWTH = 1.5
+ATTEMPT_GROWTH = 1.5
 LONGEST_SECONDS = 24 * 3600.0  # the limit for any single wait, because the timeout may be infinite
 LATE_SECONDS = 0.05  # extra time after the deadline, in which open attempts can report whether they were sent at all
 LAST_ATTEMPT_SECONDS = 0.5  # if a write was certainly not applied, a retry starts only if this much time is left
@@ -66,7 +66,7 @@ class AttemptStep(NamedTuple):
     deadline: float = float("inf")  # for the complete response, on the monotonic clock
     call: object = None  # a step of a different call abandons all open attempts
     # If True, the request is a waiting command, which may take effect at any time until the connection is closed.
-    parks: bool = False
+    is_waiting_command: bool = False
 
     def build(self, http: httpx.Client | httpx.AsyncClient, seconds: float | None = None) -> httpx.Request:
         """Builds the HTTP request, which times out if the member sends nothing for `seconds`.
@@ -96,7 +96,7 @@ class AttemptResult(NamedTuple):
 
         The command has taken effect, so the caller must get its result even if the client was closed in the meantime.
         """
-        return self.request.parks and isinstance(self.result, httpx.Response) and self.result.is_success
+        return self.request.is_waiting_command and isinstance(self.result, httpx.Response) and self.result.is_success
 
 
 Steps: TypeAlias = Generator[AttemptStep | PauseStep, AttemptResult | None, T]
@@ -133,7 +133,7 @@ class Retrier:
         wait: float = 0.0,
         longest: float = LONGEST_SECONDS,
         timeout: float | None = None,
-        parks: bool = False,
+        is_waiting_command: bool = False,
     ) -> Steps[httpx.Response]:
         """Sends a request with retries, and returns a member's response, which may be an error response.
 
@@ -142,32 +142,33 @@ class Retrier:
         `path` and `content` may be functions, which are called for each attempt. `wait` is how long a healthy member
         may delay its response on purpose, as it does for a lock request. After that delay, the client waits at most
         `longest` more seconds before it starts the next attempt. `timeout` replaces the client's timeout. Pass
-        `parks=True` for a waiting command, which the member keeps pending after the command has raised `NotYet`. Such
+        `is_waiting_command=True` for a command that the member keeps pending after it has raised `NotYet`. Such
         a command can take effect at any time until its connection is closed.
         """
         timeout = self.timeout if timeout is None else timeout
         deadline = time.monotonic() + timeout + wait
         headers = {**(headers or {}), **({"idempotency-key": write.key} if write else {})}
-        patience = min(PATIENCE_SECONDS, timeout / 4, longest / 2)
+        attempt_seconds = min(ATTEMPT_SECONDS, timeout / 4, longest / 2)
         # Retry sooner if there is only one URL. It may be a load balancer that keeps picking an unresponsive member.
         if len(self.endpoints.urls) == 1:
-            patience = min(patience, PATIENCE_SECONDS / 2)
-        call, pause = _Call(self.endpoints, write, patience), FIRST_PAUSE_SECONDS
+            attempt_seconds = min(attempt_seconds, ATTEMPT_SECONDS / 2)
+        call, pause = _Call(self.endpoints, write, attempt_seconds), FIRST_PAUSE_SECONDS
         reply: AttemptResult | None = None
         while True:
             for url in self.endpoints.in_order():
-                left = deadline - time.monotonic()
-                if call.errors and left <= 0:
+                remaining = deadline - time.monotonic()
+                if call.errors and remaining <= 0:
                     break
                 # Without jitter, clients would retry in lockstep, and a round-robin load balancer would send each
                 # client to the same member every time.
-                patience = jittered(min(call.patience, longest))
-                body, seconds = content() if callable(content) else content, max(0.001, min(wait + patience, left))
+                attempt_seconds = jittered(min(call.attempt_seconds, longest))
+                body = content() if callable(content) else content
+                seconds = max(0.001, min(wait + attempt_seconds, remaining))
                 target = url + (path() if callable(path) else path)
-                request = AttemptStep(method, target, headers, body, seconds, deadline, call, parks)
+                request = AttemptStep(method, target, headers, body, seconds, deadline, call, is_waiting_command)
                 call.started(url, request)
                 if (reply := (yield request)) is None:
-                    call.silent(url)
+                    call.record_timeout(url)
                 elif (response := call.ended(reply)) is not None:
                     return response
             # If the deadline interrupted a retry, the outcome would change from "not_applied" to "unknown".
@@ -179,8 +180,8 @@ class Retrier:
             if (reply := (yield PauseStep(jittered(pause), call))) and (response := call.ended(reply)) is not None:
                 return response
             pause = min(2 * pause, LAST_PAUSE_SECONDS)
-        while call.open and (left := deadline + LATE_SECONDS - time.monotonic()) > 0:
-            reply = yield PauseStep(min(left, LONGEST_SECONDS), call)
+        while call.open and (remaining := deadline + LATE_SECONDS - time.monotonic()) > 0:
+            reply = yield PauseStep(min(remaining, LONGEST_SECONDS), call)
             if reply and (response := call.ended(reply)) is not None:
                 return response
         raise call.with_outcome(most_informative(list(call.errors.values())))
@@ -189,8 +190,8 @@ class Retrier:
 class _Call:
     """Tracks the attempts of one request: which are still in flight, and the latest error of each endpoint."""
 
-    def __init__(self, endpoints: Endpoints, write: WriteIdentity | None, patience: float) -> None:
-        self._endpoints, self._write, self.patience = endpoints, write, patience
+    def __init__(self, endpoints: Endpoints, write: WriteIdentity | None, attempt_seconds: float) -> None:
+        self._endpoints, self._write, self.attempt_seconds = endpoints, write, attempt_seconds
         # Maps the id() of a request to the request, its endpoint and its start time.
         self.open: dict[int, tuple[AttemptStep, str, float]] = {}
         self.errors: dict[str, Error] = {}  # the latest error of each endpoint, oldest first
@@ -200,8 +201,8 @@ class _Call:
         self.open[id(request)] = request, url, time.monotonic()
         self._update_write()
 
-    def silent(self, url: str) -> None:
-        self._failed(url, unreachable(url, httpx.ReadTimeout("timed out")), timed_out=True)
+    def record_timeout(self, url: str) -> None:
+        self._record_failure(url, unreachable(url, httpx.ReadTimeout("timed out")), timed_out=True)
 
     def ended(self, reply: AttemptResult) -> httpx.Response | None:
         """Records that an attempt has ended. Returns its response, or None if the request should be retried.
@@ -225,7 +226,7 @@ class _Call:
             error = error_of(result)
         self._unknown = self._unknown or error.outcome == "unknown"
         self._update_write()
-        self._failed(url, error, timed_out=isinstance(result, httpx.TimeoutException))
+        self._record_failure(url, error, timed_out=isinstance(result, httpx.TimeoutException))
         return None
 
     def _is_final(self, url: str, response: httpx.Response) -> bool:
@@ -236,10 +237,10 @@ class _Call:
             return is_members_error(error) and (is_from_member(response) or self._endpoints.is_member(url))
         return not is_temporary(error)
 
-    def _failed(self, url: str, error: Error, *, timed_out: bool) -> None:
+    def _record_failure(self, url: str, error: Error, *, timed_out: bool) -> None:
         self._endpoints.failed(url, timed_out=timed_out)
         if timed_out:
-            self.patience = min(self.patience * PATIENCE_GROWTH, LONGEST_SECONDS)
+            self.attempt_seconds = min(self.attempt_seconds * ATTEMPT_GROWTH, LONGEST_SECONDS)
         self.errors.pop(url, None)
         self.errors[url] = error
 
@@ -254,8 +255,8 @@ class _Call:
 
 def sent_at(response: httpx.Response) -> float:
     """Returns the monotonic time at which the successful attempt started."""
-    moment: float = response.extensions["sent_at"]
-    return moment
+    timestamp: float = response.extensions["sent_at"]
+    return timestamp
 
 
 def is_undecided(response: httpx.Response) -> bool:

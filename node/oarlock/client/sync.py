@@ -79,7 +79,7 @@ class Client:
     ) -> None:
         # An interrupt such as Ctrl-C may have prevented a lock's __exit__ from running.
         if kind is not None and not issubclass(kind, Exception):
-            finish_releases(lambda keeper: keeper.client is self and keeper.owner == threading.get_ident())
+            finish_releases(lambda renewer: renewer.client is self and renewer.owner == threading.get_ident())
         self.close()
 
     def close(self) -> None:
@@ -88,9 +88,9 @@ class Client:
         A lease or a lock that is still held is no longer renewed, so it expires. Any further call raises
         `RuntimeError`.
         """
-        finish_releases(lambda keeper: keeper.client is self and keeper.claim.ending)
+        finish_releases(lambda renewer: renewer.client is self and renewer.claim.ending)
         self._pools.closed = True
-        for http in self._pools.unused():
+        for http in self._pools.take_expired():
             http.close()
 
     # -- keys -------------------------------------------------------------------------------------------------------
@@ -218,13 +218,13 @@ class Client:
 
     def _stream(self, watch: StreamState[T]) -> Iterator[T]:
         pid, http, request = os.getpid(), self._pools.create(), watch.request()
-        answer = pieces = None
+        response = pieces = None
         try:
-            answer = http.send(request.build(http, request.seconds), stream=True)
-            if not answer.is_success:
-                answer.read()
-            watch.opened(answer)
-            for data in (pieces := answer.iter_bytes()):
+            response = http.send(request.build(http, request.seconds), stream=True)
+            if not response.is_success:
+                response.read()
+            watch.opened(response)
+            for data in (pieces := response.iter_bytes()):
                 yield from watch.take(data)
                 if os.getpid() != pid or self._pools.closed:
                     raise Reconnect
@@ -232,7 +232,7 @@ class Client:
             if os.getpid() == pid:
                 http.close()
             else:
-                inherited.append((http, answer, pieces))
+                inherited.append((http, response, pieces))
 
     def transaction(self, work: Callable[Concatenate[Transaction, P], T]) -> Callable[P, T]:
         """Decorates a function so that it runs as an optimistic transaction.
@@ -376,7 +376,7 @@ class Transaction:
         """
         draft = self.draft
         if not draft.known(key):
-            steps = self._client._calls.snapshot_of(key, draft.revision)
+            steps = self._client._calls.get_with_revision(key, draft.revision)
             draft.read[key], draft.revision = self._client.run(steps)
         text = draft.text(key)
         return default if text is None else text

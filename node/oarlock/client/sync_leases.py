@@ -63,7 +63,7 @@ class RenewalThread:
 
     def _run(self) -> None:
         claim, renews = self.claim, True
-        _keepers[claim] = self
+        _renewers[claim] = self
         try:
             while not claim.ending:
                 try:
@@ -75,7 +75,7 @@ class RenewalThread:
             self._done.put(None)
             self.client._run_even_if_closed(claim.retry_release())
         finally:
-            del _keepers[claim]
+            del _renewers[claim]
 
     def _renew(self) -> bool:
         try:
@@ -84,20 +84,20 @@ class RenewalThread:
             return False
 
 
-_keepers: dict[LeaseLifecycle, RenewalThread] = {}
+_renewers: dict[LeaseLifecycle, RenewalThread] = {}
 
 
-def finish_releases(ends: Callable[[RenewalThread], bool]) -> None:
-    """Releases each lease or lock of this process for whose renewal thread the function `ends` returns True.
+def finish_releases(should_end: Callable[[RenewalThread], bool]) -> None:
+    """Releases each lease or lock of this process for whose renewal thread the function `should_end` returns True.
 
     Waits up to INTERRUPTED_SECONDS in total for the releases.
     """
-    keepers = [keeper for keeper in _keepers.copy().values() if not keeper.claim.inherited and ends(keeper)]
-    for keeper in keepers:
-        keeper.end()
+    renewers = [renewer for renewer in _renewers.copy().values() if not renewer.claim.inherited and should_end(renewer)]
+    for renewer in renewers:
+        renewer.end()
     deadline = time.monotonic() + INTERRUPTED_SECONDS
-    for keeper in keepers:
-        keeper.wait(deadline - time.monotonic())
+    for renewer in renewers:
+        renewer.wait(deadline - time.monotonic())
 
 
 # If a daemon thread still holds a lock at exit, the lock is left to expire. It is not released, because that thread may
@@ -117,45 +117,45 @@ class Lease(LeaseBlock):
     def __init__(self, client: StepRunner, ttl: float) -> None:
         super().__init__(partial(LeaseLifecycle, client._calls, ttl))
         self._client = client
-        self._keepers: dict[LeaseLifecycle, RenewalThread] = {}
+        self._renewers: dict[LeaseLifecycle, RenewalThread] = {}
 
     def __enter__(self) -> Self:
         claim = self._new_claim()
-        keeper = RenewalThread(self._client, claim)
+        renewer = RenewalThread(self._client, claim)
         try:
-            keeper.start()
+            renewer.start()
             self._client.run(claim.acquire())
-            keeper.wake()
-            self._keepers[claim] = keeper
+            renewer.wake()
+            self._renewers[claim] = renewer
             self._opened(claim)
             return self
         except BaseException as error:
-            self._end(keeper, type(error))
+            self._end(renewer, type(error))
             raise
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        keeper = None
+        renewer = None
         try:
-            keeper = self._closing_keeper(failed=kind is not None)
-            self._end(keeper, kind)
+            renewer = self._closing_renewer(failed=kind is not None)
+            self._end(renewer, kind)
         except BaseException:  # a signal handler's exception may have arrived before the release was started
-            self._end(keeper or self._closing_keeper(failed=True), BaseException)
+            self._end(renewer or self._closing_renewer(failed=True), BaseException)
             raise
-        if keeper is not None and kind is None:
-            keeper.claim.check_ended_well(released=keeper.released)
+        if renewer is not None and kind is None:
+            renewer.claim.raise_if_failed(released=renewer.released)
 
-    def _closing_keeper(self, *, failed: bool) -> RenewalThread | None:
+    def _closing_renewer(self, *, failed: bool) -> RenewalThread | None:
         claim = self._closing(failed=failed)
-        return self._keepers.get(claim) if claim else None
+        return self._renewers.get(claim) if claim else None
 
-    def _end(self, keeper: RenewalThread | None, cause: type[BaseException] | None) -> None:
-        if keeper is not None:
-            keeper.end()
-            self._forget(keeper.claim)
-            self._keepers.pop(keeper.claim, None)
-            keeper.wait(keeper.claim.release_seconds(cause))
+    def _end(self, renewer: RenewalThread | None, cause: type[BaseException] | None) -> None:
+        if renewer is not None:
+            renewer.end()
+            self._forget(renewer.claim)
+            self._renewers.pop(renewer.claim, None)
+            renewer.wait(renewer.claim.release_seconds(cause))
 
 
 class Lock(Lease, LockBlock):
@@ -168,11 +168,11 @@ class Lock(Lease, LockBlock):
     """
 
     def __init__(
-        self, client: StepRunner, kind: str, name: str, said: dict[str, Any], ttl: float, wait: float | None
+        self, client: StepRunner, kind: str, name: str, body: dict[str, Any], ttl: float, wait: float | None
     ) -> None:
         super().__init__(client, ttl)
         self.name = name
-        self._new_claim = partial(LockLifecycle, client._calls, ttl, kind, name, said, wait)
+        self._new_claim = partial(LockLifecycle, client._calls, ttl, kind, name, body, wait)
 
 
 class Term(Lock):
@@ -183,4 +183,4 @@ class Term(Lock):
 
     def proclaim(self, value: str) -> None:
         """Changes the value that this leader publishes. Raises `Lost` if the leadership has ended."""
-        self._client.run(self._client._calls.proclaim(self._place, value))
+        self._client.run(self._client._calls.proclaim(self._lock_entry, value))

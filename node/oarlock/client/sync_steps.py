@@ -49,11 +49,11 @@ class StepExecutor:
                 replies = queue.SimpleQueue()
             if isinstance(step, AttemptStep):
                 # A waiting command also runs in this thread, so that Ctrl-C closes its connection and ends the wait.
-                is_fast = is_first and (step.parks or self._latency < step.seconds / 4)
+                is_fast = is_first and (step.is_waiting_command or self._latency < step.seconds / 4)
                 if is_fast or not self._start(step, replies):
                     reply = self._attempt(step, step.seconds)
                     continue
-            reply = _next(replies, step.seconds)
+            reply = _next_reply(replies, step.seconds)
 
     def _start(self, request: AttemptStep, replies: queue.SimpleQueue[AttemptResult | Exception]) -> bool:
         """Starts an attempt in a thread. Returns False if no thread can be started, as during interpreter shutdown."""
@@ -72,12 +72,12 @@ class StepExecutor:
         return True
 
     def _attempt(self, request: AttemptStep, seconds: float | None) -> AttemptResult:
-        began, http = time.monotonic(), self._pools.borrow()
+        started_at, http = time.monotonic(), self._pools.borrow()
         unused = [http]
         try:
             response = _exchange(http, request, seconds)
-            if not request.parks:
-                self._latency = time.monotonic() - began
+            if not request.is_waiting_command:
+                self._latency = time.monotonic() - started_at
             unused = []  # if give_back is interrupted, `finally` must not close a client that is back in the pool
             unused = self._pools.give_back(http)
             return AttemptResult(request, response)
@@ -86,11 +86,11 @@ class StepExecutor:
                 self._latency = float("inf")
             return AttemptResult(request, error)
         finally:
-            for one in unused:
-                one.close()
+            for idle_client in unused:
+                idle_client.close()
 
 
-def _next(replies: queue.SimpleQueue[AttemptResult | Exception], seconds: float) -> AttemptResult | None:
+def _next_reply(replies: queue.SimpleQueue[AttemptResult | Exception], seconds: float) -> AttemptResult | None:
     try:
         reply = replies.get(timeout=seconds)
     except queue.Empty:
@@ -105,9 +105,11 @@ def _exchange(http: httpx.Client, request: AttemptStep, seconds: float | None) -
 
     The timeout of httpx limits only a single read, so this function checks the overall deadline after each read.
     """
-    answer, pieces = http.send(request.build(http, seconds), stream=True), []
-    for piece in answer.iter_raw():
+    response, pieces = http.send(request.build(http, seconds), stream=True), []
+    for piece in response.iter_raw():
         pieces.append(piece)
         if time.monotonic() > request.deadline:
             raise httpx.ReadTimeout("the response was not complete within the timeout")
-    return httpx.Response(answer.status_code, headers=answer.headers, content=b"".join(pieces), request=answer.request)
+    return httpx.Response(
+        response.status_code, headers=response.headers, content=b"".join(pieces), request=response.request
+    )

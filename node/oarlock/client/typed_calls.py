@@ -77,10 +77,10 @@ def signature_of(method: Callable[..., Any]) -> Signature:
     # The import is deferred, so that programs that use only the key-value store do not load the codec.
     from oarlock.codec import Signature
 
-    return _declared(method) or Signature(method.__name__, method, {})
+    return _declared_signature(method) or Signature(method.__name__, method, {})
 
 
-def _declared(method: Callable[..., Any]) -> Signature | None:
+def _declared_signature(method: Callable[..., Any]) -> Signature | None:
     """Looks up the signature of `method` in its `Machine` class. Returns None if the class has not recorded it.
 
     The class is found through the method's qualified name. Inspecting only the method is not always enough, because an

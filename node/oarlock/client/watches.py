@@ -21,7 +21,7 @@ from oarlock.client.encoding import query_of, to_base64, to_bytes
 from oarlock.client.responses import (
     Change,
     change_in,
-    checked,
+    check_response,
     error_in,
     foreign_response,
     is_from_member,
@@ -71,7 +71,7 @@ class StreamState(ABC, Generic[T]):
         self._calls = calls
         self._cluster = ""
         self._url, self._partial, self._lines, self._has_heartbeat = "", bytearray(), 0, False
-        self._quiet, self._pause = QUIET_SECONDS, 0.0
+        self._idle_seconds, self._pause = QUIET_SECONDS, 0.0
         self._errors: dict[str, Error] = {}  # the latest error of each endpoint since the last message
         self._failing_since: float | None = time.monotonic()
         self._reached_cluster = self._warned = False
@@ -111,25 +111,25 @@ class StreamState(ABC, Generic[T]):
             raise most_informative([])
         self._url = next((url for url in urls if url not in self._errors), urls[0])
         self._partial, self._lines = bytearray(), 0
-        seconds = self._quiet
+        seconds = self._idle_seconds
         if not self._reached_cluster and not self._warned and self._failing_since is not None:
-            left = self._failing_since + self._calls.timeout - time.monotonic()
+            remaining = self._failing_since + self._calls.timeout - time.monotonic()
             share = self._calls.timeout / 3 * (1 + len(self._errors))
-            seconds = max(FIRST_PAUSE_SECONDS, min(seconds, share, left))
+            seconds = max(FIRST_PAUSE_SECONDS, min(seconds, share, remaining))
         return seconds
 
     # -- during a connection ----------------------------------------------------------------------------------------
 
-    def opened(self, answer: httpx.Response) -> None:
+    def opened(self, response: httpx.Response) -> None:
         """Checks the HTTP status and the headers of a new stream.
 
         If the response has an error status, the caller must read its body before calling this method.
         """
-        if not is_from_member(checked(answer)):
-            raise foreign_response(answer)
-        self._calls.endpoints.responded(self._url, answer.headers)
-        self._has_heartbeat = "oarlock-heartbeat" in answer.headers
-        cluster = answer.headers.get("oarlock-cluster", "")
+        if not is_from_member(check_response(response)):
+            raise foreign_response(response)
+        self._calls.endpoints.responded(self._url, response.headers)
+        self._has_heartbeat = "oarlock-heartbeat" in response.headers
+        cluster = response.headers.get("oarlock-cluster", "")
         if cluster and self._cluster and cluster != self._cluster:
             self._cluster_replaced(f"its ID changed from {self._cluster} to {cluster}")
         self._cluster = cluster or self._cluster
@@ -139,15 +139,15 @@ class StreamState(ABC, Generic[T]):
 
         Each byte is copied and searched for a line break only once, even if a line spans many chunks.
         """
-        *ends, rest = data.split(b"\n")
-        for end in ends:
+        *line_ends, rest = data.split(b"\n")
+        for end in line_ends:
             line, self._partial = self._partial, bytearray()
             line += end
             if line:
-                yield from self._items(self._decoded(line))
+                yield from self._items(self._decode_line(line))
         self._partial += rest
 
-    def _decoded(self, line: bytearray) -> dict[str, Any]:
+    def _decode_line(self, line: bytearray) -> dict[str, Any]:
         try:
             message = msgspec.json.decode(line, type=dict[str, Any])
         except (msgspec.DecodeError, UnicodeDecodeError):
@@ -156,11 +156,11 @@ class StreamState(ABC, Generic[T]):
             raise error_in(message, message.get("status", 500))
         return message
 
-    def _recovered(self) -> None:
+    def _record_recovery(self) -> None:
         self._errors.clear()
         self._failing_since, self._pause, self._warned = None, FIRST_PAUSE_SECONDS, False
         if self._has_heartbeat:
-            self._quiet = QUIET_SECONDS
+            self._idle_seconds = QUIET_SECONDS
 
     # -- after a connection -----------------------------------------------------------------------------------------
 
@@ -182,12 +182,12 @@ class StreamState(ABC, Generic[T]):
             raise cause
         if self._url:
             self._calls.endpoints.failed(self._url, timed_out=timed_out)
-        self._failed(cause)
+        self._record_failure(cause)
 
     def _wait_longer(self) -> None:
-        self._quiet = min(2 * self._quiet, LONGEST_QUIET_SECONDS)
+        self._idle_seconds = min(2 * self._idle_seconds, LONGEST_QUIET_SECONDS)
 
-    def _failed(self, error: Error) -> None:
+    def _record_failure(self, error: Error) -> None:
         self._errors.pop(self._url, None)
         self._errors[self._url] = error
         self._reached_cluster = self._reached_cluster or (is_members_error(error) and is_temporary(error))
@@ -232,27 +232,27 @@ class WatchState(StreamState[Change]):
             self._verify((yield from self._calls.listing(self._key, only_first=True)))
         if not self._must_list:
             return []
-        return self._listed((yield from self._calls.listing(self._key, only_first=not self._is_prefix)))
+        return self._changes_from_listing((yield from self._calls.listing(self._key, only_first=not self._is_prefix)))
 
-    def _verify(self, now: KeyListing) -> None:
+    def _verify(self, listing: KeyListing) -> None:
         """Finds out why a member has reported an old revision: either that member lags, or the cluster was replaced.
 
-        The argument `now` comes from a linearizable read, so it has the cluster's current revision. If the watch has
-        already seen a higher revision, the cluster was replaced, and this method raises Compacted.
+        The argument `listing` comes from a linearizable read, so it has the cluster's current revision. If the watch
+        has already seen a higher revision, the cluster was replaced, and this method raises Compacted.
         """
         self._must_verify = False
-        if now.revision < self._seen:
-            raise self._changed(f"its revision went back from {self._seen} to {now.revision}")
-        if not self._checked_start and self._next is not None and self._next > now.revision + 1:
-            log.warning("The watch starts at revision %d, but the cluster is only at %d", self._next, now.revision)
+        if listing.revision < self._seen:
+            raise self._cluster_changed_error(f"its revision went back from {self._seen} to {listing.revision}")
+        if not self._checked_start and self._next is not None and self._next > listing.revision + 1:
+            log.warning("The watch starts at revision %d, but the cluster is only at %d", self._next, listing.revision)
         self._checked_start = True
 
-    def _changed(self, evidence: str) -> Compacted:
+    def _cluster_changed_error(self, evidence: str) -> Compacted:
         self._forget_revisions()
-        why = f"the watched cluster was replaced by a different one ({evidence})"
+        reason = f"the watched cluster was replaced by a different one ({evidence})"
         if self._known is not None:
-            log.warning("The watch reads its keys again, because %s", why)
-        return Compacted(f"{why}; read the keys again and start a new watch", code="cluster_changed")
+            log.warning("The watch reads its keys again, because %s", reason)
+        return Compacted(f"{reason}; read the keys again and start a new watch", code="cluster_changed")
 
     def _forget_revisions(self) -> None:
         """Forgets the revision of each key, so that the watch reports all keys again.
@@ -263,21 +263,26 @@ class WatchState(StreamState[Change]):
         if self._known is not None:
             self._known = dict.fromkeys(self._known, 0)
 
-    def _listed(self, now: KeyListing) -> list[Change]:
+    def _changes_from_listing(self, listing: KeyListing) -> list[Change]:
         """Compares a fresh listing of the keys with what the watch has reported so far.
 
         Returns a delete event for each key that is gone, and a put event for each key that is new or modified.
         """
-        if now.cluster != self._cluster and now.cluster and self._cluster:
+        if listing.cluster != self._cluster and listing.cluster and self._cluster:
             self._forget_revisions()
         assert self._known is not None
-        items = [item for item in now.items if self._is_prefix or to_bytes(item.key) == to_bytes(self._key)]
+        items = [item for item in listing.items if self._is_prefix or to_bytes(item.key) == to_bytes(self._key)]
         revisions = {item.key: item.revision for item in items}
-        changes = [Change("delete", key, b"", now.revision) for key in self._known if key not in revisions]
+        changes = [Change("delete", key, b"", listing.revision) for key in self._known if key not in revisions]
         for item in items:
             if self._known.get(item.key) != item.revision:
                 changes.append(Change("put", item.key, item.value, item.revision, item.version, item.lease))
-        self._known, self._seen, self._next, self._cluster = revisions, now.revision, now.revision + 1, now.cluster
+        self._known, self._seen, self._next, self._cluster = (
+            revisions,
+            listing.revision,
+            listing.revision + 1,
+            listing.cluster,
+        )
         self._must_list, self._reached_cluster = False, True
         return changes
 
@@ -291,7 +296,7 @@ class WatchState(StreamState[Change]):
         return AttemptStep("GET", f"{self._url}/v1/watch{query_of(parameters)}", HEADERS, b"", seconds)
 
     def _cluster_replaced(self, evidence: str) -> None:
-        raise self._changed(evidence)
+        raise self._cluster_changed_error(evidence)
 
     def _items(self, message: dict[str, Any]) -> list[Change]:
         revision, is_first = message["revision"], self._lines == 0
@@ -301,7 +306,7 @@ class WatchState(StreamState[Change]):
             self._must_verify = True
             raise Reconnect
         if not is_first:  # the first line does not prove recovery, because even a member without a leader sends it
-            self._recovered()
+            self._record_recovery()
         changes = [change_in(event) for event in message.get("events", ())]
         if self._known is not None:
             for change in changes:

@@ -52,16 +52,16 @@ class LeaseBlock:
         because the code may be working on behalf of that block. If that block has lost the lock, the code's fenced
         writes must be rejected. With the fencing token of a newer block, those writes could succeed.
         """
-        own = [claim for block, claim in _entered.get() if block is self and (claim in self._open or not open_only)]
-        return own[-1] if own else next(iter(self._open.copy()), self._latest)
+        claims = [claim for block, claim in _entered.get() if block is self and (claim in self._open or not open_only)]
+        return claims[-1] if claims else next(iter(self._open.copy()), self._latest)
 
     def _opened(self, claim: LeaseLifecycle) -> None:
         self._latest, self._open[claim] = claim, None
-        _entered.set((*(one for one in _entered.get() if not one[1].ending), (self, claim)))
+        _entered.set((*(entry for entry in _entered.get() if not entry[1].ending), (self, claim)))
 
     def _forget(self, claim: LeaseLifecycle) -> None:
         self._open.pop(claim, None)
-        _entered.set(tuple(one for one in _entered.get() if one[1] is not claim))
+        _entered.set(tuple(entry for entry in _entered.get() if entry[1] is not claim))
 
     def _closing(self, *, failed: bool) -> LeaseLifecycle | None:
         """Returns the lease or lock to release at the end of a `with` block.
@@ -98,7 +98,7 @@ class LockBlock(LeaseBlock):
         return claim.token if claim else 0
 
     @property
-    def _place(self) -> LockEntry:
+    def _lock_entry(self) -> LockEntry:
         claim = self._own_claim()
         return LockEntry(self.name, claim.token, claim.lease) if claim else LockEntry(self.name, 0, "")
 
@@ -115,4 +115,4 @@ def lease_id(lease: LeaseBlock | str | None) -> str:
 
 
 def fence_of(fence: FenceSource | None) -> FenceSource | None:
-    return fence._place if isinstance(fence, LockBlock) else fence
+    return fence._lock_entry if isinstance(fence, LockBlock) else fence

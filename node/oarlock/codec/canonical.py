@@ -45,7 +45,9 @@ def named_classes(nodes: list[Node]) -> frozenset[type]:
     class except the first is encoded with its name.
     """
     groups = [group for node in nodes if isinstance(node, Union) and node.is_ranked for group in node.groups.values()]
-    return frozenset(core.cls for group in groups for one in group[1:] if isinstance(core := core_of(one), Record))
+    return frozenset(
+        core.cls for group in groups for alternative in group[1:] if isinstance(core := core_of(alternative), Record)
+    )
 
 
 def canonical(value: Any, options: Options, depth: int = MAX_DEPTH) -> bytes:
@@ -97,28 +99,32 @@ def _record(value: Any, options: Options, depth: int) -> bytes:
         return _UNDECODABLE + canonical(sent.data, Options(), depth + 1)
     absent = sent.absent if sent is not None else ()
     cls: type = type(value)
-    found = []
+    entries = []
     for name, key, default in _fields(cls):
         item = getattr(value, name, msgspec.UNSET)
         if item is not msgspec.UNSET:
             data = canonical(item, options, depth)
             is_default = default is not MISSING and data == canonical(default, Options(options.named))
-            found.append((wire.encode(key), data, is_default or name in absent))
+            entries.append((wire.encode(key), data, is_default or name in absent))
     config = getattr(cls, "__struct_config__", None)
     tag = [] if config is None or config.tag is None else [(wire.encode(config.tag_field), wire.encode(config.tag))]
     if config is not None and config.array_like:
-        while found and found[-1][2]:
-            found.pop()
-        return _array([*(data for _, data in tag), *(data for _, data, _ in found)])
+        while entries and entries[-1][2]:
+            entries.pop()
+        return _array([*(data for _, data in tag), *(data for _, data, _ in entries)])
     extra = getattr(value, "__pydantic_extra__", None) or {}
     more = sorted((wire.encode(key), canonical(item, options, depth)) for key, item in extra.items())
-    return as_map([*tag, *((key, data) for key, data, is_omitted in found if not is_omitted), *more])
+    return as_map([*tag, *((key, data) for key, data, is_omitted in entries if not is_omitted), *more])
 
 
 @functools.cache
 def _fields(cls: type) -> tuple[tuple[str, str, Any], ...]:
     """Returns the attribute name, the name in the encoding and the default of each field that the constructor takes."""
-    return tuple((one.name, one.key, _default(cls, one)) for one in _declarations(cls) if one.init)
+    return tuple(
+        (declaration.name, declaration.key, _default(cls, declaration))
+        for declaration in _declarations(cls)
+        if declaration.init
+    )
 
 
 def _declarations(cls: type) -> Iterator[classes.Declaration]:

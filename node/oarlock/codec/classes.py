@@ -45,7 +45,7 @@ def declarations(cls: type) -> list[Declaration]:
     if dataclasses.is_dataclass(cls):
         return [_dataclass_field(field) for field in dataclasses.fields(cls)]
     if hasattr(cls, "__attrs_attrs__"):
-        return [_attribute(one) for one in cls.__attrs_attrs__]
+        return [_attribute(attribute) for attribute in cls.__attrs_attrs__]
     named: Any = cls
     return [Declaration(name, name, named._field_defaults.get(name, MISSING)) for name in named._fields]
 
@@ -60,28 +60,30 @@ def _struct_fields(cls: type[msgspec.Struct]) -> Iterator[Declaration]:
     defaults = (MISSING,) * (len(names) - len(cls.__struct_defaults__)) + cls.__struct_defaults__
     for name, key, default in zip(names, cls.__struct_encode_fields__, defaults, strict=True):
         if type(default).__module__.startswith("msgspec") and hasattr(default, "factory"):
-            shown = default.factory() if default.factory in (list, dict, set, bytearray) else MISSING
-            yield _with_factory(Declaration(name, key, shown), default.factory)
+            schema_default = default.factory() if default.factory in (list, dict, set, bytearray) else MISSING
+            yield _with_factory(Declaration(name, key, schema_default), default.factory)
         else:
             yield Declaration(name, key, default)
 
 
 def _dataclass_field(field: dataclasses.Field[Any]) -> Declaration:
-    found = Declaration(field.name, field.name, init=field.init)
+    declaration = Declaration(field.name, field.name, init=field.init)
     if field.default_factory is not dataclasses.MISSING:
-        return _with_factory(found, field.default_factory)
-    return found if field.default is dataclasses.MISSING else found._replace(default=field.default)
+        return _with_factory(declaration, field.default_factory)
+    return declaration if field.default is dataclasses.MISSING else declaration._replace(default=field.default)
 
 
 def _attribute(attribute: Any) -> Declaration:
-    found, default = Declaration(attribute.name, attribute.name, init=attribute.init), attribute.default
+    declaration, default = Declaration(attribute.name, attribute.name, init=attribute.init), attribute.default
     if not type(default).__module__.startswith("attr."):
-        return found._replace(default=default)
+        return declaration._replace(default=default)
     if not hasattr(default, "factory"):  # This is `attrs.NOTHING`.
-        return found
+        return declaration
     if default.takes_self:
-        return found._replace(factory=lambda others: default.factory(types.SimpleNamespace(**others)), is_volatile=True)
-    return _with_factory(found, default.factory)
+        return declaration._replace(
+            factory=lambda others: default.factory(types.SimpleNamespace(**others)), is_volatile=True
+        )
+    return _with_factory(declaration, default.factory)
 
 
 def configure(node: Record) -> None:
@@ -101,7 +103,7 @@ def configure(node: Record) -> None:
             node.after_init, node.has_init_variables = None, True
     elif hasattr(cls, "__attrs_attrs__"):
         node.after_init, node.regular, node.foreign = getattr(cls, "__attrs_post_init__", None), False, True
-        if checked := [one for one in cls.__attrs_attrs__ if one.validator is not None]:
+        if checked := [attribute for attribute in cls.__attrs_attrs__ if attribute.validator is not None]:
             node.validate = functools.partial(_run_validators, checked)
     else:
         node.after_init, node.as_array, node.closed, node.mutable = None, True, True, False
@@ -110,5 +112,5 @@ def configure(node: Record) -> None:
 
 
 def _run_validators(attributes: list[Any], instance: Any) -> None:
-    for one in attributes:
-        one.validator(instance, one, getattr(instance, one.name))
+    for attribute in attributes:
+        attribute.validator(instance, attribute, getattr(instance, attribute.name))

@@ -42,7 +42,7 @@ class Unsupported(TypeError):
 
 
 @contextmanager
-def _explained(path: str) -> Iterator[None]:
+def _explain_errors(path: str) -> Iterator[None]:
     try:
         yield
     except NameError as error:
@@ -54,7 +54,7 @@ def _explained(path: str) -> Iterator[None]:
 class Compiler:
     """Builds the `Node` objects for the types of one table, `Value` or method signature.
 
-    Pass the resulting node to the module-level function `finish` before you use the node.
+    Pass the resulting node to the module-level function `finish_nodes` before you use the node.
     """
 
     def __init__(self) -> None:
@@ -66,12 +66,12 @@ class Compiler:
         Raises TypeError if values of that type cannot be stored and read back unchanged. `path` names the table, field
         or parameter that has the type, for use in error messages.
         """
-        with _explained(path):
+        with _explain_errors(path):
             return self._node(declared, path)
 
     def parameter(self, declaration: classes.Declaration, declared: Any) -> Field:
         """Compiles a parameter of a command or query. Raises TypeError if its type cannot be stored."""
-        with _explained(declaration.name):
+        with _explain_errors(declaration.name):
             return self.field(declaration, declared, declaration.name)
 
     def _node(self, declared: Any, path: str) -> Node:
@@ -88,7 +88,7 @@ class Compiler:
             return self._union(arguments, path)
         if isinstance(declared, typing.TypeVar):
             bounds = declared.__constraints__ or (declared.__bound__ or Any,)
-            return self._union([hints.evaluate(one, hints.module_namespace(declared)) for one in bounds], path)
+            return self._union([hints.evaluate(bound, hints.module_namespace(declared)) for bound in bounds], path)
         if hasattr(declared, "__supertype__"):
             return self._node(declared.__supertype__, path)
         if hints.is_alias(origin):
@@ -109,12 +109,12 @@ class Compiler:
         raise _unsupported(declared, path)
 
     def _union(self, members: Sequence[Any], path: str) -> Node:
-        nodes = [self._node(one, path) for one in members if one is not msgspec.UnsetType]
+        nodes = [self._node(member, path) for member in members if member is not msgspec.UnsetType]
         return ANY if ANY in nodes else nodes[0] if len(nodes) == 1 else Union(nodes)
 
     def _annotated(self, declared: Any, metadata: Sequence[Any], path: str) -> Node:
-        metas = [one for one in metadata if isinstance(one, msgspec.Meta)]
-        keywords = {name: item for one in metas for name, item in (one.extra_json_schema or {}).items()}
+        metas = [part for part in metadata if isinstance(part, msgspec.Meta)]
+        keywords = {name: item for part in metas for name, item in (part.extra_json_schema or {}).items()}
         try:
             node = self._node(declared, path)
         except Unsupported:
@@ -123,13 +123,13 @@ class Compiler:
             node = ANY  # Release 0.2.0 accepted any class that came with its own schema.
         if metas:
             documentation = ("title", "description", "examples")
-            keywords |= {name: text for one in metas for name in documentation if (text := getattr(one, name))}
-            limits = {name: limit for one in metas for name, limit in limits_of(one).items()}
+            keywords |= {name: text for part in metas for name in documentation if (text := getattr(part, name))}
+            limits = {name: limit for part in metas for name, limit in limits_of(part).items()}
             if limits and isinstance(node, Union) and not node.alias:
-                node = Union(one if one is NONE else Limited(one, limits, keywords) for one in node.members)
+                node = Union(part if part is NONE else Limited(part, limits, keywords) for part in node.members)
             else:
                 node = Limited(node, limits, keywords)
-        if checked := [one for one in metadata if _is_for_pydantic(one)]:
+        if checked := [part for part in metadata if _is_for_pydantic(part)]:
             from oarlock.codec.validators import Validated
 
             node = Validated(node, checked)
@@ -140,11 +140,11 @@ class Compiler:
 
     def _deferred(self, identity: Any, name: str, declared: Any, metadata: Sequence[Any], path: str) -> Node:
         """Compiles an alias, or a similar type that is only a name for another type. The alias may be recursive."""
-        found = self._find(identity)
-        if isinstance(found, Union) and not found.members:
-            found.name, found.alias, found.identity = name, name, identity
-        if found is not None:
-            return found
+        cached = self._find(identity)
+        if isinstance(cached, Union) and not cached.members:
+            cached.name, cached.alias, cached.identity = name, name, identity
+        if cached is not None:
+            return cached
         placeholder, position = Union(), len(self._known)
         self._known.append((identity, placeholder))
         node = self._annotated(declared, metadata, path)
@@ -166,19 +166,19 @@ class Compiler:
         if cls is msgspec.Raw:
             return RawData()
         if cls is tuple and hasattr(declared, "__args__") and arguments[1:] != (...,):
-            return FixedTuple([self._node(one, path) for one in arguments])
+            return FixedTuple([self._node(argument, path) for argument in arguments])
         if cls in _COLLECTIONS:
             default, others = _COLLECTIONS[cls]
             return Collection(default, self._node(arguments[0] if arguments else Any, path), others)
         if cls in _MAPPINGS:
             if arguments and arguments[0] in (object, abc.Hashable, typing.Hashable):
                 arguments = (Any, *arguments[1:])
-            key, value, *_ = (*(self._node(one, path) for one in arguments), ANY, ANY)
+            key, value, *_ = (*(self._node(argument, path) for argument in arguments), ANY, ANY)
             return Dict(_MAPPINGS[cls], key, INTEGER if cls is collections.Counter else value)
         if hasattr(cls, "__pydantic_fields__"):
             return self._model(declared, cls, arguments, path)
-        if (found := self._find(declared)) is not None:
-            return found
+        if (cached := self._find(declared)) is not None:
+            return cached
         if issubclass(cls, enum.Enum):
             self._known.append((declared, constants := Constants(cls, cls)))
             return constants
@@ -206,9 +206,12 @@ class Compiler:
     def _record(self, declared: Any, cls: type, arguments: tuple[Any, ...]) -> Node:
         self._register(node := Record(cls, _name(cls, arguments), declared))
         classes.configure(node)
-        found = classes.declarations(cls)
-        types_ = hints.class_hints(cls, arguments, [one.name for one in found])
-        node.fields = [self.field(one, types_[one.name], f"{cls.__name__}.{one.name}") for one in found]
+        declarations = classes.declarations(cls)
+        types_ = hints.class_hints(cls, arguments, [declaration.name for declaration in declarations])
+        node.fields = [
+            self.field(declaration, types_[declaration.name], f"{cls.__name__}.{declaration.name}")
+            for declaration in declarations
+        ]
         return node
 
     def _typed_dict(self, declared: Any, cls: Any, arguments: tuple[Any, ...]) -> Node:
@@ -226,8 +229,8 @@ class Compiler:
         if getattr(cls, "__pydantic_root_model__", False):
             root = fields["root"]
             return models.Root(cls, self._deferred(declared, cls.__name__, root.annotation, root.metadata, path))
-        if (found := self._find(declared)) is not None:
-            return found
+        if (cached := self._find(declared)) is not None:
+            return cached
         self._register(node := models.Model(cls, _name(cls, arguments), declared))
         if classes.is_record_class(cls):
             classes.configure(node)
@@ -242,32 +245,32 @@ class Compiler:
         return node
 
 
-def finish(root: Node) -> list[Node]:
-    """Calls `finish` on every node that is reachable from `root`, and returns those nodes.
+def finish_nodes(root: Node) -> list[Node]:
+    """Calls `finish_nodes` on every node that is reachable from `root`, and returns those nodes.
 
     Raises TypeError for a type that cannot be stored.
     """
     nodes = walk(root)
     finished: set[Node] = set()
     try:
-        for one in nodes:
-            _finish_after_parts(one, finished)
-        if any(isinstance(one, Union) and one.alias for one in nodes):
-            for one in nodes:  # The parts of a recursive alias were finished before the alias itself.
-                one.finish()
+        for part in nodes:
+            _finish_after_parts(part, finished)
+        if any(isinstance(part, Union) and part.alias for part in nodes):
+            for part in nodes:  # The parts of a recursive alias were finished before the alias itself.
+                part.finish()
     except RecursionError:
         raise Unsupported("a type alias cannot be one of its own alternatives") from None
-    for one in nodes:
-        if isinstance(one, Dict) and one.cls is collections.defaultdict and one.value.empty is None:
+    for part in nodes:
+        if isinstance(part, Dict) and part.cls is collections.defaultdict and part.value.empty is None:
             raise Unsupported(
-                f"a defaultdict of `{one.value.name}` cannot be stored, because its default cannot be derived from that"
-                " type; use a dict and `setdefault`"
+                f"a defaultdict of `{part.value.name}` cannot be stored, because its default cannot be derived from"
+                " that type; use a dict and `setdefault`"
             )
     return nodes
 
 
 def _finish_after_parts(node: Node, finished: set[Node]) -> None:
-    """Calls `finish` on a node's children before the node itself, because the node copies attributes from them.
+    """Calls `finish_nodes` on a node's children before the node itself, because the node copies attributes from them.
 
     A recursive type makes the graph cyclic, but every cycle contains a record, such as a dataclass, or a type alias.
     Records and aliases can be finished before their children. A record needs no attributes from its fields, and an
@@ -280,10 +283,10 @@ def _finish_after_parts(node: Node, finished: set[Node]) -> None:
         node.finish()
 
 
-def compiled(declared: Any, path: str) -> Node:
+def compile_type(declared: Any, path: str) -> Node:
     """Compiles one type, and returns a node that is ready for use."""
     root = Compiler().compile(declared, path)
-    finish(root)
+    finish_nodes(root)
     return root
 
 
@@ -294,7 +297,7 @@ def crashes_msgspec(nodes: list[Node]) -> bool:
     has a numeric or length constraint.
     """
     return any(
-        any(isinstance(core_of(one), FixedTuple) for one in node.alternatives)
+        any(isinstance(core_of(alternative), FixedTuple) for alternative in node.alternatives)
         and any(isinstance(part, Limited) and part.limits.keys() - {"pattern", "tz"} for part in _wrappers(node))
         for node in nodes
         if isinstance(node, Union)
@@ -314,8 +317,8 @@ def _is_optional(node: Node) -> bool:
 
 
 def _name(cls: type, arguments: tuple[Any, ...]) -> str:
-    shown = [one.__name__ if isinstance(one, type) else _name_of_form(one) for one in arguments]
-    return f"{cls.__name__}[{', '.join(shown)}]" if shown else cls.__name__
+    names = [argument.__name__ if isinstance(argument, type) else _name_of_form(argument) for argument in arguments]
+    return f"{cls.__name__}[{', '.join(names)}]" if names else cls.__name__
 
 
 def _name_of_form(declared: Any) -> str:
@@ -367,8 +370,8 @@ def _pydantic_scalar(cls: type) -> Node | None:
 
 
 def _unsupported(declared: Any, path: str) -> Unsupported:
-    shown = declared.__name__ if isinstance(declared, type) else declared
+    type_name = declared.__name__ if isinstance(declared, type) else declared
     return Unsupported(
-        f"`{path}` has the type {shown}, which cannot be stored; use a dataclass, a msgspec Struct, a pydantic model,"
-        " an Enum or built-in types"
+        f"`{path}` has the type {type_name}, which cannot be stored; use a dataclass, a msgspec Struct, a pydantic"
+        " model, an Enum or built-in types"
     )

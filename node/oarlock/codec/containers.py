@@ -121,7 +121,7 @@ class FixedTuple(Node):
         if not depth:
             raise too_deep()
         written = []
-        for node, item in self._paired(value):
+        for node, item in self._pair_with_nodes(value):
             try:
                 written.append(node.write(item, depth - 1, mode))
             except Mismatch as error:
@@ -131,15 +131,15 @@ class FixedTuple(Node):
     def read(self, data: Any, mode: Mode) -> Any:
         if type(data) not in (list, tuple):
             raise self.unexpected(data, mode)
-        found = []
-        for node, item in self._paired(data):
+        elements = []
+        for node, item in self._pair_with_nodes(data):
             try:
-                found.append(node.read(item, mode))
+                elements.append(node.read(item, mode))
             except Mismatch as error:
-                raise error.at(f"[{len(found)}]") from None
-        return tuple(found)
+                raise error.at(f"[{len(elements)}]") from None
+        return tuple(elements)
 
-    def _paired(self, items: Any) -> Iterable[tuple[Node, Any]]:
+    def _pair_with_nodes(self, items: Any) -> Iterable[tuple[Node, Any]]:
         if len(items) != len(self.items):
             raise Mismatch(f"Expected `{self.name}` of length {len(self.items)}, got length {len(items)}")
         return zip(self.items, items, strict=True)
@@ -181,8 +181,8 @@ def as_map(pairs: list[tuple[Any, Any]], code: wire.Code) -> Any:
     instead.
     """
     with suppress(TypeError):
-        if len(found := dict(pairs)) == len(pairs):
-            return found
+        if len(mapping := dict(pairs)) == len(pairs):
+            return mapping
     return wire.extension(code, pairs)
 
 
@@ -191,14 +191,14 @@ def as_object(pairs: list[tuple[Any, Any]]) -> Any:
 
     Returns the list of pairs unchanged if the keys cannot be written as distinct strings.
     """
-    found = {}
+    mapping = {}
     for key, item in pairs:
         if type(key) is not str:
             if wire.kind_of(key) not in ("string", "integer", "number"):
                 return pairs
             key = msgspec.json.encode(key).decode().strip('"')
-        found[key] = item
-    return found if len(found) == len(pairs) else pairs
+        mapping[key] = item
+    return mapping if len(mapping) == len(pairs) else pairs
 
 
 class Dict(Node):
@@ -254,8 +254,8 @@ class Dict(Node):
         if factory is None or factory is empty or empty is None:
             return
         with user_code():
-            given, expected = factory(), empty()
-        if given != expected or getattr(given, "maxlen", None) is not None:
+            actual, expected = factory(), empty()
+        if actual != expected or getattr(actual, "maxlen", None) is not None:
             raise Mismatch(
                 f"A defaultdict is read back with the default {expected!r}, so its factory must return that value;"
                 " use a dict and `setdefault` for other defaults"
@@ -270,7 +270,7 @@ class Dict(Node):
             pairs = data
         else:
             raise self.unexpected(data, mode)
-        found = {}
+        elements = {}
         is_object = mode.json and type(data) is dict
         for key, item in pairs:
             try:
@@ -279,10 +279,10 @@ class Dict(Node):
             except (Mismatch, TypeError) as error:
                 raise Mismatch(f"Invalid key: {error}", item_step(key)) from None
             try:
-                found[restored] = self.value.read(item, mode)
+                elements[restored] = self.value.read(item, mode)
             except Mismatch as error:
                 raise error.at(item_step(key)) from None
-        return found if self.cls is dict else self._build(found)
+        return elements if self.cls is dict else self._build(elements)
 
     def _read_key(self, key: str, mode: Mode) -> Any:
         """Converts a key of a JSON object to the declared key type. JSON keys are always strings, even for numbers."""

@@ -33,7 +33,7 @@ class Alternative(NamedTuple):
     is_defined: bool
 
     def constants(self, kind: str) -> list[Any]:
-        return [one for one in self.schema["enum"] if wire.kind_of(one) == kind]
+        return [constant for constant in self.schema["enum"] if wire.kind_of(constant) == kind]
 
 
 class Alternatives(NamedTuple):
@@ -45,29 +45,29 @@ class Alternatives(NamedTuple):
 
 def alternatives_of(schema: Schema, definitions: Schema) -> Alternatives:
     groups: dict[str, list[Alternative]] = {}
-    for one in _flattened(schema, definitions, ""):
-        if "enum" in one.schema:
-            kinds = list(dict.fromkeys(map(wire.kind_of, one.schema["enum"])))
-        elif "type" in one.schema:
-            kinds = [one.schema["type"]]
+    for alternative in _flatten_alternatives(schema, definitions, ""):
+        if "enum" in alternative.schema:
+            kinds = list(dict.fromkeys(map(wire.kind_of, alternative.schema["enum"])))
+        elif "type" in alternative.schema:
+            kinds = [alternative.schema["type"]]
         else:
             return Alternatives(None, False)
         for kind in kinds:
-            groups.setdefault(kind, []).append(one)
-    return Alternatives(groups, "x-alternatives" in _resolved(schema, definitions))
+            groups.setdefault(kind, []).append(alternative)
+    return Alternatives(groups, "x-alternatives" in _resolve_reference(schema, definitions))
 
 
-def _resolved(schema: Schema, definitions: Schema) -> Schema:
-    found: Schema = definitions[schema["$ref"].rpartition("/")[2]] if "$ref" in schema else schema
-    return found
+def _resolve_reference(schema: Schema, definitions: Schema) -> Schema:
+    target: Schema = definitions[schema["$ref"].rpartition("/")[2]] if "$ref" in schema else schema
+    return target
 
 
-def _flattened(schema: Schema, definitions: Schema, label: str) -> Iterator[Alternative]:
-    target = _resolved(schema, definitions)
+def _flatten_alternatives(schema: Schema, definitions: Schema, label: str) -> Iterator[Alternative]:
+    target = _resolve_reference(schema, definitions)
     if "anyOf" in target:
         labels = target.get("x-alternatives", [""] * len(target["anyOf"]))
-        for one, name in zip(target["anyOf"], labels, strict=True):
-            yield from _flattened(one, definitions, name)
+        for alternative, name in zip(target["anyOf"], labels, strict=True):
+            yield from _flatten_alternatives(alternative, definitions, name)
     elif "$ref" in schema:
         yield Alternative(schema["$ref"].rpartition("/")[2], target, True)
     else:
@@ -85,7 +85,9 @@ def can_read(old: str, new: str) -> bool:
     incompatible if their initial values differ. A schema that cannot be parsed also counts as incompatible.
     """
     try:
-        return old == new or all(one.reads(before, after) for one, before, after in _comparisons(old, new))
+        return old == new or all(
+            comparison.reads(before, after) for comparison, before, after in _comparisons(old, new)
+        )
     except _MALFORMED:
         return False
 
@@ -93,7 +95,9 @@ def can_read(old: str, new: str) -> bool:
 def same_defaults(old: str, new: str) -> bool:
     """Returns True if every default in the schema `old` is also the default in the schema `new`."""
     try:
-        return old == new or all(one.keeps_defaults(before, after) for one, before, after in _comparisons(old, new))
+        return old == new or all(
+            comparison.keeps_defaults(before, after) for comparison, before, after in _comparisons(old, new)
+        )
     except _MALFORMED:
         return False
 
@@ -109,11 +113,11 @@ def _comparisons(old: str, new: str) -> Iterator[tuple[_Comparison, Schema, Sche
         raise ValueError("a table cannot become a value")
     if before.get("first") != after.get("first"):
         raise ValueError("the initial value differs")
-    for one, other in [(before[part], after[part]) for part in parts] or [(before, after)]:
-        comparison = _Comparison(one.get("$defs", {}), other.get("$defs", {}))
-        yield comparison, one, other
-        renamed = [{"$ref": name} for name in _key_types(other) if name not in comparison.old]
-        for name in _key_types(one):
+    for old_part, new_part in [(before[part], after[part]) for part in parts] or [(before, after)]:
+        comparison = _Comparison(old_part.get("$defs", {}), new_part.get("$defs", {}))
+        yield comparison, old_part, new_part
+        renamed = [{"$ref": name} for name in _key_types(new_part) if name not in comparison.old]
+        for name in _key_types(old_part):
             yield comparison, {"$ref": name}, {"$ref": name} if name in comparison.new else {"anyOf": renamed}
 
 
@@ -149,19 +153,21 @@ class _Comparison:
 
     def _reads_group(self, kind: str, old: list[Alternative], new: list[Alternative], by_position: bool) -> bool:
         if not by_position:
-            return all(self._is_read(kind, one, new) for one in old)
-        names = [one.name for one in new]
+            return all(self._is_read(kind, alternative, new) for alternative in old)
+        names = [alternative.name for alternative in new]
         return len(old) <= len(new) and all(
-            self._is_read(kind, one, [other]) and not _has_moved(one, other, names)
-            for one, other in zip(old, new, strict=False)
+            self._is_read(kind, alternative, [other]) and not _has_moved(alternative, other, names)
+            for alternative, other in zip(old, new, strict=False)
         )
 
     def _is_read(self, kind: str, old: Alternative, new: list[Alternative]) -> bool:
         if "enum" in old.schema:
-            return all(any(_has_constant(old, one, value) for one in new) for value in old.constants(kind))
-        for one in new:
+            return all(
+                any(_has_constant(old, alternative, value) for alternative in new) for value in old.constants(kind)
+            )
+        for alternative in new:
             assumed = set(self._assumed)
-            if "enum" not in one.schema and self._reads_one(old, one):
+            if "enum" not in alternative.schema and self._reads_one(old, alternative):
                 return True
             self._assumed = assumed
         return False
@@ -194,7 +200,7 @@ class _Comparison:
         before, after = old["properties"], new["properties"]
         if not before.keys() <= after.keys() or not set(new["required"]) <= set(old["required"]):
             return False
-        return all(self.reads(one, after[name]) for name, one in before.items())
+        return all(self.reads(field, after[name]) for name, field in before.items())
 
     def keeps_defaults(self, old: Schema, new: Schema) -> bool:
         if "default" in old and ("default" not in new or not _is_same_default(old["default"], new["default"])):
@@ -202,10 +208,12 @@ class _Comparison:
         before, after = alternatives_of(old, self.old).groups or {}, alternatives_of(new, self.new).groups or {}
         for kind, group in before.items():
             others = after.get(kind, [])
-            for position, one in enumerate(group):
-                other = next((o for o in others if o.name == one.name), None) if one.is_defined else None
+            for position, alternative in enumerate(group):
+                other = (
+                    next((o for o in others if o.name == alternative.name), None) if alternative.is_defined else None
+                )
                 other = other or (others[position] if position < len(others) else None)
-                if other is not None and not self._keeps_parts(one, other):
+                if other is not None and not self._keeps_parts(alternative, other):
                     return False
         return True
 
@@ -216,9 +224,9 @@ class _Comparison:
             self._assumed.add((before.name, after.name))
         old, new = before.schema, after.schema
         pairs = list(zip(old.get("prefixItems", []), new.get("prefixItems", []), strict=False))
-        pairs += [(one, new.get("properties", {}).get(name)) for name, one in old.get("properties", {}).items()]
+        pairs += [(part, new.get("properties", {}).get(name)) for name, part in old.get("properties", {}).items()]
         pairs += [(old.get(keyword), new.get(keyword)) for keyword in ("items", "additionalProperties", "x-keys")]
-        return all(self.keeps_defaults(one, other) for one, other in pairs if type(one) is type(other) is dict)
+        return all(self.keeps_defaults(part, other) for part, other in pairs if type(part) is type(other) is dict)
 
 
 def _has_moved(old: Alternative, new: Alternative, names: list[str]) -> bool:

@@ -17,15 +17,15 @@ from oarlock.codec.scalars import Binary, Constants, constant_of
 from oarlock.codec.unions import Union, identifies_itself
 from oarlock.codec.wire import MAX_DEPTH
 
-_CAREFUL = Mode()
+_CHECK_EVERY_ELEMENT = Mode()
 
 
 @functools.lru_cache(maxsize=256)
-def older(schema: str) -> Older:
-    return Older(json.loads(schema))
+def parse_older_schema(schema: str) -> OlderSchema:
+    return OlderSchema(json.loads(schema))
 
 
-class Older:
+class OlderSchema:
     """Checks whether an older version of the state machine class can read a value. `root` is that version's schema.
 
     The methods take Python objects, as `Node.read` returns them, and not encoded data.
@@ -41,9 +41,9 @@ class Older:
         Returns an empty string if the older version accepts the call.
         """
         schema = self._definitions.get(self.root.get("$ref", "").rpartition("/")[2], self.root)
-        known, nodes = schema.get("properties", {}), {field.name: field.node for field in node.fields}
+        old_fields, nodes = schema.get("properties", {}), {field.name: field.node for field in node.fields}
         for name, value in arguments.items():
-            if name not in known or not self.fits(nodes[name], value, known[name]):
+            if name not in old_fields or not self.fits(nodes[name], value, old_fields[name]):
                 return name
         return next((name for name in schema.get("required", []) if name not in arguments), "")
 
@@ -55,7 +55,7 @@ class Older:
             if isinstance(node, Wrapper):
                 value, node = node.unwrap(value), node.inner
             else:
-                node, _, rank = node.choose(value, MAX_DEPTH, _CAREFUL)
+                node, _, rank = node.choose(value, MAX_DEPTH, _CHECK_EVERY_ELEMENT)
         groups, is_ranked = alternatives_of(schema, self._definitions)
         if groups is None:
             return node.kinds == wire.KINDS
@@ -65,7 +65,7 @@ class Older:
             group = group[rank : rank + 1] if is_ranked else []
         elif not identifies_itself(node):
             group = group[:1]
-        return any(self._fits_alternative(node, value, one) for one in group)
+        return any(self._fits_alternative(node, value, alternative) for alternative in group)
 
     def _fits_alternative(self, node: Node, value: Any, alternative: Alternative) -> bool:
         schema = alternative.schema
@@ -80,16 +80,18 @@ class Older:
             return False
         if isinstance(node, Collection):
             items = schema.get("items", {})
-            return "prefixItems" not in schema and all(self.fits(node.item, one, items) for one in value)
+            return "prefixItems" not in schema and all(self.fits(node.item, element, items) for element in value)
         if isinstance(node, Dict):
             values = schema.get("additionalProperties", {})
             return "properties" not in schema and all(
-                self._fits_key(node.key, key, schema) and self.fits(node.value, one, values)
-                for key, one in value.items()
+                self._fits_key(node.key, key, schema) and self.fits(node.value, element, values)
+                for key, element in value.items()
             )
-        own = getattr(node, "schema", {})
-        is_same_format = "format" not in own or own["format"] == schema.get("format")
-        return is_same_format and all(own.get(name) == schema.get(name) for name in ("contentEncoding", "x-python"))
+        node_schema = getattr(node, "schema", {})
+        is_same_format = "format" not in node_schema or node_schema["format"] == schema.get("format")
+        return is_same_format and all(
+            node_schema.get(name) == schema.get(name) for name in ("contentEncoding", "x-python")
+        )
 
     def _fits_key(self, node: Node, key: Any, schema: Schema) -> bool:
         if "x-keys" in schema:
@@ -99,10 +101,10 @@ class Older:
         # The schema omits the type of the keys, so a class is found by its name.
         node = core_of(node)
         if isinstance(node, Union):
-            alternative, _, rank = node.choose(key, MAX_DEPTH, _CAREFUL)
+            alternative, _, rank = node.choose(key, MAX_DEPTH, _CHECK_EVERY_ELEMENT)
             return not rank and self._fits_key(alternative, key, {})
         if isinstance(node, FixedTuple):
-            return all(self._fits_key(one, part, {}) for one, part in zip(node.items, key, strict=True))
+            return all(self._fits_key(item_node, part, {}) for item_node, part in zip(node.items, key, strict=True))
         if isinstance(node, Collection):
             return all(self._fits_key(node.item, part, {}) for part in key)
         name = definition_name(node)
@@ -112,8 +114,8 @@ class Older:
         if node.as_array != ("prefixItems" in schema) or not (node.as_array or "properties" in schema):
             return False
         keys = [*([node.tag_field] if node.tag_field else []), *(field.key for field in node.fields)]
-        known = dict(zip(keys, schema["prefixItems"], strict=False)) if node.as_array else schema["properties"]
-        if node.tag_field is not None and known.get(node.tag_field, {}).get("enum") != [node.tag]:
+        old_fields = dict(zip(keys, schema["prefixItems"], strict=False)) if node.as_array else schema["properties"]
+        if node.tag_field is not None and old_fields.get(node.tag_field, {}).get("enum") != [node.tag]:
             return False
         if getattr(value, "__pydantic_extra__", None) and not schema.get("x-extra"):
             return False
@@ -121,22 +123,22 @@ class Older:
         present = {node.tag_field, *(field.key for field in node.fields if field.name in values)}
         if not present.issuperset(schema.get("required", [])):
             return False
-        return all(self._fits_field(field, values, known) for field in node.fields if field.name in values)
+        return all(self._fits_field(field, values, old_fields) for field in node.fields if field.name in values)
 
-    def _fits_field(self, field: Field, values: dict[str, Any], known: Schema) -> bool:
+    def _fits_field(self, field: Field, values: dict[str, Any], old_schema: Schema) -> bool:
         item = values[field.name]
-        if field.key not in known:
+        if field.key not in old_schema:
             return field.holds_default(item, values)
         if field.node.classes and type(item) not in field.node.classes and field.holds_default(item, values):
             return True  # A default that does not have the declared type is not stored.
-        return self.fits(field.node, item, known[field.key])
+        return self.fits(field.node, item, old_schema[field.key])
 
 
-def _is_known_constant(node: Node, value: Any, known: list[Any]) -> bool:
+def _is_known_constant(node: Node, value: Any, constants: list[Any]) -> bool:
     data = constant_of(value)
     if isinstance(node, Constants) and node.is_flag:
-        return not data & ~functools.reduce(int.__or__, known, 0)
-    return any(type(one) is type(data) and one == data for one in known)
+        return not data & ~functools.reduce(int.__or__, constants, 0)
+    return any(type(constant) is type(data) and constant == data for constant in constants)
 
 
 def _limits(node: Node, schema: Schema) -> dict[str, Any]:

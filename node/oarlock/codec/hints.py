@@ -27,7 +27,7 @@ def substitute(declared: Any, bindings: Bindings) -> Any:
     variables = getattr(declared, "__parameters__", ())
     if not bindings or not variables or typing.get_origin(declared) is None:
         return declared
-    return declared[tuple(bindings.get(one, one) for one in variables)]
+    return declared[tuple(bindings.get(variable, variable) for variable in variables)]
 
 
 def evaluate(annotation: Any, namespace: Mapping[str, Any]) -> Any:
@@ -43,34 +43,40 @@ def module_namespace(owner: Any) -> dict[str, Any]:
     """
     module = sys.modules.get(getattr(owner, "__module__", ""))
     parameters = getattr(owner, "__type_params__", ())
-    return (vars(module) if module else {}) | {one.__name__: one for one in parameters if isinstance(parameters, tuple)}
+    return (vars(module) if module else {}) | {
+        parameter.__name__: parameter for parameter in parameters if isinstance(parameters, tuple)
+    }
 
 
 def class_hints(cls: type, arguments: tuple[Any, ...], names: list[str]) -> dict[str, Any]:
     """Returns the types of the named fields of `cls[arguments]`. A field without an annotation has the type `Any`."""
     bindings = _bindings(cls, arguments)
-    inherited = {variable: one for found in reversed(bindings.values()) for variable, one in found.items()}
+    inherited = {
+        variable: hint for class_bindings in reversed(bindings.values()) for variable, hint in class_bindings.items()
+    }
     hints: dict[str, Any] = {}
     for owner in cls.__mro__:
-        own = {name: one for name, one in inspect.get_annotations(owner).items() if name in names and name not in hints}
+        own = {
+            name: hint for name, hint in inspect.get_annotations(owner).items() if name in names and name not in hints
+        }
         if own:
             namespace = {owner.__name__: owner, **vars(owner), **module_namespace(owner)}
             # A TypedDict copies the annotations of its bases, which are not in its MRO.
             bound = inherited if issubclass(cls, dict) else bindings.get(owner, {})
-            hints |= {name: substitute(evaluate(one, namespace), bound) for name, one in own.items()}
+            hints |= {name: substitute(evaluate(hint, namespace), bound) for name, hint in own.items()}
     return {name: hints.get(name, Any) for name in names}
 
 
 def _bindings(cls: type, arguments: tuple[Any, ...]) -> dict[type, Bindings]:
     """Returns the concrete type of each type variable, for `cls[arguments]` and for each of its base classes."""
-    found = {cls: dict(zip(getattr(cls, "__parameters__", ()), arguments, strict=False))}
+    by_class = {cls: dict(zip(getattr(cls, "__parameters__", ()), arguments, strict=False))}
     for base in vars(cls).get("__orig_bases__", cls.__bases__):
         origin = typing.get_origin(base) or base
         if isinstance(origin, type) and origin not in (object, typing.Generic):
-            given = tuple(substitute(one, found[cls]) for one in typing.get_args(base))
-            for owner, bound in _bindings(origin, given).items():
-                found.setdefault(owner, bound)
-    return found
+            base_arguments = tuple(substitute(argument, by_class[cls]) for argument in typing.get_args(base))
+            for owner, bound in _bindings(origin, base_arguments).items():
+                by_class.setdefault(owner, bound)
+    return by_class
 
 
 def function_hints(function: Callable[..., Any], scope: Mapping[str, Any]) -> dict[str, Any]:
@@ -85,10 +91,10 @@ def function_hints(function: Callable[..., Any], scope: Mapping[str, Any]) -> di
     except NameError:
         if scope:
             raise
-    plain = inspect.unwrap(function)
-    namespace = dict(getattr(plain, "__globals__", {}))
-    if isinstance(plain, types.FunctionType):
-        namespace |= inspect.getclosurevars(plain).nonlocals
+    unwrapped = inspect.unwrap(function)
+    namespace = dict(getattr(unwrapped, "__globals__", {}))
+    if isinstance(unwrapped, types.FunctionType):
+        namespace |= inspect.getclosurevars(unwrapped).nonlocals
     hints = {}
     for name, annotation in inspect.get_annotations(function).items():
         try:

@@ -29,7 +29,7 @@ from typing import Any
 
 import msgspec
 
-from oarlock.codec.compiler import compiled, crashes_msgspec
+from oarlock.codec.compiler import compile_type, crashes_msgspec
 from oarlock.codec.containers import Collection, Dict, FixedTuple
 from oarlock.codec.legacy import schema as legacy_schema
 from oarlock.codec.limits import Constrained, Limited
@@ -54,7 +54,7 @@ LENGTH_SUFFIXES = {"string": "Length", "array": "Items", "object": "Properties"}
 
 def schema_of(declared: Any) -> str:
     """Returns the canonical schema of a type. Raises TypeError if the type cannot be stored."""
-    root = compiled(declared, "the value")
+    root = compile_type(declared, "the value")
     if not crashes_msgspec(walk(root)):
         with suppress(Exception):  # msgspec raises various exceptions for the types that it does not support.
             return legacy_schema.schema_of(declared)
@@ -66,7 +66,7 @@ def exact_schema_of(declared: Any) -> str:
 
     Raises TypeError if the type cannot be stored.
     """
-    return canonical_schema(compiled(declared, "the value"), exact=True)
+    return canonical_schema(compile_type(declared, "the value"), exact=True)
 
 
 def canonical_schema(root: Node, *, exact: bool = False) -> str:
@@ -93,7 +93,7 @@ class Generator:
 
     def schema(self, node: Node, mode: Mode) -> Schema:
         if isinstance(node, Wrapper):
-            return self._wrapped(node, mode)
+            return self._wrapper_schema(node, mode)
         if isinstance(node, Fielded):
             return self._reference(node, node.identity, mode)
         if isinstance(node, Constants):
@@ -103,7 +103,7 @@ class Generator:
         if isinstance(node, Collection):
             return self._collection(node, mode)
         if isinstance(node, FixedTuple):
-            return _fixed([self.schema(one, mode) for one in node.items])
+            return _fixed_array_schema([self.schema(item, mode) for item in node.items])
         if isinstance(node, Dict):
             return self._dict(node, mode)
         return dict(getattr(node, "schema", {})) | self._class_keyword(node)
@@ -134,9 +134,9 @@ class Generator:
         if isinstance(node, Constants):
             return schema | ({"type": "integer"} if node.is_flag and mode.json else _literal(node))
         assert isinstance(node, Fielded)
-        return schema | self._fielded(node, mode)
+        return schema | self._record_schema(node, mode)
 
-    def _fielded(self, node: Fielded, mode: Mode) -> Schema:
+    def _record_schema(self, node: Fielded, mode: Mode) -> Schema:
         properties: Schema = {} if node.tag_field is None else {node.tag_field: {"enum": [node.tag]}}
         required = list(properties)
         for field in (*node.fields, *(node.computed if mode.json and not mode.request else ())):
@@ -169,7 +169,7 @@ class Generator:
                 return schema | {"default": json.loads(msgspec.json.encode(data))}
         return schema
 
-    def _wrapped(self, node: Wrapper, mode: Mode) -> Schema:
+    def _wrapper_schema(self, node: Wrapper, mode: Mode) -> Schema:
         schema = self.schema(node.inner, mode)
         if not isinstance(node, Constrained) or not (mode.json or isinstance(node, Limited)):
             return schema
@@ -188,25 +188,31 @@ class Generator:
     def _dict(self, node: Dict, mode: Mode) -> Schema:
         keys, values = self.schema(node.key, mode), self.schema(node.value, mode)
         if mode.json and node.always_pairs:
-            return {"type": "array", "items": _fixed([keys, values])}
+            return {"type": "array", "items": _fixed_array_schema([keys, values])}
         schema: Schema = {"type": "object"}
         if self._exact:
             schema["x-keys"] = keys
         elif core_of(node.key) is STRING and len(keys) > 1:
-            schema["propertyNames"] = {name: one for name, one in keys.items() if name != "type"}
-        elif not mode.json and any(not one.native and not one.hooked for one in walk(node.key)):
+            schema["propertyNames"] = {name: part for name, part in keys.items() if name != "type"}
+        elif not mode.json and any(not part.native and not part.hooked for part in walk(node.key)):
             schema["x-keys"] = keys
         return schema if node.value is ANY else schema | {"additionalProperties": values}
 
     def _union(self, node: Union, mode: Mode) -> Schema:
         if node.is_ranked:
-            options = [self.schema(one, mode) for one in node.alternatives]
+            options = [self.schema(alternative, mode) for alternative in node.alternatives]
             return {"anyOf": options} if mode.json else {"anyOf": options, "x-alternatives": node.labels}
-        structs = [core for one in node.alternatives if (core := _struct(one)) is not None]
-        options = [self.schema(one, mode) for one in node.alternatives if one is not NONE and _struct(one) is None]
-        references = [self.schema(one, mode) for one in structs]
+        structs = [core for alternative in node.alternatives if (core := _struct(alternative)) is not None]
+        options = [
+            self.schema(alternative, mode)
+            for alternative in node.alternatives
+            if alternative is not NONE and _struct(alternative) is None
+        ]
+        references = [self.schema(alternative, mode) for alternative in structs]
         if len(structs) > 1:
-            mapping = {one.tag: reference["$ref"] for one, reference in zip(structs, references, strict=True)}
+            mapping = {
+                alternative.tag: reference["$ref"] for alternative, reference in zip(structs, references, strict=True)
+            }
             discriminator = {"propertyName": structs[0].tag_field, "mapping": mapping}
             references = [{"anyOf": references, "discriminator": discriminator}]
         options += [*references, *([{"type": "null"}] if NONE in node.alternatives else [])]
@@ -219,31 +225,31 @@ def _struct(node: Node) -> Fielded | None:
 
 
 def _literal(node: Constants) -> Schema:
-    return {"enum": sorted(node.values, key=lambda one: (type(one).__name__, one))}
+    return {"enum": sorted(node.values, key=lambda value: (type(value).__name__, value))}
 
 
-def _fixed(items: list[Schema]) -> Schema:
+def _fixed_array_schema(items: list[Schema]) -> Schema:
     schema: Schema = {"type": "array", "minItems": len(items), "maxItems": len(items)}
     return schema | {"prefixItems": items, "items": False} if items else schema
 
 
 def _keywords(limits: dict[str, Any], kind: str | None, core: Node) -> Schema:
     """Returns the keywords for the constraints that JSON Schema can express for the type `kind`."""
-    found: Schema = {}
+    keywords: Schema = {}
     for name, limit in limits.items():
         if name in NUMBER_KEYWORDS and kind in ("integer", "number") and isinstance(limit, (int, float)):
-            found[NUMBER_KEYWORDS[name]] = limit
+            keywords[NUMBER_KEYWORDS[name]] = limit
         elif name in NUMBER_KEYWORDS and kind == "string":
-            found[f"x-{NUMBER_KEYWORDS[name]}"] = str(limit)
+            keywords[f"x-{NUMBER_KEYWORDS[name]}"] = str(limit)
         elif name.endswith("_length") and kind in LENGTH_SUFFIXES:
-            found[name[:3] + LENGTH_SUFFIXES[kind]] = 4 * ((limit + 2) // 3) if isinstance(core, Binary) else limit
+            keywords[name[:3] + LENGTH_SUFFIXES[kind]] = 4 * ((limit + 2) // 3) if isinstance(core, Binary) else limit
         elif name == "pattern" and kind == "string":
-            found["pattern"] = getattr(limit, "pattern", limit)
+            keywords["pattern"] = getattr(limit, "pattern", limit)
         elif name == "tz" and core.name == "time":
-            found["format"] = "time" if limit else "partial-time"
+            keywords["format"] = "time" if limit else "partial-time"
         elif name == "tz" and limit:
-            found["format"] = "date-time"
-    return found
+            keywords["format"] = "date-time"
+    return keywords
 
 
 def _has_model(value: Any) -> bool:
@@ -255,5 +261,7 @@ def _has_model(value: Any) -> bool:
 
 
 def _differs_in_responses(node: Node) -> bool:
-    records = [one for one in walk(node) if isinstance(one, Fielded)]
-    return any(one.computed or any(field.request_key != field.response_key for field in one.fields) for one in records)
+    records = [part for part in walk(node) if isinstance(part, Fielded)]
+    return any(
+        part.computed or any(field.request_key != field.response_key for field in part.fields) for part in records
+    )

@@ -76,7 +76,9 @@ def _contains_label(data: Any) -> bool:
 
 def _is_foreign(node: Node) -> bool:
     nodes = walk(node)
-    return any(one.foreign for one in nodes) and not any(isinstance(one, Validated) and one.decodes for one in nodes)
+    return any(part.foreign for part in nodes) and not any(
+        isinstance(part, Validated) and part.decodes for part in nodes
+    )
 
 
 def _is_tag(field: Field) -> bool:
@@ -87,11 +89,16 @@ def _is_tag(field: Field) -> bool:
 
 
 def _has_validators(cls: Any) -> bool:
-    found = cls.__pydantic_decorators__
-    return bool(found.field_validators or found.model_validators or found.validators or found.root_validators)
+    decorators = cls.__pydantic_decorators__
+    return bool(
+        decorators.field_validators
+        or decorators.model_validators
+        or decorators.validators
+        or decorators.root_validators
+    )
 
 
-def _restoring(cls: Any, mode: Mode) -> Mode:
+def _restore_mode(cls: Any, mode: Mode) -> Mode:
     """Returns the `Mode` for reading the fields of a model that pydantic has already validated.
 
     The model's validators must not run a second time.
@@ -103,7 +110,7 @@ def _restoring(cls: Any, mode: Mode) -> Mode:
     return changed(mode, validators=False, constraints=not _has_validators(cls))
 
 
-def _validated(cls: Any, data: Any, mode: Mode, *, as_json: bool) -> Any:
+def _run_validation(cls: Any, data: Any, mode: Mode, *, as_json: bool) -> Any:
     with pydantic_code():
         if as_json:
             return cls.__pydantic_validator__.validate_json(_encode_json(data))
@@ -128,7 +135,7 @@ class Model(Record):
     def apply_aliases(self, field: Field, info: FieldInfo) -> None:
         alias = info.validation_alias if _config(self.cls).get("validate_by_alias", True) else None
         choices = alias.choices if isinstance(alias, pydantic.AliasChoices) else [alias]
-        field.request_key = next((one for one in choices if isinstance(one, str)), field.name)
+        field.request_key = next((choice for choice in choices if isinstance(choice, str)), field.name)
         field.response_key = None if info.exclude else info.serialization_alias or field.name
         field.description = info.description or ""
 
@@ -142,7 +149,7 @@ class Model(Record):
         self._has_attributes = self._has_attributes and self._is_dataclass
         self._foreign = {field.name for field in self.fields if _is_foreign(field.node)}
         decorators = self._model.__pydantic_decorators__
-        is_annotated = any(isinstance(one, Validated) and one.serializes for one in walk(self))
+        is_annotated = any(isinstance(part, Validated) and part.serializes for part in walk(self))
         self._serializes = bool(decorators.field_serializers or decorators.model_serializers or is_annotated)
 
     def is_variant(self, value: Any) -> bool:
@@ -153,7 +160,7 @@ class Model(Record):
 
     def convert(self, value: Any, depth: int, mode: Mode) -> Any:
         if mode.lenient and type(value) is dict:
-            return self.write(_validated(self.cls, value, mode, as_json=False), depth, mode)
+            return self.write(_run_validation(self.cls, value, mode, as_json=False), depth, mode)
         if type(value) is dict:
             raise self.unexpected(value)
         return super().convert(value, depth, mode)
@@ -182,10 +189,10 @@ class Model(Record):
         if unset:
             written[UNSET_KEY] = [field.key for field in unset]
         if value.__pydantic_private__:
-            written[PRIVATE_KEY] = self._private(value, depth, changed(mode, loose=False))
+            written[PRIVATE_KEY] = self._private_attributes(value, depth, changed(mode, loose=False))
         return written
 
-    def _private(self, value: Any, depth: int, mode: Mode) -> dict[str, Any]:
+    def _private_attributes(self, value: Any, depth: int, mode: Mode) -> dict[str, Any]:
         """Returns the private attributes that can be stored.
 
         If an attribute cannot be stored, it is skipped, provided that creating a new instance gives it the same value.
@@ -236,10 +243,10 @@ class Model(Record):
         if mode.fresh:
             return self._validate(data, mode)
         try:
-            instance = super().read(data, _restoring(self.cls, mode))
+            instance = super().read(data, _restore_mode(self.cls, mode))
         except Mismatch:
             if mode.json and self._serializes:
-                return _validated(self.cls, data, mode, as_json=True)
+                return _run_validation(self.cls, data, mode, as_json=True)
             raise
         if not self._is_dataclass:
             self._restore_state(instance, data, mode)
@@ -247,18 +254,20 @@ class Model(Record):
 
     def _restore_state(self, instance: Any, data: dict[Any, Any], mode: Mode) -> None:
         unset = data.get(UNSET_KEY, ())
-        given = {field.name for field in self.fields if field.key_in(mode) in data and field.key not in unset}
+        set_fields = {field.name for field in self.fields if field.key_in(mode) in data and field.key not in unset}
         if self.open:
             extra = data.get(EXTRA_KEY, {})
             if mode.json:
-                known = {TYPE_KEY, *(field.response_key for field in (*self.fields, *self.computed))}
-                extra = {key: item for key, item in data.items() if key not in known}
+                known_keys = {TYPE_KEY, *(field.response_key for field in (*self.fields, *self.computed))}
+                extra = {key: item for key, item in data.items() if key not in known_keys}
             instance.__pydantic_extra__.update(extra)
-            given.update(extra)
-        object.__setattr__(instance, "__pydantic_fields_set__", given)
+            set_fields.update(extra)
+        object.__setattr__(instance, "__pydantic_fields_set__", set_fields)
         if PRIVATE_KEY in data and not mode.json and instance.__pydantic_private__ is not None:
             declared = self._model.__private_attributes__
-            instance.__pydantic_private__.update({n: one for n, one in data[PRIVATE_KEY].items() if n in declared})
+            instance.__pydantic_private__.update(
+                {n: stored for n, stored in data[PRIVATE_KEY].items() if n in declared}
+            )
 
     def _validate(self, data: Any, mode: Mode) -> Any:
         """Validates an argument with pydantic.
@@ -267,21 +276,21 @@ class Model(Record):
         the decoded values to pydantic.
         """
         if type(data) is not dict or not mode.json:
-            return _validated(self.cls, data, mode, as_json=mode.json)
+            return _run_validation(self.cls, data, mode, as_json=mode.json)
         if data.get(TYPE_KEY, self.name) != self.name:
             raise Mismatch(f"Expected `{self.name}`, but `{TYPE_KEY}` names a different type")
-        given = {key: item for key, item in data.items() if key != TYPE_KEY}
+        inputs = {key: item for key, item in data.items() if key != TYPE_KEY}
         parsed = {}
         for field in self.fields:
-            key = field.request_key if field.request_key in given else field.name
-            if key in given and (field.name in self._foreign or _contains_label(given[key])):
+            key = field.request_key if field.request_key in inputs else field.name
+            if key in inputs and (field.name in self._foreign or _contains_label(inputs[key])):
                 try:
-                    parsed[key] = field.node.read(given[key], changed(mode, validators=False))
+                    parsed[key] = field.node.read(inputs[key], changed(mode, validators=False))
                 except Mismatch as error:
                     raise error.at(item_step(key)) from None
         if parsed:
-            given = with_floats(given, mode) | parsed
-        instance = _validated(self.cls, given, mode, as_json=not parsed)
+            inputs = with_floats(inputs, mode) | parsed
+        instance = _run_validation(self.cls, inputs, mode, as_json=not parsed)
         if mode.sent is not None:
             mode.sent[id(instance)] = Sent(instance, data=data)
         return instance
@@ -318,19 +327,19 @@ class Root(Wrapper):
         if _origin(type(value)) is not _origin(self._model):
             if not mode.lenient or isinstance(value, pydantic.BaseModel):
                 raise self.unexpected(value)
-            value = _validated(self._model, value, mode, as_json=False)
+            value = _run_validation(self._model, value, mode, as_json=False)
         return self.inner.write(value.root, depth, changed(mode, in_model=True) if mode.request else mode)
 
     def read(self, data: Any, mode: Mode) -> Any:
         if not mode.fresh:
-            root = self.inner.read(data, _restoring(self._model, mode))
+            root = self.inner.read(data, _restore_mode(self._model, mode))
             with user_code():
                 return self._model.model_construct(root)
         if mode.json and not mode.text and not _is_foreign(self) and not _contains_label(data):
-            instance = _validated(self._model, data, mode, as_json=True)
+            instance = _run_validation(self._model, data, mode, as_json=True)
         else:
             root = self.inner.read(data, changed(mode, validators=False))
-            instance = _validated(self._model, root, mode, as_json=False)
+            instance = _run_validation(self._model, root, mode, as_json=False)
         if mode.sent is not None:
             mode.sent[id(instance)] = Sent(instance, data=data)
         return instance

@@ -225,8 +225,8 @@ class Node:
         raise self.unexpected(value)
 
     def unexpected(self, value: Any, mode: Mode = STORED) -> Mismatch:
-        found = "float" if mode.json and type(value) is Decimal else type(value).__name__
-        return Mismatch(f"Expected `{self.name}`, got `{'None' if value is None else found}`")
+        actual_type = "float" if mode.json and type(value) is Decimal else type(value).__name__
+        return Mismatch(f"Expected `{self.name}`, got `{'None' if value is None else actual_type}`")
 
 
 class Wrapper(Node):
@@ -278,14 +278,14 @@ def is_record(value: Any) -> bool:
 def walk(root: Node) -> list[Node]:
     """Returns every node of a graph once. Except in a cycle, a node comes after its children."""
     seen: set[int] = set()
-    found: list[Node] = []
+    nodes: list[Node] = []
 
     def visit(node: Node) -> None:
         if id(node) not in seen:
             seen.add(id(node))
             for child in node.children():
                 visit(child)
-            found.append(node)
+            nodes.append(node)
 
     visit(root)
-    return found
+    return nodes

@@ -117,8 +117,8 @@ class Fielded(Node):
 
     def values_of(self, value: Any) -> dict[str, Any]:
         """Returns the object's field values by name. Fields that are missing or UNSET are omitted."""
-        found = {field.name: getattr(value, field.name, UNSET) for field in self.fields}
-        return {name: item for name, item in found.items() if item is not UNSET}
+        field_values = {field.name: getattr(value, field.name, UNSET) for field in self.fields}
+        return {name: item for name, item in field_values.items() if item is not UNSET}
 
     def distance(self, data: Any, mode: Mode) -> int | None:
         if self.as_array and type(data) in (list, tuple):
@@ -127,14 +127,14 @@ class Fielded(Node):
             return 0
         if self.tag_field is not None and data.get(self.tag_field) != self.tag:
             return None
-        known = {self.tag_field, TYPE_KEY, *(field.response_key for field in self.computed)}
+        known_keys = {self.tag_field, TYPE_KEY, *(field.response_key for field in self.computed)}
         for field in self.fields:
             key, node = field.key_in(mode), core_of(field.node)
-            known.add(key)
+            known_keys.add(key)
             allowed = (*node.values, *node.members) if isinstance(node, Constants) and node.cls is None else None
             if allowed is not None and key in data and data[key] not in allowed:
                 return None
-        return len(data.keys() - known)
+        return len(data.keys() - known_keys)
 
     def _read_fields(self, data: Any, mode: Mode) -> dict[str, Any]:
         """Returns the values of the fields that `data` holds."""
@@ -148,25 +148,25 @@ class Fielded(Node):
             raise Mismatch(f"Expected `{self.name}`, but `{TYPE_KEY}` names a different type")
         if self.closed and mode.fresh:
             self._reject_unknown(data, mode)
-        found, quick = {}, mode.quick
+        field_values, quick = {}, mode.quick
         for field in self.fields:
             key = field.key_in(mode) if mode.json else field.key
             item = data.get(key, UNSET)
             if quick and type(item) in field.node.passes:
-                found[field.name] = item
+                field_values[field.name] = item
             elif item is not UNSET:
                 try:
-                    found[field.name] = field.node.read(item, mode)
+                    field_values[field.name] = field.node.read(item, mode)
                 except Mismatch as error:
                     raise error.at(f".{key}") from None
             elif field.required and field.init and key is not None:
                 raise Mismatch(f"Object missing required field `{key}`")
-        return found
+        return field_values
 
     def _reject_unknown(self, data: dict[Any, Any], mode: Mode) -> None:
-        known = {self.tag_field, TYPE_KEY, *(field.key_in(mode) for field in self.fields)}
+        known_keys = {self.tag_field, TYPE_KEY, *(field.key_in(mode) for field in self.fields)}
         for key in data:
-            if key not in known:
+            if key not in known_keys:
                 raise Mismatch(f"Object contains unknown field `{key!s:.80}`")
 
     def _by_key(self, data: Any, mode: Mode) -> dict[Any, Any]:
@@ -261,28 +261,30 @@ class Record(Fielded):
     def read(self, data: Any, mode: Mode) -> Any:
         if type(data) is self.cls:  # A BeforeValidator has already created the object.
             return data
-        given = self._read_fields(data, mode)
-        values = self._with_defaults(given)
+        provided = self._read_fields(data, mode)
+        values = self._with_defaults(provided)
         if mode.generated is not None:
-            mode.generated.update(field.name for field in self.fields if field.is_volatile and field.name not in given)
+            mode.generated.update(
+                field.name for field in self.fields if field.is_volatile and field.name not in provided
+            )
         if issubclass(self.cls, tuple):
             return tuple.__new__(self.cls, [values[field.name] for field in self.fields])
-        instance = self._create_with_hooks(values, given, mode) if self.hooked else self.allocate(values)
+        instance = self._create_with_hooks(values, provided, mode) if self.hooked else self.allocate(values)
         if len(values) < len(self.fields):
             for field in self.fields:
                 if field.key_in(mode) is not None and not hasattr(instance, field.name):
                     raise Mismatch(f"Object missing required field `{field.key}`")
         if mode.sent is not None:
-            mode.sent[id(instance)] = Sent(instance, self._names - given.keys())
+            mode.sent[id(instance)] = Sent(instance, self._names - provided.keys())
         return instance
 
-    def _with_defaults(self, given: dict[str, Any]) -> dict[str, Any]:
-        if len(given) == len(self.fields):
-            return given
+    def _with_defaults(self, provided: dict[str, Any]) -> dict[str, Any]:
+        if len(provided) == len(self.fields):
+            return provided
         values: dict[str, Any] = {}
         for field in self.fields:
-            if field.name in given:
-                values[field.name] = given[field.name]
+            if field.name in provided:
+                values[field.name] = provided[field.name]
             elif not field.required:
                 values[field.name] = field.make_default(values)
         return values
@@ -296,8 +298,12 @@ class Record(Fielded):
             self._set(instance, name, item)
         return instance
 
-    def _create_with_hooks(self, values: dict[str, Any], given: dict[str, Any], mode: Mode) -> Any:
-        copies = {} if mode.fresh else {n: copy.copy(one) for n, one in given.items() if isinstance(one, _CONTAINERS)}
+    def _create_with_hooks(self, values: dict[str, Any], provided: dict[str, Any], mode: Mode) -> Any:
+        copies = (
+            {}
+            if mode.fresh
+            else {n: copy.copy(argument) for n, argument in provided.items() if isinstance(argument, _CONTAINERS)}
+        )
         is_checked, instance = mode.fresh or mode.verifying, None
         try:
             with user_code():
@@ -311,7 +317,7 @@ class Record(Fielded):
             if is_checked or instance is None:
                 raise
         if not mode.fresh:
-            for name, item in given.items():
+            for name, item in provided.items():
                 self._set(instance, name, copies[name] if name in copies and copies[name] != item else item)
         return instance
 
@@ -356,5 +362,5 @@ class TypedMapping(Fielded):
             for key in data:
                 if key not in self._nodes:
                     raise Mismatch(f"Object contains unknown field `{key!s:.80}`")
-        found = self._read_fields(data, mode)
-        return {key: found[key] for key in data if key in found}
+        field_values = self._read_fields(data, mode)
+        return {key: field_values[key] for key in data if key in field_values}

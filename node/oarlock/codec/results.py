@@ -29,8 +29,8 @@ class Results:
         self._name, self.root = f"{name}()", root
         self._converter = Converter(root, declared)
         nodes = self._converter.nodes
-        self._is_regular = all(one.regular for one in nodes)
-        self._has_floats = any("number" in one.kinds for one in nodes)
+        self._is_regular = all(node.regular for node in nodes)
+        self._has_floats = any("number" in node.kinds for node in nodes)
 
     def encode(self, value: Any) -> bytes:
         """Encodes a result. Raises ValueError if it cannot be converted to the declared type, or to JSON."""

@@ -236,7 +236,9 @@ class Constants(Node):
             raise TypeError("a Literal can hold only strings, numbers, booleans, None and Enum members")
         if len(self._by_data) < len(self.members):
             raise TypeError(f"two members of {self.name} have the same encoding; give them distinct str or int values")
-        self.regular = not any(isinstance(one, enum.Enum) and constant_of(one) is not one.value for one in self.members)
+        self.regular = not any(
+            isinstance(constant, enum.Enum) and constant_of(constant) is not constant.value for constant in self.members
+        )
         self.foreign = self.is_flag or not self.regular
 
     def write(self, value: Any, depth: int, mode: Mode) -> Any:

@@ -16,8 +16,8 @@ from msgspec import UNSET
 
 from oarlock.codec import canonical, hints, wire
 from oarlock.codec.classes import Declaration
-from oarlock.codec.compiler import Compiler, compiled, crashes_msgspec, finish
-from oarlock.codec.fitting import older
+from oarlock.codec.compiler import Compiler, compile_type, crashes_msgspec, finish_nodes
+from oarlock.codec.fitting import parse_older_schema
 from oarlock.codec.json_schema import Generator, Schema, canonical_schema
 from oarlock.codec.legacy.encoding import LegacySignature, is_immutable, pack
 from oarlock.codec.limits import Constrained, Limited
@@ -43,19 +43,19 @@ class InvalidArguments(ValueError):
 class _Received(dict[str, Any]):
     """A dict of validated arguments.
 
-    The attribute `given` keeps the values as the caller passed them: not converted, not validated, and without
+    The attribute `provided` keeps the values as the caller passed them: not converted, not validated, and without
     defaults.
     """
 
-    __slots__ = ("given", "sent")
-    given: Arguments
+    __slots__ = ("provided", "sent")
+    provided: Arguments
     sent: dict[int, Sent]
 
 
-def _received(arguments: Arguments, given: Arguments, sent: dict[int, Sent]) -> Arguments:
-    found = _Received(arguments)
-    found.given, found.sent = given, sent
-    return found
+def _received_arguments(arguments: Arguments, provided: Arguments, sent: dict[int, Sent]) -> Arguments:
+    received = _Received(arguments)
+    received.provided, received.sent = provided, sent
+    return received
 
 
 class Signature:
@@ -83,16 +83,18 @@ class Signature:
         types = hints.function_hints(function, scope)
         self._signature = inspect.signature(function)
         parameters = list(self._signature.parameters.values())[1:]
-        self._positional = [one.name for one in parameters if one.kind is not one.KEYWORD_ONLY]
-        self._keyword_only = [one.name for one in parameters if one.kind is one.KEYWORD_ONLY]
-        self._nameable = frozenset(one.name for one in parameters if one.kind is not one.POSITIONAL_ONLY)
+        self._positional = [parameter.name for parameter in parameters if parameter.kind is not parameter.KEYWORD_ONLY]
+        self._keyword_only = [parameter.name for parameter in parameters if parameter.kind is parameter.KEYWORD_ONLY]
+        self._nameable = frozenset(
+            parameter.name for parameter in parameters if parameter.kind is not parameter.POSITIONAL_ONLY
+        )
         self._root = root = TypedMapping(dict, name, function)
         compiler, root.closed = Compiler(), True
-        root.fields = [_parameter(compiler, one, types.get(one.name, Any)) for one in parameters]
-        nodes = finish(root)
+        root.fields = [_parameter(compiler, parameter, types.get(parameter.name, Any)) for parameter in parameters]
+        nodes = finish_nodes(root)
         self._converter = Converter(root)
         returns = types.get("return", Any)
-        result, self.legacy = compiled(returns, "the result"), None
+        result, self.legacy = compile_type(returns, "the result"), None
         if not crashes_msgspec([*nodes, *walk(result)]):
             with suppress(Exception):  # msgspec raises various exceptions for the types that it does not support.
                 self.legacy = LegacySignature(name, function, scope)
@@ -104,25 +106,29 @@ class Signature:
     def _prepare(self, types: dict[str, Any]) -> None:
         """Builds the pydantic validators, and enables the fast paths that are safe for these parameter types."""
         nodes, fields = self._converter.nodes, self._root.fields
-        validated: list[Any] = [one for one in nodes if isinstance(one, Constrained) and not isinstance(one, Limited)]
-        for one in validated:
-            one.prepare()
+        validated: list[Any] = [
+            part for part in nodes if isinstance(part, Constrained) and not isinstance(part, Limited)
+        ]
+        for part in validated:
+            part.prepare()
         self._names = tuple(field.name for field in fields)
         self._passes = {field.name: field.node.passes for field in fields}
         self._is_validated = bool(validated) or self._converter.is_hooked
-        nested = [field for one in nodes[:-1] if isinstance(one, Fielded) for field in one.fields]
+        nested = [field for part in nodes[:-1] if isinstance(part, Fielded) for field in part.fields]
         self._is_volatile = self._is_validated or any(field.is_volatile for field in nested)
         self._named = canonical.named_classes(nodes)
         self._decode_natively: Callable[[bytes], Any] | None = None
         self._parse_natively: Callable[[bytes], Any] | None = None
         if self.legacy is not None and self._converter.is_native:
-            given: list[Any] = [(f.name, types.get(f.name, Any), *([] if f.required else [UNSET])) for f in fields]
-            struct = msgspec.defstruct(self.name, given, kw_only=True, forbid_unknown_fields=True)
+            struct_fields: list[Any] = [
+                (f.name, types.get(f.name, Any), *([] if f.required else [UNSET])) for f in fields
+            ]
+            struct = msgspec.defstruct(self.name, struct_fields, kw_only=True, forbid_unknown_fields=True)
             self._decode_natively = msgspec.msgpack.Decoder(struct, ext_hook=wire.read_extension).decode
             if not self._is_volatile:
                 self._parse_natively = msgspec.json.Decoder(struct).decode
 
-    def _given(self, struct: msgspec.Struct) -> Arguments:
+    def _provided_arguments(self, struct: msgspec.Struct) -> Arguments:
         pairs = zip(self._names, msgspec.structs.astuple(struct), strict=True)
         return {name: value for name, value in pairs if value is not UNSET}
 
@@ -134,21 +140,21 @@ class Signature:
         An argument of a different type is converted if the same value would be accepted in JSON. For example, you can
         pass a list where a tuple is declared.
         """
-        given = dict(zip(self._positional, positional, strict=False))
-        given.update(named)
-        is_plausible = len(given) == len(positional) + len(named) and self._nameable.issuperset(named)
-        if not is_plausible or not self.required <= given.keys():
+        provided = dict(zip(self._positional, positional, strict=False))
+        provided.update(named)
+        is_plausible = len(provided) == len(positional) + len(named) and self._nameable.issuperset(named)
+        if not is_plausible or not self.required <= provided.keys():
             try:
                 self._signature.bind(None, *positional, **named)
             except TypeError as error:
                 raise TypeError(f"{self.name}: {error}") from None
         try:
-            data = self._converter.encode(given, _BINDING)
+            data = self._converter.encode(provided, _BINDING)
             if self._is_validated:
-                return _received(self._converter.read(data, _BOUND), given, {})
-            if all(type(value) in self._passes[name] for name, value in given.items()):
-                return given
-            return _received(self._decode(data), given, {})
+                return _received_arguments(self._converter.read(data, _BOUND), provided, {})
+            if all(type(value) in self._passes[name] for name, value in provided.items()):
+                return provided
+            return _received_arguments(self._decode(data), provided, {})
         except Mismatch as error:
             raise TypeError(f"{self.name}: {error.describe('')}") from None
 
@@ -157,7 +163,7 @@ class Signature:
         body = body.strip() or b"{}"
         if self._parse_natively is not None and b'"$type"' not in body:
             try:
-                return self._given(self._parse_natively(body))
+                return self._provided_arguments(self._parse_natively(body))
             except wire.MALFORMED:
                 # The nodes are tried next, because they accept more than msgspec does and produce the error message.
                 pass
@@ -171,12 +177,12 @@ class Signature:
             raise InvalidArguments("Expected a JSON object with one key for each parameter")
         return self._parse(data, REQUEST)
 
-    def from_query(self, given: Mapping[str, str]) -> Arguments:
+    def from_query(self, parameters: Mapping[str, str]) -> Arguments:
         """Validates the query parameters of a URL. Raises InvalidArguments.
 
         A string is converted if its parameter is declared as a different scalar type, such as a number or a boolean.
         """
-        return self._parse(dict(given), _QUERY)
+        return self._parse(dict(parameters), _QUERY)
 
     def _parse(self, data: dict[str, Any], mode: Mode) -> Arguments:
         sent: dict[int, Sent] = {}
@@ -186,7 +192,7 @@ class Signature:
             raise InvalidArguments(error.describe("")) from None
         except RecursionError:
             raise InvalidArguments(too_deep().reason) from None
-        return _received(arguments, arguments, sent) if sent else arguments
+        return _received_arguments(arguments, arguments, sent) if sent else arguments
 
     # -- encoding arguments -----------------------------------------------------------------------------------------
 
@@ -231,7 +237,7 @@ class Signature:
     def _decode(self, data: bytes) -> Arguments:
         if self._decode_natively is not None:
             try:
-                return self._given(self._decode_natively(data))
+                return self._provided_arguments(self._decode_natively(data))
             except wire.MALFORMED:
                 pass
         arguments: Arguments = self._converter.decode(data)
@@ -247,11 +253,11 @@ class Signature:
         """
         if self.legacy is None:
             return self.fingerprint(arguments)
-        given = arguments.given if isinstance(arguments, _Received) else arguments
+        provided = arguments.provided if isinstance(arguments, _Received) else arguments
         try:
-            return pack(self.legacy.arguments(**given))
+            return pack(self.legacy.arguments(**provided))
         except (TypeError, ValueError, OverflowError, NameError):
-            return self._canonical(given, {})
+            return self._canonical(provided, {})
 
     def fingerprint(self, arguments: Arguments) -> bytes:
         """Returns bytes that are equal for a request and its retry.
@@ -264,14 +270,14 @@ class Signature:
             return self.canonical(arguments) if self.legacy else self._canonical(arguments, {})
         if self.legacy and not arguments.sent:
             return self.canonical(arguments)
-        return self._canonical(arguments.given, arguments.sent)
+        return self._canonical(arguments.provided, arguments.sent)
 
-    def _canonical(self, given: Arguments, sent: Mapping[int, Sent]) -> bytes:
+    def _canonical(self, provided: Arguments, sent: Mapping[int, Sent]) -> bytes:
         pairs, options = [], canonical.Options(self._named, sent)
         for field in self._root.fields:
-            if field.name in given:
+            if field.name in provided:
                 try:
-                    data = canonical.canonical(given[field.name], options, MAX_DEPTH - 1)
+                    data = canonical.canonical(provided[field.name], options, MAX_DEPTH - 1)
                 except (Mismatch, UnicodeEncodeError) as error:
                     raise InvalidArguments(f"{error} - at `{field.name}`") from None
                 has_default = not field.required and not field.is_volatile
@@ -288,7 +294,7 @@ class Signature:
         """
         if schema == self.schema:
             return ""
-        return older(schema).first_misfit(self._root, self.decode(self.encode(arguments)))
+        return parse_older_schema(schema).first_misfit(self._root, self.decode(self.encode(arguments)))
 
     def run(self, instance: Any, arguments: Arguments) -> Any:
         """Calls the function. Each call gets its own copy of a mutable default."""

@@ -52,24 +52,28 @@ class Union(Node):
         return self.members
 
     def finish(self) -> None:
-        flat = list({id(one): one for member in self.members for one in _flattened(member)}.values())
+        flat = list(
+            {id(option): option for member in self.members for option in _flatten_alternatives(member)}.values()
+        )
         self.alternatives = flat
-        self.name = self.alias or " | ".join(one.name for one in flat)
-        self.kinds = frozenset().union(*(one.kinds for one in flat))
-        self.classes = tuple(dict.fromkeys(cls for one in flat for cls in one.classes))
-        self.groups = {kind: [one for one in flat if kind in one.kinds] for kind in self.kinds}
+        self.name = self.alias or " | ".join(option.name for option in flat)
+        self.kinds = frozenset().union(*(option.kinds for option in flat))
+        self.classes = tuple(dict.fromkeys(cls for option in flat for cls in option.classes))
+        self.groups = {kind: [option for option in flat if kind in option.kinds] for kind in self.kinds}
         self._unranked = {kind: _count_unranked(group) for kind, group in self.groups.items()}
         self.is_ranked = any(self._unranked[kind] < len(group) for kind, group in self.groups.items())
         self.native = self.regular = not self.is_ranked
-        self._by_class = {cls: [one for one in flat if cls in one.classes] for cls in self.classes}
+        self._by_class = {cls: [option for option in flat if cls in option.classes] for cls in self.classes}
         self.passes = frozenset(
-            cls for cls, (one, *_) in self._by_class.items() if cls in one.passes and not self._rank(one, cls())
+            cls
+            for cls, (option, *_) in self._by_class.items()
+            if cls in option.passes and not self._rank(option, cls())
         )
-        others = [one for one in flat if one is not NONE]
+        others = [option for option in flat if option is not NONE]
         self._optional = others[0] if len(others) == 1 and len(flat) == 2 else None
         self.labels: list[str] = []
-        for one in flat:
-            self.labels.append(one.name if one.name not in self.labels else f"{one.name}#{len(self.labels)}")
+        for option in flat:
+            self.labels.append(option.name if option.name not in self.labels else f"{option.name}#{len(self.labels)}")
 
     def _rank(self, alternative: Node, data: Any) -> int:
         """Returns the number to store with `data`, so that the decoder can select the right alternative of the union.
@@ -94,27 +98,27 @@ class Union(Node):
         if len(exact) == 1 and type(value) not in (str, int):
             return exact[0], exact[0].write(value, depth, mode)
         if len(exact) > 1 and type(value) is dict:
-            exact = [one for one in exact if one.distance(value, STORED) is not None] or exact
-        candidates = [*exact, *(one for one in self.alternatives if type(value) not in one.classes)]
+            exact = [candidate for candidate in exact if candidate.distance(value, STORED) is not None] or exact
+        candidates = [*exact, *(candidate for candidate in self.alternatives if type(value) not in candidate.classes)]
         errors = []
         for attempt in (changed(mode, lenient=False), mode) if mode.lenient else (mode,):
-            for one in candidates:
+            for candidate in candidates:
                 try:
-                    return one, one.write(value, depth, attempt)
+                    return candidate, candidate.write(value, depth, attempt)
                 except Mismatch as error:
-                    if one in exact or error.path or isinstance(value, one.classes):
+                    if candidate in exact or error.path or isinstance(value, candidate.classes):
                         errors.append(error)
-        raise _deepest(errors) or self.unexpected(value)
+        raise _deepest_mismatch(errors) or self.unexpected(value)
 
     def write(self, value: Any, depth: int, mode: Mode) -> Any:
         if self._optional is not None:
             return None if value is None else self._optional.write(value, depth, mode)
         alternative, data, rank = self.choose(value, depth, mode)
         if mode.json:
-            return self._labeled(alternative, data, mode)
+            return self._add_label(alternative, data, mode)
         return wire.extension(wire.Code.CHOICE, [rank, data]) if rank else data
 
-    def _labeled(self, alternative: Node, data: Any, mode: Mode) -> Any:
+    def _add_label(self, alternative: Node, data: Any, mode: Mode) -> Any:
         """Adds the name of the alternative to JSON data, if a reader would otherwise select a different alternative."""
         core, kind = core_of(alternative), wire.kind_of(data)
         has_rivals = len(self.groups.get(kind, ())) > self._unranked.get(kind, 0)
@@ -130,7 +134,7 @@ class Union(Node):
         if type(data) is dict and TYPE_KEY in data:
             return True
         parsed = msgspec.UNSET
-        for rival in self._ordered(data, wire.kind_of(data), reading):
+        for rival in self._order_candidates(data, wire.kind_of(data), reading):
             if rival is alternative:
                 return False
             if _is_transparent(rival) and _is_transparent(alternative):
@@ -144,16 +148,18 @@ class Union(Node):
             return True
         return True
 
-    def _ordered(self, data: Any, kind: str, mode: Mode) -> list[Node]:
+    def _order_candidates(self, data: Any, kind: str, mode: Mode) -> list[Node]:
         """Returns the alternatives that might match the JSON value `data`, in the order in which to try them."""
-        found = []
-        for one in self.alternatives:
-            distance = one.distance(data, mode)
+        ranked = []
+        for candidate in self.alternatives:
+            distance = candidate.distance(data, mode)
             if distance is not None:
-                core = core_of(one)
+                core = core_of(candidate)
                 generality = 2 if isinstance(core, Binary) else 1 if core is STRING else 0
-                found.append(((kind not in one.kinds, distance, generality, Decimal in one.classes), one))
-        return [one for _, one in sorted(found, key=lambda pair: pair[0])]
+                ranked.append(
+                    ((kind not in candidate.kinds, distance, generality, Decimal in candidate.classes), candidate)
+                )
+        return [candidate for _, candidate in sorted(ranked, key=lambda pair: pair[0])]
 
     def read(self, data: Any, mode: Mode) -> Any:
         if self._optional is not None and not mode.text:
@@ -167,7 +173,7 @@ class Union(Node):
             return group[data.rank].read(data.data, mode)
         kind = wire.kind_of(data)
         if kind not in self.groups or mode.fresh:
-            return self._first_reader(self._ordered(data, kind, mode), data, kind, mode)
+            return self._first_reader(self._order_candidates(data, kind, mode), data, kind, mode)
         return self._first_reader(self.groups[kind][: self._unranked[kind]], data, kind, mode)
 
     def _read_json(self, data: Any, mode: Mode) -> Any:
@@ -178,12 +184,12 @@ class Union(Node):
             alternative = self.alternatives[self.labels.index(data[TYPE_KEY])]
             return alternative.read(content[VALUE_KEY] if content.keys() == {VALUE_KEY} else content, mode)
         kind = "number" if type(data) is Decimal else wire.kind_of(data)
-        candidates = self._ordered(data, kind, mode)
+        candidates = self._order_candidates(data, kind, mode)
         if mode.text:
             try:
                 return self._first_reader(candidates, data, kind, changed(mode, text=False))
             except Mismatch:
-                candidates.sort(key=lambda one: (one is not NONE, "integer" not in one.kinds))
+                candidates.sort(key=lambda candidate: (candidate is not NONE, "integer" not in candidate.kinds))
         if kind not in ("array", "object"):
             return self._first_reader(candidates, data, kind, mode)
         attempts = mode.attempts
@@ -202,28 +208,28 @@ class Union(Node):
 
     def _first_reader(self, candidates: list[Node], data: Any, kind: str, mode: Mode) -> Any:
         errors = []
-        for one in candidates:
+        for candidate in candidates:
             try:
-                return one.read(data, mode)
+                return candidate.read(data, mode)
             except Mismatch as error:
-                if kind in one.kinds or not error.reason.startswith(f"Expected `{one.name}`, got"):
+                if kind in candidate.kinds or not error.reason.startswith(f"Expected `{candidate.name}`, got"):
                     errors.append(error)
         if not errors and kind in self.kinds:
             raise Mismatch(f"Expected `{self.name}`, but the tag that selects the class is missing or invalid")
-        raise _deepest(errors) or self.unexpected(data, mode)
+        raise _deepest_mismatch(errors) or self.unexpected(data, mode)
 
 
-def _deepest(errors: list[Mismatch]) -> Mismatch | None:
+def _deepest_mismatch(errors: list[Mismatch]) -> Mismatch | None:
     """Returns the error of the alternative that came closest to matching."""
     return max(errors, key=lambda error: len(error.path), default=None)
 
 
-def _flattened(node: Node) -> Iterator[Node]:
+def _flatten_alternatives(node: Node) -> Iterator[Node]:
     if isinstance(node, Union):
         for member in node.members:
-            yield from _flattened(member)
+            yield from _flatten_alternatives(member)
     elif isinstance(node, Wrapper) and isinstance(core_of(node), Union):
-        for inner in _flattened(node.inner):
+        for inner in _flatten_alternatives(node.inner):
             yield node.around(inner)
     else:
         yield node
@@ -254,7 +260,7 @@ def _count_unranked(group: list[Node]) -> int:
     that no earlier alternative has. It also counts if both it and the first alternative are stored without conversion.
     Counting stops at the first alternative that meets neither condition.
     """
-    tags = [(one.tag_field, one.tag) if isinstance(one, Fielded) else (None, None) for one in map(core_of, group)]
+    tags = [(core.tag_field, core.tag) if isinstance(core, Fielded) else (None, None) for core in map(core_of, group)]
     for count in range(1, len(group)):
         has_own_tag = tags[count][0] is not None and tags[count][0] == tags[0][0] and tags[count] not in tags[:count]
         if not has_own_tag and not (_is_transparent(group[0]) and _is_transparent(group[count])):

@@ -106,8 +106,8 @@ class Untyped(Node):
             return write_items(self, value, depth, mode)
         if isinstance(value, dict) and all(isinstance(key, str) for key in value):
             return self._write_mapping(value, depth, mode)
-        found = "dict with keys other than strings" if isinstance(value, dict) else type(value).__name__
-        raise Mismatch(f"JSON cannot preserve a `{found}` whose declared type is `Any`; declare the type")
+        actual_type = "dict with keys other than strings" if isinstance(value, dict) else type(value).__name__
+        raise Mismatch(f"JSON cannot preserve a `{actual_type}` whose declared type is `Any`; declare the type")
 
     def _reduce(self, value: Any, depth: int, mode: Mode) -> Any:
         cls = type(value)
@@ -190,9 +190,9 @@ def content_of(data: Any) -> Any:
     if type(data) is dict and RESPONSE_KEY in data:
         return data[RESPONSE_KEY]
     if type(data) is dict:
-        found = {key: content_of(item) for key, item in data.items() if key not in (PRIVATE_KEY, UNSET_KEY)}
-        extra = found.pop(EXTRA_KEY) if type(found.get(EXTRA_KEY)) is dict else {}
-        return found | extra
+        content = {key: content_of(item) for key, item in data.items() if key not in (PRIVATE_KEY, UNSET_KEY)}
+        extra = content.pop(EXTRA_KEY) if type(content.get(EXTRA_KEY)) is dict else {}
+        return content | extra
     return [content_of(item) for item in data] if type(data) in (list, tuple) else data
 
 

@@ -56,14 +56,14 @@ def marker_node(cls: type) -> Node | None:
     return Validated(SCALARS[_MARKERS[cls]], [], cls) if cls in _MARKERS else None
 
 
-def _expanded(metadata: Sequence[Any]) -> Iterator[Any]:
-    for one in metadata:
-        if isinstance(one, FieldInfo):
-            yield from _expanded(one.metadata)
-        elif isinstance(one, annotated_types.GroupedMetadata):
-            yield from _expanded(list(one))
+def _expand_metadata(metadata: Sequence[Any]) -> Iterator[Any]:
+    for annotation in metadata:
+        if isinstance(annotation, FieldInfo):
+            yield from _expand_metadata(annotation.metadata)
+        elif isinstance(annotation, annotated_types.GroupedMetadata):
+            yield from _expand_metadata(list(annotation))
         else:
-            yield one
+            yield annotation
 
 
 def _adapter(bases: list[Any], metadata: list[Any]) -> pydantic.TypeAdapter[Any]:
@@ -86,18 +86,28 @@ class Validated(Constrained):
     """A type with metadata that pydantic checks."""
 
     def __init__(self, inner: Node, metadata: Sequence[Any], marker: type | None = None) -> None:
-        expanded = list(_expanded(metadata))
-        limits = {name: limit for one in expanded for name, limit in limits_of(one).items() if name != "tz"}
-        texts = [one.description for one in metadata if isinstance(one, FieldInfo) and one.description]
+        expanded = list(_expand_metadata(metadata))
+        limits = {
+            name: limit for annotation in expanded for name, limit in limits_of(annotation).items() if name != "tz"
+        }
+        texts = [
+            annotation.description
+            for annotation in metadata
+            if isinstance(annotation, FieldInfo) and annotation.description
+        ]
         super().__init__(inner, limits, {"description": texts[-1]} if texts else {})
-        self.serializes = any(isinstance(one, _SERIALIZERS) for one in expanded)
-        self.decodes = any(isinstance(one, pydantic.EncodedBytes) for one in expanded)
+        self.serializes = any(isinstance(annotation, _SERIALIZERS) for annotation in expanded)
+        self.decodes = any(isinstance(annotation, pydantic.EncodedBytes) for annotation in expanded)
         self._marker = marker
-        self._zones = [one.tz for one in expanded if isinstance(one, annotated_types.Timezone)]
-        self._before = [one for one in expanded if isinstance(one, pydantic.BeforeValidator)]
+        self._zones = [annotation.tz for annotation in expanded if isinstance(annotation, annotated_types.Timezone)]
+        self._before = [annotation for annotation in expanded if isinstance(annotation, pydantic.BeforeValidator)]
         skipped = (*_IGNORED, *_SERIALIZERS, pydantic.BeforeValidator, annotated_types.Timezone)
-        self._after = [one for one in expanded if not isinstance(one, skipped) and not hasattr(one, "union_mode")]
-        self._has_functions = any(isinstance(one, (*_FUNCTIONS, pydantic.EncodedStr)) for one in expanded)
+        self._after = [
+            annotation
+            for annotation in expanded
+            if not isinstance(annotation, skipped) and not hasattr(annotation, "union_mode")
+        ]
+        self._has_functions = any(isinstance(annotation, (*_FUNCTIONS, pydantic.EncodedStr)) for annotation in expanded)
         self._adapters: tuple[pydantic.TypeAdapter[Any] | None, pydantic.TypeAdapter[Any]] | None = None
 
     def finish(self) -> None:
@@ -111,9 +121,9 @@ class Validated(Constrained):
         """
         if self._adapters is None:
             core = core_of(self.inner)
-            parts = [core_of(one) for one in core.alternatives] if isinstance(core, Union) else [core]
+            parts = [core_of(part) for part in core.alternatives] if isinstance(core, Union) else [core]
             bases: list[Any] = [self._marker or Any]
-            if self._marker is None and all(isinstance(one, Scalar) for one in parts):
+            if self._marker is None and all(isinstance(part, Scalar) for part in parts):
                 bases.insert(0, functools.reduce(operator.or_, core.classes))
             self._adapters = _adapter([Any], self._before) if self._before else None, _adapter(bases, self._after)
         return self._adapters
@@ -137,8 +147,8 @@ class Validated(Constrained):
 def _check_zone(value: Any, zone: Any) -> None:
     """Checks `annotated_types.Timezone`, which pydantic ignores."""
     with suppress(AttributeError):
-        given = value.tzinfo
-        if zone is None and given is not None:
+        actual_zone = value.tzinfo
+        if zone is None and actual_zone is not None:
             raise Mismatch("Expected a value without a time zone")
-        if zone is not None and (given is None or (zone is not ... and str(given) != str(zone))):
+        if zone is not None and (actual_zone is None or (zone is not ... and str(actual_zone) != str(zone))):
             raise Mismatch("Expected a value with a time zone" if zone is ... else f"Expected the time zone {zone}")

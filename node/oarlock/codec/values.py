@@ -15,8 +15,8 @@ from typing import Any, Generic, TypeVar
 import msgspec
 
 from oarlock.codec import canonical, wire
-from oarlock.codec.compiler import compiled, crashes_msgspec
-from oarlock.codec.fitting import older
+from oarlock.codec.compiler import compile_type, crashes_msgspec
+from oarlock.codec.fitting import parse_older_schema
 from oarlock.codec.json_schema import canonical_schema
 from oarlock.codec.legacy import schema as legacy_schema
 from oarlock.codec.legacy.encoding import LegacyCodec, pack
@@ -39,19 +39,19 @@ class Converter:
         first where that is safe.
         """
         self.root, self.nodes = root, walk(root)
-        self.is_hooked = any(one.hooked for one in self.nodes)
-        self.is_native = all(one.native for one in self.nodes)
+        self.is_hooked = any(node.hooked for node in self.nodes)
+        self.is_native = all(node.native for node in self.nodes)
         self._decode_natively: Callable[[bytes], Any] | None = None
         if declared is not None and self.is_native:
             self._decode_natively = msgspec.msgpack.Decoder(declared, ext_hook=wire.read_extension).decode
-        self._is_verified = any(isinstance(one, Record) and (one.after_init or one.validate) for one in self.nodes)
+        self._is_verified = any(isinstance(node, Record) and (node.after_init or node.validate) for node in self.nodes)
 
     def encode(self, value: Any, mode: Mode = STORED) -> bytes:
         data = self.write(value, mode)
         if self._is_verified:  # `__post_init__` may reject the value, or change an object that is nested in it.
-            again = self.write(self.read(data, _VERIFYING), mode)
-            if again != data:
-                path = _difference(wire.decode(data), wire.decode(again))
+            rewritten = self.write(self.read(data, _VERIFYING), mode)
+            if rewritten != data:
+                path = _difference(wire.decode(data), wire.decode(rewritten))
                 raise Mismatch(
                     "The value cannot be stored, because it would be read back as a different value: `__post_init__`"
                     " runs on every read, and changes this value",
@@ -86,17 +86,17 @@ class Converter:
             raise Mismatch(f"The data is malformed: {error}") from None
 
 
-def _difference(one: Any, other: Any) -> list[str]:
+def _difference(first: Any, second: Any) -> list[str]:
     """Compares two decoded MessagePack values, and returns the keys and indexes that lead to their first difference.
 
     The innermost key or index comes first.
     """
-    if type(one) is type(other) is wire.Choice:
-        return _difference(one.data, other.data)
-    if type(one) is type(other) and type(one) in (dict, list) and len(one) == len(other):
-        for key in one if type(one) is dict else range(len(one)):
-            if (type(one) is list or key in other) and one[key] != other[key]:
-                return [*_difference(one[key], other[key]), item_step(key)]
+    if type(first) is type(second) is wire.Choice:
+        return _difference(first.data, second.data)
+    if type(first) is type(second) and type(first) in (dict, list) and len(first) == len(second):
+        for key in first if type(first) is dict else range(len(first)):
+            if (type(first) is list or key in second) and first[key] != second[key]:
+                return [*_difference(first[key], second[key]), item_step(key)]
     return []
 
 
@@ -120,7 +120,7 @@ class Codec(Generic[T]):
         `name` is the name of the table or `Value`, for use in error messages.
         """
         self._name = name
-        root, self.legacy = compiled(declared, name), self
+        root, self.legacy = compile_type(declared, name), self
         if not crashes_msgspec(walk(root)):
             with suppress(Exception):  # msgspec raises various exceptions for the types that it does not support.
                 self.legacy, self.schema = LegacyCodec(declared), legacy_schema.schema_of(declared)
@@ -128,10 +128,10 @@ class Codec(Generic[T]):
         self.root = root
         if self.legacy is self:
             self.schema = canonical_schema(root)
-        self.mutable = any(one.mutable for one in converter.nodes)
-        records = [one for one in converter.nodes if isinstance(one, Record)]
-        self.has_defaults = any(not field.required for one in records for field in one.fields)
-        self.has_generated_defaults = any(field.is_volatile for one in records for field in one.fields)
+        self.mutable = any(node.mutable for node in converter.nodes)
+        records = [node for node in converter.nodes if isinstance(node, Record)]
+        self.has_defaults = any(not field.required for node in records for field in node.fields)
+        self.has_generated_defaults = any(field.is_volatile for node in records for field in node.fields)
         self._options = canonical.Options(canonical.named_classes(converter.nodes))
 
     def encode(self, value: T) -> bytes:
@@ -188,5 +188,5 @@ class Codec(Generic[T]):
         """Returns True if a class with the older `schema` can read the value without losing anything."""
         if schema == self.schema:
             return True
-        old = older(schema)
+        old = parse_older_schema(schema)
         return old.fits(self._converter.root, self.decode(self.encode(value)), old.root)

@@ -82,25 +82,27 @@ class _Command:
     undecided: WriteAttempts | None = None  # attempts with the caller's key that may still take effect
     value: Any = None  # the return value, once the command has succeeded
 
-    def final(self, error: Error) -> Error:
+    def final_error(self, error: Error) -> Error:
         """Returns the error to raise to the caller.
 
         If an earlier attempt of the command could still take effect, the returned error has the outcome `unknown`.
         """
-        return error if self.undecided is None else self.undecided.final(error)
+        return error if self.undecided is None else self.undecided.final_error(error)
 
 
 class Calls:
     """The commands, queries and reads of one member."""
 
-    def __init__(self, life: Lifecycle) -> None:
-        self._life = life
+    def __init__(self, lifecycle: Lifecycle) -> None:
+        self._lifecycle = lifecycle
         self._budget = KeyBudget()
         self._machine_calls: MachineCalls | None = None
 
     def _service(self) -> MachineCalls:
         if self._machine_calls is None:
-            self._machine_calls = MachineCalls(Consensus(self._life.working(), self._life.timeout), self._life.machine)
+            self._machine_calls = MachineCalls(
+                Consensus(self._lifecycle.running_node(), self._lifecycle.timeout), self._lifecycle.machine
+            )
         return self._machine_calls
 
     # -- commands -----------------------------------------------------------------------------------------------------
@@ -118,37 +120,39 @@ class Calls:
         `key` is the caller's idempotency key. If it is empty, this method generates a key, unless the limit on
         generated keys has been reached (see `KeyBudget`).
         """
-        call = call_of(self._life.machine.cls, command)
-        timer = _Timer(max(self._life.timeout, wait_seconds))
+        call = call_of(self._lifecycle.machine.cls, command)
+        timer = _Timer(max(self._lifecycle.timeout, wait_seconds))
         pending = _Command(call, bound_arguments(call, arguments, named), key, timer.now() + wait_seconds)
-        node = await self._life.in_cluster(timer.deadline)
+        node = await self._lifecycle.in_cluster(timer.deadline)
         if not wait_seconds:
             result = await self._submit(node, pending, None, timer)
         else:
             result = await self._wait(node, pending, timer)
         if result.status == Status.NOT_YET:
-            raise pending.final(NotYet(decode_failure(result.body).message))
+            raise pending.final_error(NotYet(decode_failure(result.body).message))
         return pending.value
 
     async def _wait(self, node: Node, command: _Command, timer: _Timer) -> Result:
         def attempt(wait: Wait | None) -> Awaitable[Result]:
-            return self._submit(node, command, wait, _Timer(max(self._life.timeout, command.until - timer.now())))
+            return self._submit(node, command, wait, _Timer(max(self._lifecycle.timeout, command.until - timer.now())))
 
         async def sleep(woken: asyncio.Future[None], deadline: float) -> bool:
-            if command.until - timer.now() <= self._life.timeout:  # The wait is no longer than any other call may take.
+            if (
+                command.until - timer.now() <= self._lifecycle.timeout
+            ):  # The wait is no longer than any other call may take.
                 return await _sleep(woken, deadline)
             try:
-                with self._life.until_draining(lambda: None if woken.done() else woken.set_result(None)):
+                with self._lifecycle.until_draining(lambda: None if woken.done() else woken.set_result(None)):
                     return await _sleep(woken, deadline)
             except Error as error:
-                raise command.final(error) from None
+                raise command.final_error(error) from None
 
         while True:
             try:
                 self._node_with_leader()
                 return (await self._service().repeat(attempt, command.until - timer.now(), sleep))[0]
             except RequestError as error:  # The member is stopping, or has reached its limit on waiters.
-                raise command.final(public_error(error)) from None
+                raise command.final_error(public_error(error)) from None
             except Error as error:
                 if command.was_submitted or not is_temporary(error) or not await timer.pause(node):
                     raise
@@ -183,20 +187,20 @@ class Calls:
                 if not_yet is not None and error.code == NotYet.code:
                     return not_yet
                 key = attempts.key
-                again = attempts.failed(error)
-                if again and attempts.key != key and timer.left() > 0:
+                should_retry = attempts.record_failure(error)
+                if should_retry and attempts.key != key and timer.remaining_seconds() > 0:
                     not_yet = None
                     continue  # Only the automatic key was rejected, so the command is retried without a pause.
-                if not again or not await timer.pause(node) or attempts.is_too_late(timer.now()):
-                    raise attempts.final(error) from None
+                if not should_retry or not await timer.pause(node) or attempts.is_too_late(timer.now()):
+                    raise attempts.final_error(error) from None
 
     async def _propose(self, command: _Command, wait: Wait | None, attempts: WriteAttempts, timer: _Timer) -> Result:
         """Proposes the command once, and waits for its result. Raises Error if no result arrives."""
         node, key = self._node_with_leader(), attempts.key
         try:
-            if wait is not None and node.environment.cluster_version < self._life.machine.executes_since:
-                why = "waiting requires cluster version 3, which becomes active once every member has been upgraded"
-                raise Error(why, code="not_ready", retryable=True, status=503)
+            if wait is not None and node.environment.cluster_version < self._lifecycle.machine.executes_since:
+                reason = "waiting requires cluster version 3, which becomes active once every member has been upgraded"
+                raise Error(reason, code="not_ready", retryable=True, status=503)
             context = RequestContext(idempotency_key=key)
             write = self._service().prepare(context, command.call, command.arguments, lambda result: result, wait)
         except RequestError as error:
@@ -204,36 +208,38 @@ class Calls:
         future = node.propose(write.payload, key, write.fingerprint)
         term = node.term
         try:
-            while not (await asyncio.wait([future], timeout=min(CHECK_SECONDS, timer.left())))[0]:
-                if timer.left() <= 0:
-                    why = f"the cluster did not respond within {timer.seconds:g} s; the command may have been applied"
-                    raise unknown_outcome("timeout", why)
+            while not (await asyncio.wait([future], timeout=min(CHECK_SECONDS, timer.remaining_seconds())))[0]:
+                if timer.remaining_seconds() <= 0:
+                    reason = (
+                        f"the cluster did not respond within {timer.seconds:g} s; the command may have been applied"
+                    )
+                    raise unknown_outcome("timeout", reason)
                 if key and node.term != term and node.leader != NOBODY:
-                    why = "the leader changed before the outcome was known; the command may have been applied"
-                    raise unknown_outcome("leadership_lost", why)
+                    reason = "the leader changed before the outcome was known; the command may have been applied"
+                    raise unknown_outcome("leadership_lost", reason)
             result = future.result()
         except RequestError as error:
             raise public_error(error) from None
         finally:
             future.cancel()
         if result.status == Status.NO_VERSION:
-            why = "the state machine is still starting; retry shortly"
-            raise Error(why, code="not_ready", retryable=True, status=503)
+            reason = "the state machine is still starting; retry shortly"
+            raise Error(reason, code="not_ready", retryable=True, status=503)
         if result.status == Status.KEYS_FULL:
             self._budget.table_full(timer.now())
         elif attempts.automatic and result.status != Status.NOT_YET:
-            self._budget.stored(len(result.body), timer.now())
+            self._budget.record_result(len(result.body), timer.now())
         return result
 
     # -- reads --------------------------------------------------------------------------------------------------------
 
     async def query(self, query: Callable[..., Any], arguments: tuple[Any, ...], named: dict[str, Any]) -> Any:
         """Returns the result of a linearizable query."""
-        call = query_of(self._life.machine.cls, query)
-        given = bound_arguments(call, arguments, named)
+        call = query_of(self._lifecycle.machine.cls, query)
+        bound = bound_arguments(call, arguments, named)
         async with self.read(stale=False) as state:
             try:
-                return call.signature.run(state, given)
+                return call.signature.run(state, bound)
             except (Rejected, VersionNotActive):
                 raise
             except BaseException as error:  # SystemExit would stop the event loop.
@@ -259,28 +265,28 @@ class Calls:
 
         Unless `stale` is set, the state includes every command that was acknowledged before this call.
         """
-        timer = _Timer(self._life.timeout)
-        node = await self._life.in_cluster(timer.deadline)
+        timer = _Timer(self._lifecycle.timeout)
+        node = await self._lifecycle.in_cluster(timer.deadline)
         while True:
             try:
-                return await self._confirmed(stale, timer)
+                return await self._confirm_read(stale, timer)
             except Error as error:
                 if not is_temporary(error) or not await timer.pause(node):
                     raise
 
-    async def _confirmed(self, stale: bool, timer: _Timer) -> Environment:
+    async def _confirm_read(self, stale: bool, timer: _Timer) -> Environment:
         try:
             if stale:
-                self._life.working().apply_now()
+                self._lifecycle.running_node().apply_now()
             else:
                 async with asyncio.timeout_at(timer.deadline):
                     await self._node_with_leader().read()
-            return self._life.working().environment
+            return self._lifecycle.running_node().environment
         except RequestError as error:
             raise public_error(error) from None
         except TimeoutError:
-            why = f"a majority of the voters did not confirm the read within {timer.seconds:g} s"
-            raise Error(why, code="timeout", retryable=True, status=504) from None
+            reason = f"a majority of the voters did not confirm the read within {timer.seconds:g} s"
+            raise Error(reason, code="timeout", retryable=True, status=504) from None
 
     def _node_with_leader(self) -> Node:
         """Returns the member's `Node`. Raises Error if the member cannot serve requests, or knows of no leader.
@@ -288,7 +294,7 @@ class Calls:
         Failing immediately is better than queueing a command until there is a leader. If a queued command timed out,
         the caller could not know whether it was applied. A command that was never queued is certainly not applied.
         """
-        node = self._life.working()
+        node = self._lifecycle.running_node()
         if asyncio.get_running_loop() is not node.loop:
             raise RuntimeError(
                 "this member runs on a different event loop; use it from the event loop that started it, or use the"
@@ -316,7 +322,7 @@ class _Timer:
         self.seconds, self.deadline = seconds, self.now() + seconds
         self._pause_seconds = FIRST_PAUSE_SECONDS
 
-    def left(self) -> float:
+    def remaining_seconds(self) -> float:
         return self.deadline - self.now()
 
     async def pause(self, node: Node) -> bool:
@@ -324,11 +330,11 @@ class _Timer:
 
         Returns False if the caller must give up, because too little time is left or the node is stopping.
         """
-        spare = self.left() - min(LAST_ATTEMPT_SECONDS, self.seconds / 4)
-        if spare <= 0 or node.stopping:
+        spare_seconds = self.remaining_seconds() - min(LAST_ATTEMPT_SECONDS, self.seconds / 4)
+        if spare_seconds <= 0 or node.stopping:
             return False
         with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(min(spare, self._pause_seconds * random.uniform(0.5, 1))):
+            async with asyncio.timeout(min(spare_seconds, self._pause_seconds * random.uniform(0.5, 1))):
                 await node.changed.wait()
         self._pause_seconds = min(2 * self._pause_seconds, LAST_PAUSE_SECONDS)
-        return self.left() > 0
+        return self.remaining_seconds() > 0

@@ -38,8 +38,8 @@ def peers(node: Node) -> list[Peer]:
     status = node.status()
     if status.placed is None:
         return []
-    now = status.placed.configuration
-    groups = ((now.voters, True), (now.learners, False))
+    configuration = status.placed.configuration
+    groups = ((configuration.voters, True), (configuration.learners, False))
     return [Peer(m.id, m.peer_url, votes, m.id == status.leader) for group, votes in groups for m in group]
 
 
@@ -51,12 +51,12 @@ async def transfer(node: Node, target: str) -> None:
     def call(admin: AdminClient) -> object:
         return admin.post(leader, "/admin/transfer", body, TransferResponse, what="the leadership transfer")
 
-    await change([leader], node.settings.token, call)
+    await run_admin_call([leader], node.settings.token, call)
 
 
 async def leave(node: Node) -> None:
     urls = [peer.url for peer in peers(node)] or [node.settings.peer_url]
-    await change(urls, node.settings.token, lambda admin: admin.change(remove_member(node.node_id)))
+    await run_admin_call(urls, node.settings.token, lambda admin: admin.change(remove_member(node.node_id)))
 
 
 async def snapshot(node: Node) -> int:
@@ -66,7 +66,7 @@ async def snapshot(node: Node) -> int:
         raise public_error(error) from None
 
 
-async def change(urls: Sequence[str], token: str, call: Callable[[AdminClient], object]) -> None:
+async def run_admin_call(urls: Sequence[str], token: str, call: Callable[[AdminClient], object]) -> None:
     """Runs `call` with an admin client in a thread. Raises Error."""
     try:
         await asyncio.to_thread(administer, urls, token, call)

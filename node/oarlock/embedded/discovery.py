@@ -38,19 +38,19 @@ class Stopped(Exception):
     """The member is stopping, so the admin call in progress is abandoned."""
 
 
-def admin_of(urls: Sequence[str], client: httpx.Client, over: Event | None = None) -> AdminClient:
+def admin_of(urls: Sequence[str], client: httpx.Client, stop_event: Event | None = None) -> AdminClient:
     """Returns an admin client.
 
-    Its calls block, so run them in a thread. The calls end soon after the event `over` is set.
+    Its calls block, so run them in a thread. The calls end soon after the event `stop_event` is set.
     """
 
     def check_stopped() -> None:
-        if over is not None and over.is_set():
+        if stop_event is not None and stop_event.is_set():
             raise Stopped
 
-    seconds = CHANGE_SECONDS if over is None else JOIN_SECONDS
+    seconds = CHANGE_SECONDS if stop_event is None else JOIN_SECONDS
     return AdminClient(
-        urls, client, seconds, on_pause=check_stopped, on_waiting=lambda why: log.info("leader_awaited", why=why)
+        urls, client, seconds, on_pause=check_stopped, on_waiting=lambda reason: log.info("leader_awaited", why=reason)
     )
 
 
@@ -61,13 +61,13 @@ def administer(urls: Sequence[str], token: str, call: Callable[[AdminClient], ob
 
 
 class Discovery:
-    """Joins one member to the cluster at `urls`. It stops trying when the event `over` is set.
+    """Joins one member to the cluster at `urls`. It stops trying when the event `stop_event` is set.
 
     If the latest attempt failed with an error that only an administrator can fix, `obstacle` describes that error.
     """
 
-    def __init__(self, urls: Sequence[str], over: Event, *, bootstrap: bool) -> None:
-        self._urls, self._over, self._bootstrap = urls, over, bootstrap
+    def __init__(self, urls: Sequence[str], stop_event: Event, *, bootstrap: bool) -> None:
+        self._urls, self._stop_event, self._bootstrap = urls, stop_event, bootstrap
         self.obstacle = ""
 
     @property
@@ -82,13 +82,13 @@ class Discovery:
     async def join(self, node: Node) -> bool:
         """Keeps trying to join or bootstrap a cluster, and returns True once the member belongs to one.
 
-        Returns False if the event `over` is set first. Raises CallError if the CA file cannot be used.
+        Returns False if the event `stop_event` is set first. Raises CallError if the CA file cannot be used.
         """
         # Loading the CA certificates is slow.
         client = await asyncio.to_thread(http_client, node.settings.token, JOIN_SECONDS)
         pause, logged = PAUSE_SECONDS, ""
         with client:
-            while not self._over.is_set():
+            while not self._stop_event.is_set():
                 try:
                     joined = await self._step(node, client)
                 except (CallError, RequestError) as error:
@@ -107,33 +107,35 @@ class Discovery:
         return False
 
     async def _step(self, node: Node, client: httpx.Client) -> bool:
-        url, over = node.settings.peer_url, self._over
+        url, stop_event = node.settings.peer_url, self._stop_event
         try:
-            mine = await asyncio.to_thread(admin_of([url], client, over).status, url)
+            own_status = await asyncio.to_thread(admin_of([url], client, stop_event).status, url)
         except WrongEndpoint as error:
             raise WrongEndpoint(f"this member is not served at its own `url`: {error}") from None
         except CallError:
             return False  # The port is not open yet.
-        if mine.node_id != node.node_id:
+        if own_status.node_id != node.node_id:
             raise WrongEndpoint(
-                f"a different member, {mine.node_id}, responds at {url}; give each member its own `url`"
+                f"a different member, {own_status.node_id}, responds at {url}; give each member its own `url`"
             )
-        if mine.state is State.REPLAYING:
+        if own_status.state is State.REPLAYING:
             return False
-        if mine.state is not State.IDLE:
-            return await _stay(mine, client, over)
+        if own_status.state is not State.IDLE:
+            return await _update_own_url(own_status, client, stop_event)
         others = [other for other in self._urls if other != url]
-        admin = admin_of(others, client, over)
-        found = await asyncio.gather(*(asyncio.to_thread(admin.status, one) for one in others), return_exceptions=True)
-        there = [one for one in found if isinstance(one, StatusResponse)]
-        if any(one.cluster_id is not None for one in there):
-            await asyncio.to_thread(admin.change, add_learners([member_of(mine, promote=True)]))
+        admin = admin_of(others, client, stop_event)
+        replies = await asyncio.gather(
+            *(asyncio.to_thread(admin.status, peer) for peer in others), return_exceptions=True
+        )
+        statuses = [peer for peer in replies if isinstance(peer, StatusResponse)]
+        if any(peer.cluster_id is not None for peer in statuses):
+            await asyncio.to_thread(admin.change, add_learners([member_of(own_status, promote=True)]))
             return True
         first = not self._urls or self._urls[0] == url
-        if self._bootstrap and first and len(there) == len(others):
+        if self._bootstrap and first and len(statuses) == len(others):
             await node.bootstrap(secrets.token_hex(8), node.machine.name.lower(), 1)
             return True
-        if errors := [one for one in found if isinstance(one, CallError)]:
+        if errors := [peer for peer in replies if isinstance(peer, CallError)]:
             raise max(errors, key=_needs_administrator)
         return False
 
@@ -145,13 +147,15 @@ def _needs_administrator(error: Exception) -> bool:
     return problem.get("code") in _REJECTIONS and not problem.get("retryable")
 
 
-async def _stay(mine: StatusResponse, client: httpx.Client, over: Event) -> bool:
+async def _update_own_url(own_status: StatusResponse, client: httpx.Client, stop_event: Event) -> bool:
     """Updates this member's URL in the cluster's configuration if the URL has changed since the member joined."""
-    configuration = mine.configuration
-    if configuration is None or mine.state not in (State.PARTICIPATING, State.LAGGING, State.ISOLATED):
-        return mine.state is not State.ISOLATED
-    known = next((m for m in (*configuration.voters, *configuration.learners) if m.id == mine.node_id), None)
-    if known is not None and known.peer_url != mine.peer_url:
-        urls = [m.peer_url for m in configuration.voters if m.id != mine.node_id] + [mine.peer_url]
-        await asyncio.to_thread(admin_of(urls, client, over).change, update_urls(member_of(mine, promote=False)))
+    configuration = own_status.configuration
+    if configuration is None or own_status.state not in (State.PARTICIPATING, State.LAGGING, State.ISOLATED):
+        return own_status.state is not State.ISOLATED
+    configured = next((m for m in (*configuration.voters, *configuration.learners) if m.id == own_status.node_id), None)
+    if configured is not None and configured.peer_url != own_status.peer_url:
+        urls = [m.peer_url for m in configuration.voters if m.id != own_status.node_id] + [own_status.peer_url]
+        await asyncio.to_thread(
+            admin_of(urls, client, stop_event).change, update_urls(member_of(own_status, promote=False))
+        )
     return True

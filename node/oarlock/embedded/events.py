@@ -78,33 +78,33 @@ Event: TypeAlias = StateChanged | RoleChanged | LeaderChanged | Committed | Memb
 """Any of the events that `Member.events` yields. Their classes are in `oarlock.embedded.events`."""
 
 
-def changes(before: NodeStatus | None, now: NodeStatus) -> Iterator[Event]:
+def changes(before: NodeStatus | None, current: NodeStatus) -> Iterator[Event]:
     """Yields an event for each difference between two statuses.
 
-    If `before` is None, the events describe the whole current status, which is passed as `now`.
+    If `before` is None, the events describe the whole current status, which is passed as `current`.
     """
-    if before is None or (before.state, before.reason) != (now.state, now.reason):
-        yield StateChanged(now.state, now.reason)
-    if before is None or before.role != now.role:
-        yield RoleChanged(now.role)
-    if before is None or (before.leader, before.term) != (now.leader, now.term):
-        yield LeaderChanged(now.leader, now.term)
-    if now.configuration_committed:
-        yield from _membership(_voting(before), _voting(now))
-    if before is None or before.commit_index != now.commit_index:
-        yield Committed(now.commit_index)
+    if before is None or (before.state, before.reason) != (current.state, current.reason):
+        yield StateChanged(current.state, current.reason)
+    if before is None or before.role != current.role:
+        yield RoleChanged(current.role)
+    if before is None or (before.leader, before.term) != (current.leader, current.term):
+        yield LeaderChanged(current.leader, current.term)
+    if current.configuration_committed:
+        yield from _membership_events(_voter_flags(before), _voter_flags(current))
+    if before is None or before.commit_index != current.commit_index:
+        yield Committed(current.commit_index)
 
 
-def _voting(status: NodeStatus | None) -> dict[str, bool]:
+def _voter_flags(status: NodeStatus | None) -> dict[str, bool]:
     configuration = status.placed.configuration if status is not None and status.placed is not None else Configuration()
     return {m.id: False for m in configuration.learners} | {m.id: True for m in configuration.voters}
 
 
-def _membership(before: dict[str, bool], now: dict[str, bool]) -> Iterator[Event]:
-    for member, votes in now.items():
+def _membership_events(before: dict[str, bool], current: dict[str, bool]) -> Iterator[Event]:
+    for member, votes in current.items():
         if member not in before:
             yield MemberAdded(member, votes)
         elif votes and not before[member]:
             yield MemberPromoted(member)
-    for member in before.keys() - now.keys():
+    for member in before.keys() - current.keys():
         yield MemberRemoved(member)

@@ -48,7 +48,7 @@ class HostServer:
         self._candidates: list[uvicorn.Server] = []
         self._uvicorn: uvicorn.Server | None = None
 
-    def look_for_uvicorn(self) -> None:
+    def find_uvicorn(self) -> None:
         """Finds the uvicorn server that runs in this process, if there is one.
 
         uvicorn's handlers for SIGTERM and SIGINT are methods of its server object, so each handler's `__self__` is the
@@ -75,7 +75,10 @@ class HostServer:
         """Returns the uvicorn server that delivered a request. One process may run several servers."""
         if (address := scope.get("server")) is not None:
             for server in self._candidates:
-                if any(getattr(one, "server", None) == address for one in list(server.server_state.connections)):
+                if any(
+                    getattr(connection, "server", None) == address
+                    for connection in list(server.server_state.connections)
+                ):
                     return server
         return None
 
@@ -99,10 +102,10 @@ class HostServer:
             await asyncio.sleep(DRAIN_POLL_SECONDS)
 
     async def _is_refused(self) -> bool:
-        place = urlsplit(self._url)
+        address = urlsplit(self._url)
         try:
             async with asyncio.timeout(CONNECT_SECONDS):
-                _, writer = await asyncio.open_connection(place.hostname, place.port)
+                _, writer = await asyncio.open_connection(address.hostname, address.port)
         except ConnectionRefusedError:
             return True
         except OSError:  # The URL is unreachable from this host, so it does not show whether the server is listening.
@@ -122,4 +125,6 @@ def _has_application_requests(server: uvicorn.Server) -> bool:
     uvicorn has one task for each request, which also runs the request's background tasks. The tasks are only counted,
     because a middleware may call the member in a different task.
     """
-    return len(server.server_state.tasks) > sum(one in (server, None) for one in list(_member_requests.values()))
+    return len(server.server_state.tasks) > sum(
+        request in (server, None) for request in list(_member_requests.values())
+    )

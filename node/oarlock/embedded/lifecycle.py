@@ -50,8 +50,8 @@ class Lifecycle:
         self.joined = False
         self.draining = False  # The host server is shutting down, and waits for the application's requests.
         self._on_drain: set[Callable[[], object]] = set()
-        self._over = threading.Event()
-        self._discovery = Discovery(join, self._over, bootstrap=bootstrap)
+        self._stop_event = threading.Event()
+        self._discovery = Discovery(join, self._stop_event, bootstrap=bootstrap)
         self._app: PeerApp | None = None
         self._tasks: list[asyncio.Task[None]] = []
         self._stopping: asyncio.Task[None] | None = None
@@ -68,16 +68,16 @@ class Lifecycle:
         except Exception as error:
             self._start_error = error if isinstance(error, Error) else Error(str(error), code="member_failed")
             raise
-        start_watchdog(self.machine, self.settings.data_dir, self._over)
+        start_watchdog(self.machine, self.settings.data_dir, self._stop_event)
         self._app = PeerApp(node, Limits(), HttpCounts())
         self._tasks = [asyncio.create_task(self._find_cluster(node))]
         if server is not None:
-            server.look_for_uvicorn()
+            server.find_uvicorn()
             self._tasks.append(asyncio.create_task(self._stop_with(node, server)))
 
     async def _open(self) -> Node:
         host = Host(after_startup=lambda: None, rng=random.SystemRandom())
-        opening = asyncio.ensure_future(Node.start(self.settings, self.machine, self._failed, host))
+        opening = asyncio.ensure_future(Node.start(self.settings, self.machine, self._record_failure, host))
         try:
             node = await asyncio.shield(opening)
         except asyncio.CancelledError:
@@ -85,13 +85,15 @@ class Lifecycle:
                 await (await opening).stop()  # releases the lock on the data directory
             raise
         except DirectoryInUse as error:
-            why = f"{self.settings.data_dir} cannot be used: {error}; run the program in a single process (--workers 1)"
-            raise DirectoryBusy(why) from None
+            reason = (
+                f"{self.settings.data_dir} cannot be used: {error}; run the program in a single process (--workers 1)"
+            )
+            raise DirectoryBusy(reason) from None
         except (StorageError, OSError) as error:
             raise Error(f"{self.settings.data_dir} cannot be used: {error}", code="data_directory") from None
-        if self._over.is_set():
+        if self._stop_event.is_set():
             await node.stop()
-            raise stopped()
+            raise stopped_error()
         return node
 
     async def stop(self) -> None:
@@ -101,7 +103,7 @@ class Lifecycle:
         await asyncio.shield(self._stopping)
 
     async def _stop(self) -> None:
-        self._over.set()
+        self._stop_event.set()
         for task in self._tasks:
             task.cancel()
         if self.node is not None:
@@ -124,7 +126,7 @@ class Lifecycle:
         the member to stop, while the member waits for that request to end.
         """
         if self.draining:
-            raise stopped()
+            raise stopped_error()
         self._on_drain.add(wake)
         try:
             yield
@@ -136,11 +138,11 @@ class Lifecycle:
             self.joined = await self._discovery.join(node)
         except Exception as error:
             log.exception("member_failed")
-            self._failed(f"this member cannot join its cluster: {error}")
+            self._record_failure(f"this member cannot join its cluster: {error}")
 
-    def _failed(self, why: str) -> None:
+    def _record_failure(self, reason: str) -> None:
         """Records a fatal error, usually a disk failure. The host application keeps running without the member."""
-        self._failure = why
+        self._failure = reason
 
     async def serve(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Serves a request from another member or an administrator.
@@ -153,7 +155,7 @@ class Lifecycle:
             return
         await self._app(scope, receive, send)
 
-    def working(self) -> Node:
+    def running_node(self) -> Node:
         """Returns the member's `Node`. Raises Error if the member has not been started or has failed."""
         if self.node is None:
             raise Error(
@@ -172,10 +174,10 @@ class Lifecycle:
         while not self.joined:
             self._check_enabled()
             if asyncio.get_running_loop().time() >= deadline:
-                why = f"this member does not belong to a cluster yet; {self._discovery.waiting_for}"
-                raise Error(why, code="no_cluster", retryable=True, status=503)
+                reason = f"this member does not belong to a cluster yet; {self._discovery.waiting_for}"
+                raise Error(reason, code="no_cluster", retryable=True, status=503)
             await asyncio.sleep(POLL_SECONDS)
-        return self.working()
+        return self.running_node()
 
     async def ready(self) -> None:
         """Waits until the node accepts commands.
@@ -187,35 +189,35 @@ class Lifecycle:
         while True:
             if self._start_error is not None:
                 raise copy.copy(self._start_error)
-            if self.node is not None or self._over.is_set():
+            if self.node is not None or self._stop_event.is_set():
                 node = self._check_enabled()
                 if self.joined and (node.ready or self.draining):  # A draining node is not ready, but still works.
                     return
                 if self.draining:
-                    raise stopped()
+                    raise stopped_error()
                 obstacle = self._discovery.obstacle or node.participation.stale
                 if not obstacle:
                     unobstructed_at = now()
                 elif now() - unobstructed_at > self.timeout:
                     # The error must persist for a full timeout, because a proxy may return wrong responses briefly
                     # during a deployment.
-                    why = f"this member cannot join its cluster: {obstacle}"
-                    raise Error(why, code="join_failed", retryable=True, status=503)
+                    reason = f"this member cannot join its cluster: {obstacle}"
+                    raise Error(reason, code="join_failed", retryable=True, status=503)
             await asyncio.sleep(POLL_SECONDS)
 
     @property
     def unready_reason(self) -> str:
         """Explains what `ready` is waiting for."""
-        status = self.working().status()
+        status = self.running_node().status()
         if not self.joined and status.state == "Idle":
             return self._discovery.waiting_for
         return status.reason or "the cluster does not accept commands yet"
 
     def _check_enabled(self) -> Node:
         """Returns the node. Raises Error if it has stopped or failed, or has been disabled or removed."""
-        if self._over.is_set():
-            raise stopped()
-        node = self.working()
+        if self._stop_event.is_set():
+            raise stopped_error()
+        node = self.running_node()
         if node.participation.disabled is not None or node.participation.removed:
             try:
                 node.active_driver()
@@ -224,7 +226,7 @@ class Lifecycle:
         return node
 
 
-def stopped() -> Error:
+def stopped_error() -> Error:
     return Error("this member has stopped; use another member", code="stopping", retryable=True, status=503)
 
 

@@ -34,10 +34,10 @@ def listen_address(listen: str | None, url: str) -> tuple[str, int]:
                 ' proxy forwards as listen="HOST:PORT"'
             )
         return host, port
-    found = _ADDRESS.fullmatch(listen) if isinstance(listen, str) else None
-    if found is None or not 0 < int(found["port"]) < 65536:
+    match = _ADDRESS.fullmatch(listen) if isinstance(listen, str) else None
+    if match is None or not 0 < int(match["port"]) < 65536:
         raise ValueError(f'listen must be "HOST:PORT", "[IPV6]:PORT" or ":PORT" for all addresses, not {listen!r}')
-    return found["v6"] or ("" if found["host"] == "*" else found["host"]), int(found["port"])
+    return match["v6"] or ("" if match["host"] == "*" else match["host"]), int(match["port"])
 
 
 def mount_path(url: str) -> str:
@@ -51,8 +51,8 @@ def open_listener(host: str, port: int) -> socket.socket:
     except OSError as error:
         if error.errno == errno.EADDRINUSE:
             raise PortBusy(str(error.strerror)) from None
-        why = f"{error.strerror}; pass an address of this host as `listen`"
-        raise Error(why, code="cannot_listen") from None
+        reason = f"{error.strerror}; pass an address of this host as `listen`"
+        raise Error(reason, code="cannot_listen") from None
 
 
 def conflict_remedy() -> str:

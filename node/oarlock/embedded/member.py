@@ -97,7 +97,7 @@ class Member(Generic[M]):
         check_scope(scope)
         if not isinstance(command_timeout, (int, float)) or not 1 <= command_timeout <= 86400:
             raise ValueError(f"command_timeout must be a number of seconds from 1 to 86400, not {command_timeout!r}")
-        url, join = url.rstrip("/"), [one.rstrip("/") for one in join]
+        url, join = url.rstrip("/"), [join_url.rstrip("/") for join_url in join]
         settings = NodeSettings(
             name,
             Path(data_dir),
@@ -107,11 +107,11 @@ class Member(Generic[M]):
             scope=scope,
             command_timeout_seconds=command_timeout,
         )
-        typed = TypedMachine(machine, _skipped(skip))
-        self._life = Lifecycle(typed, settings, join, bootstrap=bootstrap, timeout=timeout)
-        self._calls = Calls(self._life)
+        typed = TypedMachine(machine, _parse_skip(skip))
+        self._lifecycle = Lifecycle(typed, settings, join, bootstrap=bootstrap, timeout=timeout)
+        self._calls = Calls(self._lifecycle)
         self._server = HostServer(url)
-        self._live = LiveQueries(self._life, self._calls)
+        self._live = LiveQueries(self._lifecycle, self._calls)
 
     # -- lifecycle ----------------------------------------------------------------------------------------------------
 
@@ -142,7 +142,7 @@ class Member(Generic[M]):
 
         Raises `ValueError` if `listen` or `url` is not valid.
         """
-        return ThreadedMember(self._life, self._calls, listen, wait_seconds)
+        return ThreadedMember(self._lifecycle, self._calls, listen, wait_seconds)
 
     async def start(self) -> None:
         """Opens the data directory and starts the member. A `Member` can be started only once.
@@ -153,7 +153,7 @@ class Member(Generic[M]):
         Raises `Error` with the code `data_directory` if the directory cannot be used, for example because another
         process has it open. A second call raises `Error` with the code `already_started`.
         """
-        await self._life.start(self._server)
+        await self._lifecycle.start(self._server)
 
     async def stop(self) -> None:
         """Stops the member, and closes its streams and data directory. A leader first transfers its leadership.
@@ -161,7 +161,7 @@ class Member(Generic[M]):
         The member stays in the cluster's configuration, unless you call `leave` first. Repeated or concurrent calls
         wait for the same shutdown. That shutdown continues even if the caller is cancelled.
         """
-        await self._life.stop()
+        await self._lifecycle.stop()
 
     async def ready(self) -> None:
         """Waits until this member is a voter that has caught up and accepts commands.
@@ -176,14 +176,14 @@ class Member(Generic[M]):
         than the member's `timeout`, this method raises `Error` with the code `join_failed`. The member still keeps
         trying to join.
         """
-        await self._life.ready()
+        await self._lifecycle.ready()
 
     async def leave(self) -> None:
         """Permanently removes this member from the cluster. The member's data directory can be deleted after `stop`.
 
         Raises `Error` if the removal is rejected or is not confirmed within 30 seconds.
         """
-        await cluster_admin.leave(self._life.working())
+        await cluster_admin.leave(self._lifecycle.running_node())
 
     # -- the peer port ------------------------------------------------------------------------------------------------
 
@@ -198,7 +198,9 @@ class Member(Generic[M]):
         if root and path.startswith(root):
             path = path[len(root) :] or "/"
         with self._server.serving(scope):
-            await self._life.serve({**scope, "path": path, "raw_path": path.encode(), "root_path": ""}, receive, send)
+            await self._lifecycle.serve(
+                {**scope, "path": path, "raw_path": path.encode(), "root_path": ""}, receive, send
+            )
 
     # -- commands and reads -------------------------------------------------------------------------------------------
 
@@ -297,12 +299,12 @@ class Member(Generic[M]):
     @property
     def id(self) -> str:
         """The node ID of this member."""
-        return self._life.working().node_id
+        return self._lifecycle.running_node().node_id
 
     @property
     def members(self) -> list[Peer]:
         """The voters and learners in this member's latest configuration. Empty until the member joins a cluster."""
-        return cluster_admin.peers(self._life.working())
+        return cluster_admin.peers(self._lifecycle.running_node())
 
     async def events(self) -> AsyncIterator[Event]:
         """Yields member events. The first events describe the current status, and each later event describes a change.
@@ -310,14 +312,14 @@ class Member(Generic[M]):
         Events are computed by comparing successive statuses, so changes in quick succession may be merged. The
         iteration ends when the member stops, or when the application's server begins to shut down.
         """
-        seen = None
+        previous = None
         while True:
-            node = self._life.working()
-            now = node.status()
-            for event in changes(seen, now):
+            node = self._lifecycle.running_node()
+            status = node.status()
+            for event in changes(previous, status):
                 yield event
-            seen = now
-            if node.stopping or self._life.draining:
+            previous = status
+            if node.stopping or self._lifecycle.draining:
                 return
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(POLL_SECONDS):
@@ -329,14 +331,14 @@ class Member(Generic[M]):
         The default target is the first voter in `members` that is not the leader. Raises `Error` if the target is not a
         suitable voter or does not become the leader in time.
         """
-        await cluster_admin.transfer(self._life.working(), target)
+        await cluster_admin.transfer(self._lifecycle.running_node(), target)
 
     async def snapshot(self) -> int:
         """Takes a snapshot of this member's state, and returns the index of the last log entry that it includes.
 
         Members also take snapshots automatically. Raises `Error` if the snapshot cannot be taken.
         """
-        return await cluster_admin.snapshot(self._life.working())
+        return await cluster_admin.snapshot(self._lifecycle.running_node())
 
 
 class Once(Generic[M]):
@@ -406,7 +408,7 @@ def _token(token: str | None, file: str | Path | None, urls: Sequence[str]) -> s
     return NO_TOKEN
 
 
-def _skipped(skip: Iterable[int]) -> frozenset[int]:
+def _parse_skip(skip: Iterable[int]) -> frozenset[int]:
     indexes = list(skip) if isinstance(skip, Iterable) else None
     if indexes is None or not all(type(index) is int and index > 0 for index in indexes):
         raise ValueError(f"skip must be a list of positive integers, such as [42], not {skip!r}")

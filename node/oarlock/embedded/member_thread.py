@@ -28,7 +28,7 @@ from typing import TypeAlias, TypeVar, cast
 from oarlock.api.http.asgi import Receive, Scope, Send, respond_problem
 from oarlock.api.http.errors import ApiError
 from oarlock.api.server import Servers
-from oarlock.embedded.lifecycle import DirectoryBusy, Lifecycle, stopped
+from oarlock.embedded.lifecycle import DirectoryBusy, Lifecycle, stopped_error
 from oarlock.embedded.listener import PortBusy, conflict_remedy, listen_address, mount_path, open_listener
 from oarlock.errors import Error, Outcome
 from oarlock.event_logging import log
@@ -47,10 +47,10 @@ _running: set[MemberThread] = set()
 class MemberThread:
     """The background thread of one member. All public methods are thread-safe."""
 
-    def __init__(self, life: Lifecycle, listen: str | None, wait_seconds: float) -> None:
-        self._life, self._wait_seconds = life, wait_seconds
-        self._address = listen_address(listen, life.settings.peer_url)
-        self._path = mount_path(life.settings.peer_url)
+    def __init__(self, lifecycle: Lifecycle, listen: str | None, wait_seconds: float) -> None:
+        self._lifecycle, self._wait_seconds = lifecycle, wait_seconds
+        self._address = listen_address(listen, lifecycle.settings.peer_url)
+        self._path = mount_path(lifecycle.settings.peer_url)
         self._pid: int | None = None  # the process in which `start` was called
         self._starting = threading.Lock()
         self._lock = threading.Lock()  # guards `_loop`
@@ -70,9 +70,10 @@ class MemberThread:
         """
         self._check_process()
         with self._starting:
-            if self._stop.done() or self._life.node is not None:
-                why = f"the member {self._life.settings.name} has already been started; to restart it, create a new one"
-                raise Error(why, code="already_started")
+            if self._stop.done() or self._lifecycle.node is not None:
+                name = self._lifecycle.settings.name
+                reason = f"the member {name} has already been started; to restart it, create a new one"
+                raise Error(reason, code="already_started")
             deadline = time.monotonic() + self._wait_seconds
             while True:
                 try:
@@ -137,11 +138,11 @@ class MemberThread:
                     self._loop.call_soon_threadsafe(self._cancel_call, replies)
             if not isinstance(interruption, queue.Empty):
                 raise
-            why = f"the member's thread did not respond within {seconds:g} s; a command or query may be blocking it"
-            raise Error(why, code="timeout", outcome=outcome, retryable=not changes, status=504) from None
+            reason = f"the member's thread did not respond within {seconds:g} s; a command or query may be blocking it"
+            raise Error(reason, code="timeout", outcome=outcome, retryable=not changes, status=504) from None
         if isinstance(error, asyncio.CancelledError):
-            why = "the member stopped before the call had finished"
-            raise Error(why, code="stopping", outcome=outcome, retryable=not changes, status=503)
+            reason = "the member stopped before the call had finished"
+            raise Error(reason, code="stopping", outcome=outcome, retryable=not changes, status=503)
         if error is not None:
             raise error
         return cast(T, result)
@@ -155,12 +156,12 @@ class MemberThread:
         if (loop := self._loop) is not None:
             return loop
         if self._stopped_by_exit:
-            why = (
+            reason = (
                 "this member has stopped because the main thread has ended; join your threads before the program exits"
             )
-            raise Error(why, code="stopping", status=503)
+            raise Error(reason, code="stopping", status=503)
         if self._stop.done():
-            raise stopped()
+            raise stopped_error()
         raise Error("the member has not been started; call `start`, or use a `with` block", code="not_started")
 
     def _check_process(self) -> None:
@@ -186,13 +187,13 @@ class MemberThread:
             _running.discard(self)
 
     async def _serve(self, listener: socket.socket, started: concurrent.futures.Future[None]) -> None:
-        await self._life.start(None)
+        await self._lifecycle.start(None)
         async with contextlib.AsyncExitStack() as stack:
-            stack.push_async_callback(self._life.stop)
+            stack.push_async_callback(self._lifecycle.stop)
             servers = await Servers.start_embedded(self._asgi, listener)
             stack.push_async_callback(self._reject_calls)
             stack.push_async_callback(servers.stop)
-            stack.push_async_callback(self._life.stop)  # This runs first, because the handover needs the port.
+            stack.push_async_callback(self._lifecycle.stop)  # This runs first, because the handover needs the port.
             self._loop = asyncio.get_running_loop()
             started.set_result(None)
             await asyncio.wrap_future(self._stop)
@@ -224,13 +225,15 @@ class MemberThread:
     async def _asgi(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Serves a request on the peer port. Responds with 404 unless the request's path is under the member's URL."""
         if not scope["path"].startswith(f"{self._path}/"):
-            why = f"this member serves requests only under {self._path}; use the URL {self._life.settings.peer_url}"
-            await respond_problem(send, ApiError("wrong_path", why, status=404), [(b"connection", b"close")])
+            reason = (
+                f"this member serves requests only under {self._path}; use the URL {self._lifecycle.settings.peer_url}"
+            )
+            await respond_problem(send, ApiError("wrong_path", reason, status=404), [(b"connection", b"close")])
             return
         # The scope is changed in place, because the connection reads the keys that the application adds to it.
         scope["path"] = scope["path"].removeprefix(self._path)
         scope["raw_path"] = scope["path"].encode()
-        await self._life.serve(scope, receive, send)
+        await self._lifecycle.serve(scope, receive, send)
 
     # -- hooks --------------------------------------------------------------------------------------------------------
 
@@ -246,8 +249,8 @@ class MemberThread:
         with contextlib.suppress(OSError):
             if self._listener is not None:
                 self._listener.close()
-            if self._life.node is not None:
-                self._life.node.directory.close_after_fork()
+            if self._lifecycle.node is not None:
+                self._lifecycle.node.directory.close_after_fork()
 
 
 @functools.cache

@@ -35,7 +35,7 @@ class WriteAttempts:
 
     def __init__(self, key: str, *, automatic: bool, now: float, may_be_applied: bool = False) -> None:
         self.key, self.automatic = key, automatic
-        self._began = now
+        self._started_at = now
         self._may_be_applied = may_be_applied
 
     @property
@@ -47,7 +47,7 @@ class WriteAttempts:
         """
         return self._may_be_applied
 
-    def failed(self, error: Error) -> bool:
+    def record_failure(self, error: Error) -> bool:
         """Records the error of an attempt, and returns True if the command should be sent again."""
         if isinstance(error, (Rejected, MachineError)):
             if isinstance(error, NotYet) or error.code == "command_timeout":
@@ -67,15 +67,15 @@ class WriteAttempts:
         The cluster remembers an idempotency key only for a limited time. After that, a retry could apply the command
         twice.
         """
-        return self._may_be_applied and now - self._began > SAFE_RETRY_SECONDS
+        return self._may_be_applied and now - self._started_at > SAFE_RETRY_SECONDS
 
-    def final(self, error: Error) -> Error:
+    def final_error(self, error: Error) -> Error:
         """Returns the error to raise to the caller, with the outcome `unknown` if any attempt may have been applied."""
         if not self._may_be_applied or error.outcome == "unknown":
             return error
-        why = f"{error.message}; an earlier attempt of the command may have been applied"
+        reason = f"{error.message}; an earlier attempt of the command may have been applied"
         kind = MachineError if isinstance(error, MachineError) else Error
-        return kind(why, code=error.code, outcome="unknown", status=error.status)
+        return kind(reason, code=error.code, outcome="unknown", status=error.status)
 
     def _drop_key(self) -> bool:
         if not self.automatic or self._may_be_applied:
@@ -106,7 +106,7 @@ class KeyBudget:
         has_space = records < idempotency.MAX_RECORDS // 2 and self._result_bytes < RESULT_BUDGET_BYTES
         return has_space and now >= self._paused_until
 
-    def stored(self, result_bytes: int, now: float) -> None:
+    def record_result(self, result_bytes: int, now: float) -> None:
         """Records that the cluster has stored a result of `result_bytes` bytes under a generated idempotency key."""
         second = int(now)
         earlier = self._results.pop()[1] if self._results and self._results[-1][0] == second else 0

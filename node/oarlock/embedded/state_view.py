@@ -19,19 +19,21 @@ from oarlock.typed import Machine
 
 M = TypeVar("M", bound=Machine)
 
-TOO_LATE = "this view of the state is closed; read it only inside `async with member.read()`, and do not `await` there"
+VIEW_CLOSED = (
+    "this view of the state is closed; read it only inside `async with member.read()`, and do not `await` there"
+)
 
 
 class StateView(Generic[M]):
     """An async context manager that provides a read-only instance of the state machine. `Member.read` returns it."""
 
-    def __init__(self, view: Callable[[Trees], Machine], confirmed: Callable[[], Awaitable[Environment]]) -> None:
-        self._view, self._confirmed = view, confirmed
+    def __init__(self, view: Callable[[Trees], Machine], confirm_read: Callable[[], Awaitable[Environment]]) -> None:
+        self._view, self._confirm_read = view, confirm_read
         self._reader: Reader | None = None
         self._state: Machine
 
     async def __aenter__(self) -> M:
-        environment = await self._confirmed()
+        environment = await self._confirm_read()
         reader = environment.reader()
         trees = reader.__enter__()
         try:
@@ -50,6 +52,6 @@ class StateView(Generic[M]):
 
     def _close(self) -> None:
         if self._reader is not None:
-            self._state._rows.over = TOO_LATE
+            self._state._rows.closed_reason = VIEW_CLOSED
             self._reader.__exit__(None, None, None)
             self._reader = None

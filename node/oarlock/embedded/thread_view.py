@@ -44,8 +44,8 @@ class ThreadViews:
     def read(self, *, stale: bool) -> Iterator[Machine]:
         self._thread.check_running()  # A forked process must not wait for a slot that another thread held.
         if not self._slots.acquire(timeout=min(self._timeout, threading.TIMEOUT_MAX)):
-            why = f"{MAX_VIEWS} other threads are inside `with member.read()`; keep these blocks short"
-            raise Error(why, code="overloaded", retryable=True, status=429)
+            reason = f"{MAX_VIEWS} other threads are inside `with member.read()`; keep these blocks short"
+            raise Error(reason, code="overloaded", retryable=True, status=429)
         try:
             transaction, state = self._thread.run(lambda: self._open(stale), seconds=self._timeout)
             try:
@@ -105,10 +105,12 @@ class _Transaction:
         if self._ended:
             return RuntimeError("this view of the state is closed; read it only inside `with member.read()`")
         if self._expired:
-            why = f"the view of the state expired after {VIEW_SECONDS:g} s; move slow work out of `with member.read()`"
+            reason = (
+                f"the view of the state expired after {VIEW_SECONDS:g} s; move slow work out of `with member.read()`"
+            )
         else:
-            why = "the view of the state was closed, because the member stopped or installed a snapshot; read again"
-        return Error(why, code="view_closed", retryable=True, status=503)
+            reason = "the view of the state was closed, because the member stopped or installed a snapshot; read again"
+        return Error(reason, code="view_closed", retryable=True, status=503)
 
 
 class _Locked:

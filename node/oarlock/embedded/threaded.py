@@ -34,11 +34,11 @@ class ThreadedMember(Generic[M]):
     `Error` with the code `forked`. If the program does not call `stop`, the member stops when the main thread ends.
     """
 
-    def __init__(self, life: Lifecycle, calls: Calls, listen: str | None, wait_seconds: float) -> None:
-        self._life, self._calls = life, calls
-        self._thread = MemberThread(life, listen, wait_seconds)
-        self._views = ThreadViews(calls, self._thread, life.timeout)
-        self._live = LiveQueries(life, calls)
+    def __init__(self, lifecycle: Lifecycle, calls: Calls, listen: str | None, wait_seconds: float) -> None:
+        self._lifecycle, self._calls = lifecycle, calls
+        self._thread = MemberThread(lifecycle, listen, wait_seconds)
+        self._views = ThreadViews(calls, self._thread, lifecycle.timeout)
+        self._live = LiveQueries(lifecycle, calls)
 
     def __enter__(self) -> Self:
         return self.start()
@@ -72,10 +72,10 @@ class ThreadedMember(Generic[M]):
         async def wait() -> None:
             try:
                 async with asyncio.timeout(timeout):
-                    await self._life.ready()
+                    await self._lifecycle.ready()
             except TimeoutError:
-                why = f"this member is not ready after {timeout:g} s: {self._life.unready_reason}"
-                raise Error(why, code="timeout", retryable=True, status=504) from None
+                reason = f"this member is not ready after {timeout:g} s: {self._lifecycle.unready_reason}"
+                raise Error(reason, code="timeout", retryable=True, status=504) from None
 
         self._thread.run(wait, seconds=timeout)
 
@@ -93,7 +93,9 @@ class ThreadedMember(Generic[M]):
 
     def query(self, query: Callable[Concatenate[M, P], R], /, *arguments: P.args, **named: P.kwargs) -> R:
         """Runs a linearizable query and returns its result, like `Member.query`."""
-        result: R = self._thread.run(lambda: self._calls.query(query, arguments, named), seconds=self._life.timeout)
+        result: R = self._thread.run(
+            lambda: self._calls.query(query, arguments, named), seconds=self._lifecycle.timeout
+        )
         return result
 
     def watch_query(
@@ -130,21 +132,21 @@ class ThreadedMember(Generic[M]):
 
     def transfer(self, target: str = "") -> None:
         """Transfers leadership to the voter with the node ID `target`, like `Member.transfer`."""
-        self._thread.run(lambda: cluster_admin.transfer(self._life.working(), target), changes=True)
+        self._thread.run(lambda: cluster_admin.transfer(self._lifecycle.running_node(), target), changes=True)
 
     def snapshot(self) -> int:
         """Takes a snapshot and returns the index of its last log entry, like `Member.snapshot`."""
-        return self._thread.run(lambda: cluster_admin.snapshot(self._life.working()))
+        return self._thread.run(lambda: cluster_admin.snapshot(self._lifecycle.running_node()))
 
     def leave(self) -> None:
         """Permanently removes this member from the cluster, like `Member.leave`."""
-        self._thread.run(lambda: cluster_admin.leave(self._life.working()), changes=True)
+        self._thread.run(lambda: cluster_admin.leave(self._lifecycle.running_node()), changes=True)
 
     def _inspect(self, read: Callable[[Node], R]) -> R:
         async def on_loop() -> R:
-            return read(self._life.working())
+            return read(self._lifecycle.running_node())
 
-        return self._thread.run(on_loop, seconds=self._life.timeout)
+        return self._thread.run(on_loop, seconds=self._lifecycle.timeout)
 
 
 class ThreadedOnce(Generic[M]):
@@ -157,7 +159,9 @@ class ThreadedOnce(Generic[M]):
         """Replicates a command with the idempotency key and returns its result, like `Once.do`."""
         member = self._member
         result: R = member._thread.run(
-            lambda: member._calls.do(self._key, command, arguments, named), seconds=member._life.timeout, changes=True
+            lambda: member._calls.do(self._key, command, arguments, named),
+            seconds=member._lifecycle.timeout,
+            changes=True,
         )
         return result
 
@@ -184,7 +188,7 @@ class ThreadedWaiting(Generic[M]):
         result: R = member._thread.run(
             lambda: member._calls.do(self._key, command, arguments, named, self._seconds),
             seconds=self._seconds
-            + 2 * member._life.timeout,  # One attempt may overlap the end, and another follows it.
+            + 2 * member._lifecycle.timeout,  # One attempt may overlap the end, and another follows it.
             changes=True,
         )
         return result

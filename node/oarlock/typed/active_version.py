@@ -48,19 +48,21 @@ class ActiveVersion:
         self.converts = schema.get(EXECUTED, INHERITED) == INHERITED and not self.is_older
         self.converted: set[str] = set()  # the commands for which a conversion has been logged
         # `check_call` accepts every call of these commands.
-        self.unrestricted = {name for name, call in cls._commands.items() if self.knows(call) and not self.is_older}
+        self.unrestricted = {
+            name for name, call in cls._commands.items() if self.has_command(call) and not self.is_older
+        }
         old = stored_types(schema)
         changed = [field for name, field in cls._fields.items() if old.get(name, field.schema) != field.schema]
         self._older_types: dict[bytes, tuple[Field, str]] = {}
         self._older_keys: dict[bytes, tuple[TableField, str]] = {}
         for field in cls._fields.values():
-            self._note_older_types(field)
+            self._record_older_types(field)
         self._new_defaults = [field for field in changed if not same_defaults(old[field.name], field.schema)]
         self._indexes: dict[bytes, list[IndexField]] = {}
         self._unusable: dict[str | bytes, Callable[[], Exception]] = {}
         self._sort_indexes(source)
 
-    def _note_older_types(self, field: Field) -> None:
+    def _record_older_types(self, field: Field) -> None:
         """If this member's class has changed the types of a table or `Value`, records the types of the active version.
 
         `check_changes` uses the recorded types to reject writes that the active version cannot read.
@@ -81,12 +83,12 @@ class ActiveVersion:
             if self.schema.get(name) == index.schema and _matches_sample(index, source):
                 self._indexes.setdefault(index.table.prefix, []).append(index)
             elif self.is_older or name not in self.schema:
-                self._unusable[name] = partial(self._not_active, f"the index {name} is new or has changed")
+                self._unusable[name] = partial(self._not_active_error, f"the index {name} is new or has changed")
             else:
                 self._unusable[name] = index.mismatch
         for name, schema in self.schema.items():
             if kind_of(schema) == "index" and (name in self._unusable or name not in self.cls._indexes):
-                removed = partial(self._not_active, f"the index {name} is removed")
+                removed = partial(self._not_active_error, f"the index {name} is removed")
                 self._unusable[json.loads(schema)["index"].encode() + b"\0"] = self._unusable.get(name, removed)
 
     def index_buffer(self, rows: Rows) -> IndexBuffer | None:
@@ -102,7 +104,7 @@ class ActiveVersion:
             rows.on_assign = buffer.update
         return buffer
 
-    def knows(self, call: Call) -> bool:
+    def has_command(self, call: Call) -> bool:
         return call.since <= self.version and (not self.schema or call.name in self.schema)
 
     def check_call(self, call: Call, arguments: dict[str, Any]) -> None:
@@ -112,10 +114,10 @@ class ActiveVersion:
         """
         if call.since > self.cls.version:
             raise VersionNotActive(f"{call.name} requires version {call.since} of {self.cls.__name__}; raise `version`")
-        if not self.knows(call):
-            raise self._not_active(f"the command {call.name} is new")
+        if not self.has_command(call):
+            raise self._not_active_error(f"the command {call.name} is new")
         if self.is_older and self.schema and (name := call.signature.unknown_to(arguments, self.schema[call.name])):
-            raise self._not_active(f"the argument {name} of {call.name} is new or contains something that is new")
+            raise self._not_active_error(f"the argument {name} of {call.name} is new or contains something that is new")
 
     def check_changes(self, rows: Rows, changes: Changes) -> None:
         """Raises VersionNotActive if a changed row contains anything that the active version cannot read."""
@@ -123,10 +125,12 @@ class ActiveVersion:
             field, schema = self._older_types.get(table_of(key), (None, ""))
             value = rows.cells[key].value
             if field is not None and value is not ABSENT and not field.codec.fits(value, schema):
-                raise self._not_active(f"the command writes a row of {field.name} with a field or value that is new")
+                raise self._not_active_error(
+                    f"the command writes a row of {field.name} with a field or value that is new"
+                )
             table, schema = self._older_keys.get(table_of(key), (None, ""))
             if table is not None and value is not ABSENT and not table.key_fits(key, schema):
-                raise self._not_active(f"the command writes a row of {table.name} with a kind of key that is new")
+                raise self._not_active_error(f"the command writes a row of {table.name} with a kind of key that is new")
 
     def check_defaults(self, source: RowSource) -> None:
         """Raises VersionNotActive if this class changes a default before the old default is fully backfilled."""
@@ -138,9 +142,9 @@ class ActiveVersion:
                     " leader until all rows have been updated"
                 )
 
-    def _not_active(self, what: str) -> VersionNotActive:
+    def _not_active_error(self, subject: str) -> VersionNotActive:
         return VersionNotActive(
-            f"{what} in version {self.cls.version} of {self.cls.__name__}, which is not active yet; retry when every"
+            f"{subject} in version {self.cls.version} of {self.cls.__name__}, which is not active yet; retry when every"
             " member runs that version"
         )
 
@@ -181,7 +185,7 @@ class ActiveVersions:
         self._cls = cls
         self._latest: tuple[int, bytes, ActiveVersion] | None = None
 
-    def of(self, version: int, encoded_schema: bytes, source: RowSource) -> ActiveVersion:
+    def for_version(self, version: int, encoded_schema: bytes, source: RowSource) -> ActiveVersion:
         latest = self._latest
         if latest is None or latest[0] != version or latest[1] != encoded_schema:
             active = ActiveVersion(self._cls, version, decode_schema(encoded_schema), source)

@@ -71,21 +71,21 @@ class TypedMachine(RuntimeState):
 
     def check(self, trees: Trees) -> None:
         """Raises `CannotApply` if this member's class is incompatible with the cluster's active class version."""
-        if in_force := metadata.read_metadata(trees).version:
-            check_version(self.cls, in_force, metadata.read_schema(trees))
+        if active_version := metadata.read_metadata(trees).version:
+            check_version(self.cls, active_version, metadata.read_schema(trees))
 
     def dry_run_migration(self, trees: Trees, time_ms: int) -> Iterator[None]:
         """Tests the migration to `class_version` without writing its changes. It is used only before cluster version 3.
 
         This generator yields at each `yield` in the user's `migrate`, and raises an `Exception` if `migrate` fails.
         """
-        now = metadata.read_metadata(trees)
+        current = metadata.read_metadata(trees)
 
         def state() -> Machine:
-            context = LegacyContext(now.commands + 1, time_ms / 1000, 0.0, self.cls.version, str(now.commands))
+            context = LegacyContext(current.commands + 1, time_ms / 1000, 0.0, self.cls.version, str(current.commands))
             return self.cls._at(Rows(StoredRows(trees), writable=True, legacy=True), context)
 
-        steps = run_migration(state, now.version, self.cls.version)
+        steps = run_migration(state, current.version, self.cls.version)
         while True:
             with contained_exits:
                 if next(steps) is not None:
@@ -131,7 +131,7 @@ class TypedMachine(RuntimeState):
     def active_version(self, trees: Trees) -> ActiveVersion:
         """Returns the `ActiveVersion` of the state, which rejects calls that the active class version cannot handle."""
         version = metadata.read_metadata(trees).version
-        return self.active_versions.of(version, metadata.read_encoded_schema(trees), StoredRows(trees))
+        return self.active_versions.for_version(version, metadata.read_encoded_schema(trees), StoredRows(trees))
 
     def view(self, trees: Trees, time_ms: int, wall_ms: int = 0, source: RowSource | None = None) -> Machine:
         """Returns a read-only instance of the class, which is valid while the transaction `trees` is open.
@@ -140,11 +140,11 @@ class TypedMachine(RuntimeState):
         instead of `trees`. Raises `Error` with the code `version_not_in_force` if this member's class has a new default
         for a field, and some stored rows may still rely on the old default.
         """
-        now, stored = metadata.read_metadata(trees), StoredRows(trees)
-        active = self.active_versions.of(now.version, metadata.read_encoded_schema(trees), stored)
+        current, stored = metadata.read_metadata(trees), StoredRows(trees)
+        active = self.active_versions.for_version(current.version, metadata.read_encoded_schema(trees), stored)
         active.check_defaults(stored)
         rows = Rows(source or stored, writable=False)
-        context = Context(now.commands, time_ms / 1000, wall_ms / 1000, now.version, str(now.commands))
+        context = Context(current.commands, time_ms / 1000, wall_ms / 1000, current.version, str(current.commands))
         return self.cls._at(rows, context, active.index_buffer(rows))
 
     # Released versions have these names. A member calls only the new names.

@@ -50,13 +50,13 @@ class TypedSession(LegacySession):
         if isinstance(executed, Part):
             self._parts.add(executed)
             return Result(Status.OK, self._revision)
-        if not self._follows(executed):
+        if not self._can_apply(executed):
             return Result(Status.CONFLICT, self._revision)
         if executed.parts or len(executed.writes) > ROWS_PER_STEP:
             return self._write_in_steps(executed)
         for key, value in executed.writes:
             self._rows.write(key, value)
-        return self._conclude(executed)
+        return self._record_execution(executed)
 
     def upgrade(self, data: bytes, context: ApplyContext) -> Iterator[None]:
         """Applies a log entry that activates a version of the state machine class.
@@ -68,7 +68,7 @@ class TypedSession(LegacySession):
         self._changed.everything = True  # A query can read the active version.
         if context.cluster_version < EXECUTES_SINCE:
             yield from self.apply_legacy_upgrade(entry, context)
-        elif entry.migration is not None and self._follows(entry.migration):
+        elif entry.migration is not None and self._can_apply(entry.migration):
             check_version(self._machine.cls, entry.version, entry.schema)
             yield from self._write_in_steps(entry.migration)
             if entry.version != self._version:
@@ -76,7 +76,7 @@ class TypedSession(LegacySession):
             self._version = entry.version
             metadata.write_schema(self._trees, entry.schema)
 
-    def _follows(self, executed: Executed) -> bool:
+    def _can_apply(self, executed: Executed) -> bool:
         """Returns True if the changes in `executed` can be applied.
 
         The state must still be the state that the leader ran the command on. If the changes were split into `Part`
@@ -92,9 +92,9 @@ class TypedSession(LegacySession):
                 if count % ROWS_PER_STEP == 0:
                     yield
                 self._rows.write(key, value)
-        return self._conclude(executed)
+        return self._record_execution(executed)
 
-    def _conclude(self, executed: Executed) -> Result:
+    def _record_execution(self, executed: Executed) -> Result:
         if self._parts.count:
             self._parts.discard()
         self._execution, self._commands = (executed.term, executed.serial), executed.commands

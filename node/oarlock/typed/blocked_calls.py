@@ -31,7 +31,7 @@ FROZE: Final = (
 class Timeout(NamedTuple):
     arguments: bytes
     at_ms: int
-    why: str
+    reason: str
 
 
 class BlockedCalls:
@@ -48,29 +48,30 @@ class BlockedCalls:
         self._suspended_until[name] = until
 
     def add(self, name: str, timeout: Timeout) -> None:
-        self.by_command[name] = [*self._recent(name, timeout.at_ms), timeout]
+        self.by_command[name] = [*self._recent_timeouts(name, timeout.at_ms), timeout]
 
     def timeout_of(self, name: str, arguments: bytes, time_ms: int) -> str:
         """Returns why a recent call with this name and these arguments was aborted, or an empty string."""
-        return next((one.why for one in self._recent(name, time_ms) if one.arguments == arguments), "")
+        return next(
+            (timeout.reason for timeout in self._recent_timeouts(name, time_ms) if timeout.arguments == arguments), ""
+        )
 
     def is_suspended(self, name: str, time_ms: int) -> bool:
-        return self._has_frozen(name) or len(self._recent(name, time_ms)) >= TIMEOUTS_PER_COMMAND
+        return self._has_frozen(name) or len(self._recent_timeouts(name, time_ms)) >= TIMEOUTS_PER_COMMAND
 
     def rejection(self, name: str, arguments: bytes, time_ms: int) -> str:
         """Returns why the call must not be executed, or an empty string."""
-        if why := self.timeout_of(name, arguments, time_ms):
-            return f"{name} changed nothing, and is rejected with these arguments for up to 5 minutes, because {why}"
+        if reason := self.timeout_of(name, arguments, time_ms):
+            return f"{name} changed nothing, and is rejected with these arguments for up to 5 minutes, because {reason}"
         if self._has_frozen(name):
             return f"{name} is rejected for up to 5 minutes, because {FROZE}"
         if self.is_suspended(name, time_ms):
-            return (
-                f"{name} is rejected for up to 5 minutes, because on several occasions {self.by_command[name][-1].why}"
-            )
+            latest = self.by_command[name][-1]
+            return f"{name} is rejected for up to 5 minutes, because on several occasions {latest.reason}"
         return ""
 
     def _has_frozen(self, name: str) -> bool:
         return name in self._suspended_until and time.monotonic() < self._suspended_until[name]
 
-    def _recent(self, name: str, time_ms: int) -> list[Timeout]:
-        return [one for one in self.by_command.get(name, ()) if abs(time_ms - one.at_ms) < BLOCK_MS]
+    def _recent_timeouts(self, name: str, time_ms: int) -> list[Timeout]:
+        return [timeout for timeout in self.by_command.get(name, ()) if abs(time_ms - timeout.at_ms) < BLOCK_MS]

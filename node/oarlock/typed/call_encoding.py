@@ -79,14 +79,14 @@ def value_of(call: Call, result: Result) -> Any:
     if (error := machine_error(call, result)) is not None:
         raise error
     if result.status == Status.KEY_EXPIRED:
-        why = "the idempotency key is too old to be checked, so it is unknown whether its command was applied"
-        raise Error(why, code="idempotency_expired", outcome="unknown", status=409)
+        reason = "the idempotency key is too old to be checked, so it is unknown whether its command was applied"
+        raise Error(reason, code="idempotency_expired", outcome="unknown", status=409)
     if result.status == Status.KEY_REUSED:
-        why = "the idempotency key was already used for a different command or different arguments; use a new key"
-        raise Error(why, code="idempotency_key_reused", status=422)
+        reason = "the idempotency key was already used for a different command or different arguments; use a new key"
+        raise Error(reason, code="idempotency_key_reused", status=422)
     if result.status == Status.KEYS_FULL:
-        why = "the cluster has reached its limit of idempotency keys; retry in a few seconds"
-        raise Error(why, code="idempotency_full", retryable=True, status=429)
+        reason = "the cluster has reached its limit of idempotency keys; retry in a few seconds"
+        raise Error(reason, code="idempotency_full", retryable=True, status=429)
     raise Error("the state machine does not accept this command", code="invalid_argument", status=400)
 
 
@@ -98,8 +98,8 @@ def machine_error(call: Call, result: Result) -> Error | None:
     if result.status == Status.NO_VERSION:
         return VersionNotActive("the state machine is still starting; retry shortly")
     if result.status == Status.UNKNOWN_COMMAND and not result.body:
-        why = f"the active version of the class, or the leader's version, has no command {call.name}"
-        return VersionNotActive(f"{why}; retry when every member runs the same version")
+        reason = f"the active version of the class, or the leader's version, has no command {call.name}"
+        return VersionNotActive(f"{reason}; retry when every member runs the same version")
     if result.status not in (Status.REJECTED, Status.FAILED, Status.UNKNOWN_COMMAND, Status.NOT_YET, Status.TIMED_OUT):
         return None
     failure = decode_failure(result.body)
@@ -112,5 +112,5 @@ def machine_error(call: Call, result: Result) -> Error | None:
             return VersionNotActive(failure.message)
         case Status.TIMED_OUT:
             return MachineError(failure.message, code=failure.code)
-    why = f"the command {call.name} raised {failure.message} and changed nothing"
-    return MachineError(f"{why}; see the leader's log (index {failure.index})")
+    reason = f"the command {call.name} raised {failure.message} and changed nothing"
+    return MachineError(f"{reason}; see the leader's log (index {failure.index})")

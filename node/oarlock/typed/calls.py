@@ -45,7 +45,7 @@ def command(function: Callable[..., Any] | None = None, /, *, since: int = 1, ev
     `Machine.version` that introduced the command. Until every member runs a version that has the command, calls fail
     with the code `version_not_in_force`.
     """
-    return _marked(function, MethodMark("command", since, every))
+    return _mark_method(function, MethodMark("command", since, every))
 
 
 def query(function: F, /) -> F:
@@ -55,10 +55,10 @@ def query(function: F, /) -> F:
     Writing to a table or a value in a query raises `TypeError`. The signature of a query has the same restrictions as
     the signature of a `command`.
     """
-    return typing.cast(F, _marked(function, MethodMark("query", 1)))
+    return typing.cast(F, _mark_method(function, MethodMark("query", 1)))
 
 
-def _marked(function: Callable[..., Any] | None, mark: MethodMark) -> Any:
+def _mark_method(function: Callable[..., Any] | None, mark: MethodMark) -> Any:
     def add_mark(function: Callable[..., Any]) -> Callable[..., Any]:
         setattr(function, _MARK, mark)
         return function
@@ -93,14 +93,14 @@ class Call:
             self.every_ms = round(mark.every * 1000)
 
 
-def call_of(calls: Mapping[str, Call], method: object, what: str) -> Call:
+def call_of(calls: Mapping[str, Call], method: object, expected: str) -> Call:
     """Returns the `Call` for a method. Raises TypeError if the method is not in `calls`.
 
     The error message has the form "<method> is not <what>".
     """
     call = calls.get(getattr(method, "__name__", ""))
     if call is None:
-        raise TypeError(f"{getattr(method, '__qualname__', None) or repr(method)} is not {what}; {_remedy(method)}")
+        raise TypeError(f"{getattr(method, '__qualname__', None) or repr(method)} is not {expected}; {_remedy(method)}")
     return call
 
 

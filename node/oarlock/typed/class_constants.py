@@ -36,8 +36,8 @@ class GuardedAttribute:
     def __get__(self, machine: Any, owner: type) -> Any:
         if machine is None or machine._rows.legacy:
             return self.value
-        own = machine.__dict__[self.name] = _copy_containers(self.value)
-        return own
+        private_copy = machine.__dict__[self.name] = _copy_containers(self.value)
+        return private_copy
 
     def check(self, machine: Any) -> None:
         """Raises TypeError if the command has modified its private copy of this class attribute."""
@@ -52,9 +52,9 @@ def _copy_containers(value: Any) -> Any:
     """
     if not isinstance(value, _CONTAINERS):
         return value
-    own = copy.copy(value)
+    private_copy = copy.copy(value)
     if not isinstance(value, MutableSet):
         for key, item in list(value.items() if isinstance(value, MutableMapping) else enumerate(value)):
             if isinstance(item, _CONTAINERS):
-                own[key] = _copy_containers(item)  # type: ignore[index]
-    return own
+                private_copy[key] = _copy_containers(item)  # type: ignore[index]
+    return private_copy

@@ -20,7 +20,7 @@ from collections.abc import Mapping
 from typing import Final, Literal
 
 from oarlock.codec import can_read
-from oarlock.codec.legacy.schema import has_grown, is_same
+from oarlock.codec.legacy.schema import is_same, only_adds_fields
 from oarlock.machine.errors import CannotApply
 from oarlock.typed.definition import Machine
 from oarlock.typed.tables import Field
@@ -42,9 +42,9 @@ def kind_of(schema: str) -> Literal["table", "value", "index", "other"]:
 def stored_types(schema: Mapping[str, str]) -> dict[str, str]:
     """Returns the schemas of all tables and values, including removed ones."""
     return {
-        name.removeprefix(RETIRED): one
-        for name, one in schema.items()
-        if kind_of(one) in ("table", "value") and not name.startswith(EXACT)
+        name.removeprefix(RETIRED): type_schema
+        for name, type_schema in schema.items()
+        if kind_of(type_schema) in ("table", "value") and not name.startswith(EXACT)
     }
 
 
@@ -64,8 +64,10 @@ def next_schema(cls: type[Machine], version: int, active: Mapping[str, str]) -> 
 
     `version` and `active` are the version number and the schema of the class that has been active until now.
     """
-    retired = {RETIRED + name: one for name, one in stored_types(active).items() if name not in cls._fields}
-    exact = {name: one for name, one in active.items() if name.startswith(EXACT)}
+    retired = {
+        RETIRED + name: type_schema for name, type_schema in stored_types(active).items() if name not in cls._fields
+    }
+    exact = {name: type_schema for name, type_schema in active.items() if name.startswith(EXACT)}
     exact |= {EXACT + name: field.exact_schema for name, field in cls._fields.items()}
     return cls._schema() | retired | exact | {EXECUTED: INHERITED if version == cls.version else ""}
 
@@ -78,29 +80,29 @@ def check_version(cls: type[Machine], version: int, schema: Mapping[str, str]) -
             " this member"
         )
     if version == cls.version and schema:
-        active = {name: one for name, one in schema.items() if not name.startswith("!")}
+        active = {name: type_schema for name, type_schema in schema.items() if not name.startswith("!")}
         _check_same(cls, active, cls._schema() if EXECUTED in schema else cls._legacy_schema())
         _check_same_exact_types(cls, schema)
     elif EXECUTED in schema:
         _check_stored_types(cls, version, schema)
     else:
-        _check_grown(cls, version, schema)
+        _check_legacy_compatibility(cls, version, schema)
 
 
-def _check_same(cls: type[Machine], active: Mapping[str, str], mine: Mapping[str, str]) -> None:
-    for name in sorted({*active, *mine}):
-        if not (name in active and name in mine and is_same(active[name], mine[name])):
-            raise _differs(cls, name)
+def _check_same(cls: type[Machine], active: Mapping[str, str], local_schema: Mapping[str, str]) -> None:
+    for name in sorted({*active, *local_schema}):
+        if not (name in active and name in local_schema and is_same(active[name], local_schema[name])):
+            raise _difference_error(cls, name)
 
 
 def _check_same_exact_types(cls: type[Machine], schema: Mapping[str, str]) -> None:
     for name, field in cls._fields.items():
         active = schema.get(EXACT + name, field.exact_schema)
         if not (can_read(active, field.exact_schema) and can_read(field.exact_schema, active)):
-            raise _differs(cls, name)
+            raise _difference_error(cls, name)
 
 
-def _differs(cls: type[Machine], name: str) -> CannotApply:
+def _difference_error(cls: type[Machine], name: str) -> CannotApply:
     return CannotApply(
         f"{cls.__name__}.{name} differs between this member and the cluster, but both have version"
         f" {cls.version}; increase `version` whenever a table, a value, an index or a signature changes"
@@ -120,16 +122,16 @@ def _check_stored_types(cls: type[Machine], version: int, schema: Mapping[str, s
             )
 
 
-def _check_grown(cls: type[Machine], version: int, schema: Mapping[str, str]) -> None:
-    mine = cls._legacy_schema()
+def _check_legacy_compatibility(cls: type[Machine], version: int, schema: Mapping[str, str]) -> None:
+    local_schema = cls._legacy_schema()
     remedy = f"first upgrade Oarlock on every member, keeping version {version} of the class, and then make this change"
     for name, old in sorted(schema.items()):
-        if name not in mine:
+        if name not in local_schema:
             raise CannotApply(
                 f"version {cls.version} of {cls.__name__} does not define {name}, but version {version} is still active"
                 f" and needs it; {remedy}"
             )
-        if not has_grown(old, mine[name]):
+        if not only_adds_fields(old, local_schema[name]):
             raise CannotApply(
                 f"{cls.__name__}.{name} has different types in version {cls.version} than in the active version"
                 f" {version}, but the only compatible change is to add a field or parameter with a default; {remedy}"

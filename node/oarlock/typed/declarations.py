@@ -21,7 +21,7 @@ from oarlock.typed.annotations import evaluate, own_annotations
 from oarlock.typed.calls import Call, mark_of
 from oarlock.typed.class_constants import GuardedAttribute
 from oarlock.typed.indexes import Index, IndexField
-from oarlock.typed.tables import Field, Table, TableField, Value, ValueField, show
+from oarlock.typed.tables import Field, Table, TableField, Value, ValueField, format_type
 
 Declaration = Field | Index[Any, Any] | Call | GuardedAttribute
 
@@ -45,8 +45,12 @@ class LegacyDeclarations(NamedTuple):
     commands: dict[str, Call]
 
     def extended(self, own: Mapping[str, Declaration]) -> LegacyDeclarations:
-        fields = {name: one for name, one in own.items() if isinstance(one, Field)}
-        commands = {name: one for name, one in own.items() if isinstance(one, Call) and one.mark.kind == "command"}
+        fields = {name: declaration for name, declaration in own.items() if isinstance(declaration, Field)}
+        commands = {
+            name: declaration
+            for name, declaration in own.items()
+            if isinstance(declaration, Call) and declaration.mark.kind == "command"
+        }
         return LegacyDeclarations(self.fields | fields, self.commands | commands)
 
 
@@ -55,23 +59,25 @@ def own_declarations(cls: type, scope: Mapping[str, Any], *, in_mixin: bool) -> 
 
     `scope` has the local names that are visible where the class is defined.
     """
-    found: dict[str, Declaration] = {}
+    declarations: dict[str, Declaration] = {}
     for name, annotation in own_annotations(cls).items():
-        with _naming(cls, name):
-            if (one := _annotated(cls, name, evaluate(cls, annotation, scope), in_mixin=in_mixin)) is not None:
-                found[name] = one
+        with _name_attribute_in_errors(cls, name):
+            if (
+                declaration := _annotated_declaration(cls, name, evaluate(cls, annotation, scope), in_mixin=in_mixin)
+            ) is not None:
+                declarations[name] = declaration
     for name, member in list(vars(cls).items()):
         if (mark := mark_of(member)) is not None:
-            with _naming(cls, name):
-                found[name] = Call(name, member, mark, scope)
+            with _name_attribute_in_errors(cls, name):
+                declarations[name] = Call(name, member, mark, scope)
         elif isinstance(member, Index):
-            found[name] = member
-        elif isinstance(member, Value) and name not in found:
+            declarations[name] = member
+        elif isinstance(member, Value) and name not in declarations:
             raise TypeError(f"{cls.__name__}.{name} needs a type annotation, such as `{name}: Value[int] = {member!r}`")
-    return found
+    return declarations
 
 
-def _annotated(cls: type, name: str, declared: Any, *, in_mixin: bool) -> Declaration | None:
+def _annotated_declaration(cls: type, name: str, declared: Any, *, in_mixin: bool) -> Declaration | None:
     origin, initial = typing.get_origin(declared) or declared, cls.__dict__.get(name)
     if origin is Table:
         if name in cls.__dict__:
@@ -79,7 +85,7 @@ def _annotated(cls: type, name: str, declared: Any, *, in_mixin: bool) -> Declar
         return TableField(name, declared, in_mixin=in_mixin)
     if origin is Value:
         if not isinstance(initial, Value):
-            raise TypeError(f"a Value needs an initial value; write `{name}: {show(declared)} = Value(...)`")
+            raise TypeError(f"a Value needs an initial value; write `{name}: {format_type(declared)} = Value(...)`")
         return ValueField(name, declared, initial.default, in_mixin=in_mixin)
     if class_constants.looks_like_state(declared, initial):
         warnings.warn(class_constants.warning(cls.__name__, name), stacklevel=4)
@@ -93,38 +99,42 @@ def resolve(cls: type, layers: Sequence[tuple[type, Mapping[str, Declaration]]])
     `layers` pairs each class with its own declarations. The list starts with the most distant base class and ends with
     `cls`.
     """
-    found: dict[str, Declaration] = {}
+    declarations: dict[str, Declaration] = {}
     for base, own in layers:
-        for name in [name for name in found if name in vars(base) and name not in own]:
-            earlier, member = found[name], vars(base)[name]
+        for name in [name for name in declarations if name in vars(base) and name not in own]:
+            earlier, member = declarations[name], vars(base)[name]
             if isinstance(member, (Field, IndexField, GuardedAttribute)):
                 continue  # This descriptor was installed for an inherited declaration.
             if isinstance(earlier, Call) and inspect.isfunction(member):
-                with _naming(base, name):
-                    found[name] = _overridden(earlier, member)
+                with _name_attribute_in_errors(base, name):
+                    declarations[name] = _override_call(earlier, member)
             else:
-                del found[name]
-        found.update(own)
-    fields = {name: one for name, one in found.items() if isinstance(one, Field)}
-    calls = {name: one for name, one in found.items() if isinstance(one, Call)}
+                del declarations[name]
+        declarations.update(own)
+    fields = {name: declaration for name, declaration in declarations.items() if isinstance(declaration, Field)}
+    calls = {name: declaration for name, declaration in declarations.items() if isinstance(declaration, Call)}
     return Declarations(
         fields,
-        {name: _index(cls, name, one, fields) for name, one in found.items() if isinstance(one, Index)},
-        {name: one for name, one in calls.items() if one.mark.kind == "command"},
-        {name: one for name, one in calls.items() if one.mark.kind == "query"},
-        {name: one for name, one in found.items() if isinstance(one, GuardedAttribute)},
+        {
+            name: _index(cls, name, declaration, fields)
+            for name, declaration in declarations.items()
+            if isinstance(declaration, Index)
+        },
+        {name: declaration for name, declaration in calls.items() if declaration.mark.kind == "command"},
+        {name: declaration for name, declaration in calls.items() if declaration.mark.kind == "query"},
+        {name: declaration for name, declaration in declarations.items() if isinstance(declaration, GuardedAttribute)},
     )
 
 
-def _overridden(inherited: Call, function: Callable[..., Any]) -> Call:
+def _override_call(inherited: Call, function: Callable[..., Any]) -> Call:
     """Returns the `Call` for a method that overrides a command or query but has no decorator of its own.
 
     If the method has no annotations, or takes `*args` or `**kwargs`, it keeps the inherited signature.
     """
     parameters = inspect.signature(function).parameters.values()
-    is_variadic = any(one.kind in (one.VAR_POSITIONAL, one.VAR_KEYWORD) for one in parameters)
+    is_variadic = any(parameter.kind in (parameter.VAR_POSITIONAL, parameter.VAR_KEYWORD) for parameter in parameters)
     is_regular = not inspect.iscoroutinefunction(function) and not inspect.isgeneratorfunction(function)
-    if is_regular and (is_variadic or all(one.annotation is one.empty for one in parameters)):
+    if is_regular and (is_variadic or all(parameter.annotation is parameter.empty for parameter in parameters)):
 
         @functools.wraps(inherited.function)
         def forward(*arguments: Any, **named: Any) -> Any:
@@ -137,7 +147,7 @@ def _overridden(inherited: Call, function: Callable[..., Any]) -> Call:
 def _index(cls: type, name: str, declared: Index[Any, Any], fields: Mapping[str, Field]) -> IndexField:
     table = fields.get(declared._table)
     if not isinstance(table, TableField):
-        tables = ", ".join(sorted(one.name for one in fields.values() if isinstance(one, TableField))) or "none"
+        tables = ", ".join(sorted(field.name for field in fields.values() if isinstance(field, TableField))) or "none"
         raise TypeError(
             f"{cls.__name__}.{name}: there is no table {declared._table!r} to index; the tables are: {tables}"
         )
@@ -145,7 +155,7 @@ def _index(cls: type, name: str, declared: Index[Any, Any], fields: Mapping[str,
 
 
 @contextmanager
-def _naming(cls: type, name: str) -> Iterator[None]:
+def _name_attribute_in_errors(cls: type, name: str) -> Iterator[None]:
     """Converts an error in the block to a TypeError that names the class and the attribute."""
     try:
         yield

@@ -60,15 +60,17 @@ class Machine:
     def _at(cls, rows: Rows, context: Context, indexes: IndexBuffer | None = None) -> Self:
         """Creates an instance of the class whose tables and values read and write `rows`."""
         machine = object.__new__(cls)
-        own = machine.__dict__
-        own["_rows"], own["context"], own["_index_buffer"] = rows, context, indexes
+        attributes = machine.__dict__
+        attributes["_rows"], attributes["context"], attributes["_index_buffer"] = rows, context, indexes
         return machine
 
     def __setattr__(self, name: str, value: object) -> None:
         # These messages can be part of results from before cluster version 3, so their wording must not change.
         if name in self._fields:
-            how = f"self.{name}.set(...)" if isinstance(self._fields[name], ValueField) else f"self.{name}[key] = ..."
-            raise AttributeError(f"{name} cannot be replaced: change it by {how}")
+            remedy = (
+                f"self.{name}.set(...)" if isinstance(self._fields[name], ValueField) else f"self.{name}[key] = ..."
+            )
+            raise AttributeError(f"{name} cannot be replaced: change it by {remedy}")
         raise AttributeError(f"{type(self).__name__} has no table or value {name!r}, and nothing else is replicated")
 
     def __delattr__(self, name: str) -> None:
@@ -93,7 +95,7 @@ class Machine:
 
         The schemas must be equal on all members that run the same version of the class.
         """
-        stored = {name: one.schema for name, one in (cls._fields | cls._indexes).items()}
+        stored = {name: field.schema for name, field in (cls._fields | cls._indexes).items()}
         return stored | {name: call.signature.schema for name, call in cls._commands.items()}
 
     @classmethod

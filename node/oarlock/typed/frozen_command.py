@@ -40,8 +40,8 @@ def suspend_frozen_command(machine: RuntimeState, stacks: str) -> None:
     The command is identified from `stacks`, the stack traces that the process wrote before it exited. All calls of the
     command are blocked, because the stack traces do not show which arguments caused the problem.
     """
-    if (found := frozen_command(machine.cls, stacks)) is not None:
-        name, stack = found
+    if (frozen := frozen_command(machine.cls, stacks)) is not None:
+        name, stack = frozen
         machine.blocked.suspend(name, time.monotonic() + BLOCK_MS / 1000)
         machine.times[name].timeouts += 1
         log.error("command_timeout", command=name, why=FROZE, stack=stack)

@@ -180,8 +180,8 @@ class IndexField:
 
     def violation(self, entry: bytes) -> Rejected:
         key = key_codec.decode(entry[len(self.prefix) : key_codec.end_of(entry, len(self.prefix))])
-        why = f"two rows of {self.table.name} would have the key {key!r} in the unique index {self.name}"
-        return Rejected(why, code="unique_violation")
+        reason = f"two rows of {self.table.name} would have the key {key!r} in the unique index {self.name}"
+        return Rejected(reason, code="unique_violation")
 
     def mismatch(self) -> RuntimeError:
         return RuntimeError(

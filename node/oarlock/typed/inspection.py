@@ -63,24 +63,24 @@ def rows(field: Field, source: RowSource, start: bytes, limit: int) -> RowPage:
     """Returns the rows of a table, starting at the encoded key `start`. A `Value` has one row, without a key."""
     values = _converter(field.codec, field)
     if isinstance(field, ValueField):
-        return RowPage([_stored("value", source.get(field.prefix) or field.default, values)], None, 1)
+        return RowPage([_value_json("value", source.get(field.prefix) or field.default, values)], None, 1)
     assert isinstance(field, TableField)
     keys = _converter(field.key_type_codec, field)
-    found, next_row = _page(source, field.prefix, start, limit)
-    shown = [{"key": _key(field, keys, key), **_stored("value", data, values)} for key, data in found]
-    return RowPage(shown, next_row, _length(field, source))
+    page, next_row = _read_page(source, field.prefix, start, limit)
+    items = [{"key": _key_json(field, keys, key), **_value_json("value", data, values)} for key, data in page]
+    return RowPage(items, next_row, _length(field, source))
 
 
 def timers(cls: type[Machine], source: RowSource, now_ms: int, start: bytes, limit: int) -> RowPage:
     """Returns the pending timers in the order in which they are due. `now_ms` is the current cluster time."""
-    found, next_row = _page(source, TIMERS, start, limit)
-    shown = []
-    for row, data in found:
+    page, next_row = _read_page(source, TIMERS, start, limit)
+    items = []
+    for row, data in page:
         timer = decode_timer(data)
         key = key_codec.decode(timer.key_row[len(TIMER_KEYS) :]) if timer.key_row else None
         due = {"due_in_seconds": (due_ms_of(TIMERS + row) - now_ms) / 1000}
-        shown.append({"command": timer.name, "key": key, **due, **_arguments(cls, timer.name, timer.arguments)})
-    return RowPage(shown, next_row, source.length(TIMERS))
+        items.append({"command": timer.name, "key": key, **due, **_arguments_json(cls, timer.name, timer.arguments)})
+    return RowPage(items, next_row, source.length(TIMERS))
 
 
 def periodic_commands(cls: type[Machine], source: RowSource, now_ms: int) -> Iterator[Json]:
@@ -103,22 +103,24 @@ def _converter(codec: Codec[Any], field: Field) -> Results:
     return Results(field.name, codec.root, None)
 
 
-def _page(source: RowSource, table: bytes, start: bytes, limit: int) -> tuple[list[tuple[bytes, bytes]], bytes | None]:
+def _read_page(
+    source: RowSource, table: bytes, start: bytes, limit: int
+) -> tuple[list[tuple[bytes, bytes]], bytes | None]:
     """Returns one page of a table's rows as (encoded key, stored bytes) pairs, and the first key of the next page.
 
     That key is None if there are no more rows.
     """
-    found: list[tuple[bytes, bytes]] = []
+    page: list[tuple[bytes, bytes]] = []
     size = 0
     for row, data in islice(scan(source, table, (table + start)[: key_codec.MAX_BYTES]), limit + 1):
-        if len(found) == limit or size > PAGE_BYTES:
-            return found, row[len(table) :]
-        found.append((row[len(table) :], data))
+        if len(page) == limit or size > PAGE_BYTES:
+            return page, row[len(table) :]
+        page.append((row[len(table) :], data))
         size += len(data)
-    return found, None
+    return page, None
 
 
-def _key(field: TableField, keys: Results, encoded: bytes) -> msgspec.Raw:
+def _key_json(field: TableField, keys: Results, encoded: bytes) -> msgspec.Raw:
     try:
         key = field.decode_key(encoded)
     except (KeyError, TypeError, ValueError):
@@ -126,14 +128,14 @@ def _key(field: TableField, keys: Results, encoded: bytes) -> msgspec.Raw:
     return msgspec.Raw(keys.value_json(key))
 
 
-def _stored(name: str, data: bytes, converter: Results) -> Json:
+def _value_json(name: str, data: bytes, converter: Results) -> Json:
     if len(data) > MAX_VALUE_BYTES:
         return {f"{name}_omitted": True, "size": len(data)}
     return {name: msgspec.Raw(converter.body_json(data)), "size": len(data)}
 
 
-def _arguments(cls: type[Machine], name: str, data: bytes) -> Json:
+def _arguments_json(cls: type[Machine], name: str, data: bytes) -> Json:
     if (call := cls._commands.get(name)) is not None and len(data) <= MAX_VALUE_BYTES:
         with suppress(InvalidArguments):
             return {"arguments": msgspec.Raw(call.signature.to_json(call.signature.decode(data))), "size": len(data)}
-    return _stored("arguments", data, _UNTYPED)
+    return _value_json("arguments", data, _UNTYPED)

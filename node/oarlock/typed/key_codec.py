@@ -121,8 +121,8 @@ def between(table: bytes, prefix: object) -> tuple[bytes, bytes]:
 
 def after(prefix: bytes) -> bytes:
     """Returns the smallest byte string that sorts after all byte strings with the given `prefix`."""
-    kept = prefix.rstrip(b"\xff")
-    return kept[:-1] + bytes([kept[-1] + 1])
+    stem = prefix.rstrip(b"\xff")
+    return stem[:-1] + bytes([stem[-1] + 1])
 
 
 def decode(data: bytes) -> Any:
@@ -136,9 +136,9 @@ def decode(data: bytes) -> Any:
     return key
 
 
-def end_of(data: bytes, at: int) -> int:
-    """Returns the offset in `data` at which an encoded key ends. The key starts at the offset `at`."""
-    return _decode(data, at)[1]
+def end_of(data: bytes, offset: int) -> int:
+    """Returns the offset in `data` at which an encoded key ends. The key starts at the offset `offset`."""
+    return _decode(data, offset)[1]
 
 
 def _encode_number(number: float | Decimal) -> bytes:
@@ -174,50 +174,50 @@ def _encode_int(number: int) -> bytes:
     return head + ((1 << 8 * length) - 1 - magnitude).to_bytes(length, "big")
 
 
-def _decode(data: bytes, at: int) -> tuple[Any, int]:
-    kind = data[at]
-    at += 1
+def _decode(data: bytes, offset: int) -> tuple[Any, int]:
+    kind = data[offset]
+    offset += 1
     if kind in (STR, BYTES):
-        end = data.index(END, at)
+        end = data.index(END, offset)
         while data[end : end + 2] == ESCAPED:
             end = data.index(END, end + 2)
-        raw = data[at:end].replace(ESCAPED, END)
+        raw = data[offset:end].replace(ESCAPED, END)
         return (raw.decode() if kind == STR else raw), end + 1
     if kind == TUPLE:
         elements = []
-        while data[at] != 0:
-            element, at = _decode(data, at)
+        while data[offset] != 0:
+            element, offset = _decode(data, offset)
             elements.append(element)
-        return tuple(elements), at + 1
+        return tuple(elements), offset + 1
     if kind == UUID_KIND:
-        return UUID(bytes=data[at : at + 16]), at + 16
+        return UUID(bytes=data[offset : offset + 16]), offset + 16
     if kind == DATETIME:
-        return _EPOCH + (int.from_bytes(data[at : at + 8], "big") - _SHIFT) * _MICROSECOND, at + 8
+        return _EPOCH + (int.from_bytes(data[offset : offset + 8], "big") - _SHIFT) * _MICROSECOND, offset + 8
     if kind == DATE:
-        return date.fromordinal(int.from_bytes(data[at : at + 3], "big")), at + 3
+        return date.fromordinal(int.from_bytes(data[offset : offset + 3], "big")), offset + 3
     if kind == NONE:
-        return None, at
+        return None, offset
     if kind in (INFINITY, NEGATIVE_INFINITY):
-        return math.inf if kind == INFINITY else -math.inf, at
-    whole, at = _decode_int(data, kind, at)
-    if data[at : at + 1] != FRACTION:
-        return whole, at
-    end = data.index(END, at)
-    digits = data[at + 1 : end].hex().translate(_FROM_NIBBLES)
+        return math.inf if kind == INFINITY else -math.inf, offset
+    whole, offset = _decode_int(data, kind, offset)
+    if data[offset : offset + 1] != FRACTION:
+        return whole, offset
+    end = data.index(END, offset)
+    digits = data[offset + 1 : end].hex().translate(_FROM_NIBBLES)
     exact = Decimal(f"{whole * 10 ** len(digits) + int(digits)}e-{len(digits)}")
     return float(exact) if Decimal.from_float(float(exact)) == exact else exact, end + 1
 
 
-def _decode_int(data: bytes, kind: int, at: int) -> tuple[int, int]:
+def _decode_int(data: bytes, kind: int, offset: int) -> tuple[int, int]:
     if kind >= ZERO:
         length = kind - ZERO
         if kind == LARGE:
-            length, at = data[at], at + 1
-        return int.from_bytes(data[at : at + length], "big"), at + length
+            length, offset = data[offset], offset + 1
+        return int.from_bytes(data[offset : offset + length], "big"), offset + length
     length = ZERO - kind
     if kind == LARGE_NEGATIVE:
-        length, at = 255 - data[at], at + 1
-    return int.from_bytes(data[at : at + length], "big") - (1 << 8 * length) + 1, at + length
+        length, offset = 255 - data[offset], offset + 1
+    return int.from_bytes(data[offset : offset + length], "big") - (1 << 8 * length) + 1, offset + length
 
 
 def checker(declared: Any) -> Callable[[object], bool]:
@@ -226,17 +226,17 @@ def checker(declared: Any) -> Callable[[object], bool]:
         return lambda key: True
     origin, arguments = typing.get_origin(declared), typing.get_args(declared)
     if origin in (typing.Union, types.UnionType):
-        checks = [checker(one) for one in arguments]
-        if any(map(_has_enum, arguments)) and len([one for one in arguments if one is not type(None)]) > 1:
+        checks = [checker(part) for part in arguments]
+        if any(map(_has_enum, arguments)) and len([part for part in arguments if part is not type(None)]) > 1:
             raise TypeError("in a key type, an Enum can form a union only with None, because only its value is stored")
         return lambda key: any(check(key) for check in checks)
     if declared is tuple:
         return lambda key: isinstance(key, tuple)
     if origin is tuple:
         if len(arguments) == 2 and arguments[1] is Ellipsis:
-            every = checker(arguments[0])
-            return lambda key: isinstance(key, tuple) and all(every(one) for one in key)
-        checks = [checker(one) for one in arguments]
+            check_element = checker(arguments[0])
+            return lambda key: isinstance(key, tuple) and all(check_element(part) for part in key)
+        checks = [checker(part) for part in arguments]
         return lambda key: (
             isinstance(key, tuple) and len(key) == len(checks) and all(c(k) for c, k in zip(checks, key, strict=True))
         )
@@ -253,9 +253,9 @@ def checker(declared: Any) -> Callable[[object], bool]:
     if declared is date:
         return lambda key: isinstance(key, date) and not isinstance(key, datetime)
     if _is_enum(declared):
-        _members(declared)
+        _enum_members(declared)
         # A member of an IntEnum or a StrEnum is equal to its value, so the value selects the same row.
-        values = [one.value for one in declared if one == one.value]
+        values = [part.value for part in declared if part == part.value]
         return lambda key: isinstance(key, declared) or (type(key) in (int, str) and key in values)
     name = getattr(declared, "__name__", str(declared))
     raise TypeError(f"a key cannot be of type {name}: use {_SUPPORTED}")
@@ -271,10 +271,10 @@ def _has_enum(declared: Any) -> bool:
     return _is_enum(declared) or any(map(_has_enum, typing.get_args(declared)))
 
 
-def _members(declared: type[enum.Enum]) -> dict[bytes, enum.Enum]:
+def _enum_members(declared: type[enum.Enum]) -> dict[bytes, enum.Enum]:
     """Maps each encoded member of an Enum to that member. Raises TypeError if a member cannot be a key."""
     try:
-        return {encode(one): one for one in declared}
+        return {encode(member): member for member in declared}
     except (TypeError, ValueError) as error:
         raise TypeError(f"the values of {declared.__name__} must be valid keys, but {error}") from None
 
@@ -299,31 +299,31 @@ def _restorer(declared: Any) -> Callable[[Any], Any] | None:
     if declared is bool:
         return bool
     if _is_enum(declared):
-        members = _members(declared)
-        return lambda key: found if (found := members.get(encode(key))) is not None else declared(key)
+        members = _enum_members(declared)
+        return lambda key: member if (member := members.get(encode(key))) is not None else declared(key)
     arguments = typing.get_args(declared)
-    parts = [_restorer(one) for one in arguments if one is not Ellipsis]
+    parts = [_restorer(part) for part in arguments if part is not Ellipsis]
     if not any(parts):
         return None
-    restorers = [one or (lambda key: key) for one in parts]
+    restorers = [part or (lambda key: key) for part in parts]
     if typing.get_origin(declared) is not tuple:
         return _union_restorer(arguments, restorers)
     if Ellipsis in arguments:
         return lambda key: tuple(map(restorers[0], key))
-    return lambda key: tuple([restore(one) for restore, one in zip(restorers, key, strict=True)])
+    return lambda key: tuple([restore(part) for restore, part in zip(restorers, key, strict=True)])
 
 
 def _union_restorer(alternatives: tuple[Any, ...], restorers: list[Callable[[Any], Any]]) -> Callable[[Any], Any]:
     """Returns a function that converts a key to the union's first type that can represent the key exactly."""
-    checks = [checker(one) for one in alternatives]
+    checks = [checker(alternative) for alternative in alternatives]
 
     def restore(key: Any) -> Any:
         if type(key) in alternatives:
             return key
         for convert, check in zip(restorers, checks, strict=True):
             with suppress(TypeError, ValueError, ArithmeticError):
-                if check(found := convert(key)) and encode(found) == encode(key):
-                    return found
+                if check(converted := convert(key)) and encode(converted) == encode(key):
+                    return converted
         return key
 
     return restore

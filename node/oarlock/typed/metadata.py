@@ -50,12 +50,14 @@ def read_metadata(trees: Trees) -> TypedMetadata:
 
 def summary(trees: Trees) -> StateSummary:
     """Returns the revision, the digest, the class version and the command counter of the state."""
-    now = read_metadata(trees)
-    rest = b"%d %d %d" % (now.commands, now.version, now.failed)
+    current = read_metadata(trees)
+    rest = b"%d %d %d" % (current.commands, current.version, current.failed)
     if (execution := read_execution(trees)) != (0, 0):
         rest += b" %d %d" % execution
-    latest = max(now.version, now.failed)
-    return StateSummary(now.revision, now.digest + rest, latest, now.commands, now.failed > now.version)
+    latest = max(current.version, current.failed)
+    return StateSummary(
+        current.revision, current.digest + rest, latest, current.commands, current.failed > current.version
+    )
 
 
 def write_metadata(trees: Trees, head: TypedMetadata) -> None:

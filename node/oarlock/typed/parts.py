@@ -28,18 +28,20 @@ def split(writes: Writes, term: int, serial: int) -> Iterator[bytes]:
     number = 0
     for group in _groups(writes):
         data = encode(group)
-        for at in range(0, len(data), PART_BYTES):
-            yield encode(Part(term, serial, number, data[at : at + PART_BYTES], at + PART_BYTES >= len(data)))
+        for offset in range(0, len(data), PART_BYTES):
+            yield encode(
+                Part(term, serial, number, data[offset : offset + PART_BYTES], offset + PART_BYTES >= len(data))
+            )
             number += 1
 
 
 def _groups(writes: Writes) -> Iterator[Writes]:
     begin = size = 0
-    for at, (key, value) in enumerate(writes):
+    for position, (key, value) in enumerate(writes):
         row_bytes = len(key) + len(value or b"") + ROW_BYTES
         if size and size + row_bytes > PART_BYTES:
-            yield writes[begin:at]
-            begin, size = at, 0
+            yield writes[begin:position]
+            begin, size = position, 0
         size += row_bytes
     yield writes[begin:]
 

@@ -75,9 +75,9 @@ class RuntimeState:
         """Logs and records that a version of the class could not be activated."""
         self.activation_failures += 1
         if version == self.cls.version:
-            why = f"it raised {type(error).__name__}; the log event migration_failed has the traceback"
+            reason = f"it raised {type(error).__name__}; the log event migration_failed has the traceback"
             if type(error) in (CannotActivate, VersionNotActive):  # The messages of other errors may contain data.
-                why = describe(error, str)
-            self.activation_failure = f"version {version} of {self.cls.__name__} could not be activated: {why}"
+                reason = describe(error, str)
+            self.activation_failure = f"version {version} of {self.cls.__name__} could not be activated: {reason}"
         with suppress(BaseException):
             log.error("migration_failed", version=version, exc_info=error, effect="the previous version stays active")

@@ -96,10 +96,10 @@ class Table(MutableMapping[K, V]):
         return self._keys(reverse=False)
 
     def __reversed__(self) -> Iterator[K]:
-        self._reject_in_old_call("'Table' object is not reversible")
+        self._reject_in_legacy_call("'Table' object is not reversible")
         return self._keys(reverse=True)
 
-    def _reject_in_old_call(self, message: str) -> None:
+    def _reject_in_legacy_call(self, message: str) -> None:
         """Raises TypeError if the running command is limited to the features of release 0.2.0.
 
         This method is called by the table operations that did not exist in release 0.2.0. A command from before cluster
@@ -109,16 +109,16 @@ class Table(MutableMapping[K, V]):
         if self._rows.is_legacy_class:
             raise TypeError(message)
 
-    def _end(self, method: str, prefix: Prefix | None, start: K | None, stop: K | None) -> tuple[K, V] | None:
-        for name, given in (("prefix", prefix), ("start", start), ("stop", stop)):
-            if given is not None:
-                self._reject_in_old_call(f"Table.{method}() got an unexpected keyword argument {name!r}")
+    def _edge_item(self, method: str, prefix: Prefix | None, start: K | None, stop: K | None) -> tuple[K, V] | None:
+        for name, argument in (("prefix", prefix), ("start", start), ("stop", stop)):
+            if argument is not None:
+                self._reject_in_legacy_call(f"Table.{method}() got an unexpected keyword argument {name!r}")
         return next(self._items(prefix, start, stop, 1, reverse=method == "last"), None)
 
     def _keys(self, *, reverse: bool) -> Iterator[K]:
         field = self._field
-        for whole in keys_between(self._rows, field.prefix, end_of_table(field.prefix), None, reverse=reverse):
-            yield field.decode_key(whole[len(field.prefix) :])
+        for row_key in keys_between(self._rows, field.prefix, end_of_table(field.prefix), None, reverse=reverse):
+            yield field.decode_key(row_key[len(field.prefix) :])
 
     def __repr__(self) -> str:
         return f"<Table {self._field.name} with {len(self)} rows>"
@@ -141,7 +141,7 @@ class Table(MutableMapping[K, V]):
         * `reverse`: yields the same range in descending order.
         """
         if reverse:
-            self._reject_in_old_call("Table.items() got an unexpected keyword argument 'reverse'")
+            self._reject_in_legacy_call("Table.items() got an unexpected keyword argument 'reverse'")
         return self._items(prefix, start, stop, limit, reverse=reverse)
 
     def _items(
@@ -155,21 +155,21 @@ class Table(MutableMapping[K, V]):
             low = max(low, self._key(start))
         if stop is not None:
             high = min(high, self._key(stop))
-        for whole in keys_between(rows, low, high, limit, reverse=reverse):
-            yield field.decode_key(whole[len(field.prefix) :]), rows.get(whole, self._codec)
+        for row_key in keys_between(rows, low, high, limit, reverse=reverse):
+            yield field.decode_key(row_key[len(field.prefix) :]), rows.get(row_key, self._codec)
 
     def first(
         self, *, prefix: Prefix | None = None, start: K | None = None, stop: K | None = None
     ) -> tuple[K, V] | None:
         """Returns the `(key, value)` pair with the lowest key, or None. The arguments select a range, as in `items`."""
-        return self._end("first", prefix, start, stop)
+        return self._edge_item("first", prefix, start, stop)
 
     def last(
         self, *, prefix: Prefix | None = None, start: K | None = None, stop: K | None = None
     ) -> tuple[K, V] | None:
         """Returns the `(key, value)` pair with the highest key, or None. The arguments select a range, as in
         `items`."""
-        return self._end("last", prefix, start, stop)
+        return self._edge_item("last", prefix, start, stop)
 
     def clear(self) -> None:
         """Deletes all rows. The running time is proportional to the number of rows."""
@@ -189,11 +189,11 @@ def keys_between(rows: Rows, low: bytes, high: bytes, limit: int | None, *, reve
     """
     count = 0
     while limit is None or count < limit:
-        whole = rows.last(low, high) if reverse else rows.first(low, high)
-        if whole is None:
+        row_key = rows.last(low, high) if reverse else rows.first(low, high)
+        if row_key is None:
             return
-        yield whole
-        low, high = (low, whole) if reverse else (whole + b"\0", high)
+        yield row_key
+        low, high = (low, row_key) if reverse else (row_key + b"\0", high)
         count += 1
 
 
@@ -303,18 +303,18 @@ class TableField(Field):
         into its stored result. If `legacy` is True, the messages must therefore keep the wording of release 0.2.0.
         """
         if not self._fits(key):
-            given = type(key).__name__
+            type_name = type(key).__name__
             if type(key) is tuple and not legacy:
-                given = f"tuple[{', '.join(type(element).__name__ for element in key) or '()'}]"
-            raise TypeError(f"{self.name} has keys of type {show(self._key_type)}, not {given}")
+                type_name = f"tuple[{', '.join(type(element).__name__ for element in key) or '()'}]"
+            raise TypeError(f"{self.name} has keys of type {format_type(self._key_type)}, not {type_name}")
         if legacy and not key_codec.is_legacy(key):
             raise key_codec.legacy_error(key)
-        whole = self.prefix + key_codec.encode(key)
-        if len(whole) > key_codec.MAX_BYTES:
+        row_key = self.prefix + key_codec.encode(key)
+        if len(row_key) > key_codec.MAX_BYTES:
             raise key_codec.KeyTooLong(
                 f"a key of {self.name} has at most {key_codec.MAX_BYTES - len(self.prefix)} bytes"
             )
-        return whole
+        return row_key
 
     def key_fits(self, row: bytes, schema: str) -> bool:
         """Returns True if an older version of the class can decode the LMDB key `row`.
@@ -352,6 +352,6 @@ class ValueField(Field):
         return value
 
 
-def show(declared: Any) -> str:
+def format_type(declared: Any) -> str:
     """Formats a type for an error message, in the way that a user would write it."""
     return declared.__name__ if isinstance(declared, type) and not typing.get_args(declared) else str(declared)

@@ -20,7 +20,7 @@ from tests.integration.support.commands import Shell, running
 from tests.support.process_cluster import OARLOCK
 from tests.unit.cli.support import bytes_of_field
 
-from oarlock.cli.app import make
+from oarlock.cli.app import build_app
 from oarlock.cli.output import FAILED, UNKNOWN, USAGE
 
 VALUE_BYTES = 1536 * 1024
@@ -124,7 +124,7 @@ ARGUMENTS = [b"", b"caf\xe9[/b]\x1b[2J\r", b"nan", b"inf", b"1" + b"0" * 30, b".
 
 
 def test_argument_templates_cover_every_command() -> None:
-    commands = typer.main.get_command(make()).commands  # type: ignore[attr-defined]
+    commands = typer.main.get_command(build_app()).commands  # type: ignore[attr-defined]
     names = {f"{name} {sub}".strip() for name, one in commands.items() for sub in getattr(one, "commands", [""])}
     missing = {name for name in names if not any(place.startswith(f"{name} ") for place in PLACES)}
     assert missing == {"serve", "dev", "lock", "elect"}  # They run until they are stopped, and have their own tests.

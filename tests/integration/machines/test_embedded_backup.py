@@ -18,7 +18,7 @@ from tests.integration.support.threaded_members import (
 from typer.testing import CliRunner, Result
 
 from oarlock import Error
-from oarlock.cli.app import make
+from oarlock.cli.app import build_app
 
 
 @pytest.fixture(autouse=True)
@@ -28,7 +28,7 @@ def token_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def oarlock(line: str, *, fails: bool = False) -> Result:
-    result = CliRunner().invoke(make(line.split()[0]), line.split())
+    result = CliRunner().invoke(build_app(line.split()[0]), line.split())
     assert result.exception is None or isinstance(result.exception, SystemExit), result.exception
     assert bool(result.exit_code) == fails, result.output
     return result
@@ -47,7 +47,7 @@ def test_backup_of_three_members_is_restored_into_three_new_members(tmp_path: Pa
     assert json.loads(oarlock("snapshot inspect backup --json").stdout)["machine"] == "Tally"
 
     with started(tmp_path / "new", urls, bootstrap=False) as members:
-        until(lambda: all(member._life.working().status().state != "Replaying" for member in members))
+        until(lambda: all(member._lifecycle.running_node().status().state != "Replaying" for member in members))
         with pytest.raises(Error, match="waiting for `oarlock cluster bootstrap`"):
             members[0].ready(1.5)
         oarlock(f"cluster bootstrap --from backup --min-voters 3 --peer {urls[1]} --token-file token")

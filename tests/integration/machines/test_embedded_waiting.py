@@ -17,7 +17,7 @@ from oarlock.testing import LocalMember
 
 
 def parked(leader, count):
-    execution = leader._life.working().driver.execution
+    execution = leader._lifecycle.running_node().driver.execution
     until(lambda: execution._pipeline is not None and len(execution._pipeline.executor.waits) == count)
 
 

@@ -12,14 +12,14 @@ import httpx
 from tests.support.etcd_snapshot_files import Entry
 from typer.testing import CliRunner, Result
 
-from oarlock.cli.app import make
+from oarlock.cli.app import build_app
 from oarlock.client.command_client import CommandClient
 from oarlock.etcd_messages import authpb
 from oarlock.wire.admin_models import ConfigurationModel, MemberModel
 
 
 def run(*arguments: str, stdin: bytes = b"") -> Result:
-    result = CliRunner().invoke(make(), [*arguments, "--json"], input=stdin)
+    result = CliRunner().invoke(build_app(), [*arguments, "--json"], input=stdin)
     assert result.exception is None or isinstance(result.exception, SystemExit), result.exception
     return result
 

@@ -15,7 +15,7 @@ from typer.testing import CliRunner
 
 from oarlock import __version__
 from oarlock.api.server import bind
-from oarlock.cli.app import make
+from oarlock.cli.app import build_app
 from oarlock.cli.commands.serve import STOP_SECONDS, ListenAddress
 from oarlock.cli.inputs import ip_argument
 from oarlock.cli.output import FAILED, UNKNOWN, USAGE, CommandError
@@ -70,11 +70,11 @@ def _commands(group: object, path: str = "") -> dict[str, object]:
     return found
 
 
-COMMANDS = _commands(typer.main.get_command(make()))
+COMMANDS = _commands(typer.main.get_command(build_app()))
 
 
 def run(*arguments: str) -> tuple[int, str]:
-    result = CliRunner().invoke(make(), list(arguments))
+    result = CliRunner().invoke(build_app(), list(arguments))
     if result.exception is not None and not isinstance(result.exception, SystemExit):
         raise result.exception
     return result.exit_code, result.output
@@ -168,7 +168,7 @@ def sent(monkeypatch: pytest.MonkeyPatch) -> list[tuple[str, str, bytes]]:
 @pytest.mark.parametrize("value", ["-1", "-0.5", "-1e5", "-----BEGIN KEY-----\nf", "--- a", "- item", "-hello", "-"])
 def test_value_may_begin_with_a_dash(value: str, sent: list[tuple[str, str, bytes]]) -> None:
     stdin = value if value == "-" else ""
-    result = CliRunner().invoke(make(), ["put", "a", value, "--create"], input=stdin)
+    result = CliRunner().invoke(build_app(), ["put", "a", value, "--create"], input=stdin)
     assert (result.exit_code, result.stdout) == (0, "7\n")
     assert sent == [("PUT", "/v1/kv/a", value.encode())]
 
@@ -192,14 +192,14 @@ def test_misspelled_option_is_not_taken_as_a_value(sent: list[tuple[str, str, by
 def test_json_output_prints_results_to_stdout_and_errors_to_stderr(
     wish: list[str], sent: list[tuple[str, str, bytes]]
 ) -> None:
-    done = CliRunner().invoke(make(), ["put", "a", "b", *wish])
+    done = CliRunner().invoke(build_app(), ["put", "a", "b", *wish])
     assert (json.loads(done.stdout)["revision"], done.stderr) == (7, "")
-    missing = CliRunner().invoke(make(), ["get", "a", *wish])
+    missing = CliRunner().invoke(build_app(), ["get", "a", *wish])
     assert (missing.exit_code, missing.stdout) == (FAILED, "")
     problem = json.loads(missing.stderr)
     assert (problem["code"], problem["outcome"], problem["status"]) == ("key_not_found", "not_applied", 404)
     for wrong in (["put", "a", "b", "--create", "--if-match", "3"], ["put"], ["get", "a", "--sTale"]):
-        refused = CliRunner().invoke(make(), [*wrong, *wish])
+        refused = CliRunner().invoke(build_app(), [*wrong, *wish])
         assert (refused.exit_code, refused.stdout) == (USAGE, "")
         problem = json.loads(refused.stderr)
         assert (problem["code"], problem["outcome"]) == ("usage", "not_applied")
@@ -213,7 +213,7 @@ def test_json_error_includes_an_unknown_outcome(monkeypatch: pytest.MonkeyPatch)
         "oarlock.client.pools.Pools.borrow", lambda _: httpx.Client(transport=httpx.MockTransport(breaks))
     )
     monkeypatch.setattr("oarlock.client.diagnostics.speaks_tls", lambda url: False)
-    result = CliRunner().invoke(make(), ["put", "a", "b", "-o", "json"])
+    result = CliRunner().invoke(build_app(), ["put", "a", "b", "-o", "json"])
     assert result.exit_code == UNKNOWN
     assert json.loads(result.stderr)["outcome"] == "unknown"
 

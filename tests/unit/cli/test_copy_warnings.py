@@ -9,7 +9,7 @@ import pytest
 from tests.unit.cli.support import ONE, TWO, says
 from typer.testing import CliRunner
 
-from oarlock.cli.app import make
+from oarlock.cli.app import build_app
 
 
 @pytest.fixture
@@ -26,7 +26,7 @@ def run(monkeypatch, tmp_path):
         client = httpx.Client(transport=httpx.MockTransport(respond))
         monkeypatch.setattr("oarlock.admin.client.http_client", lambda _: client)
         peers = ",".join(f"http://{name}" for name in responses)
-        return CliRunner().invoke(make(), [*arguments, "-p", peers, "--token-file", str(tmp_path / "token")])
+        return CliRunner().invoke(build_app(), [*arguments, "-p", peers, "--token-file", str(tmp_path / "token")])
 
     return command
 

@@ -12,7 +12,7 @@ import oarlock
 from oarlock.cli.dev import log_reports
 from oarlock.cli.dev.log_reports import LogTail, RecentReports, Report, report_of, user_traceback
 from oarlock.cli.dev.members import Members
-from oarlock.cli.dev.monitor import REPORTS_PER_LOOK, Monitor
+from oarlock.cli.dev.monitor import REPORTS_PER_POLL, Monitor
 
 TRACEBACK = f"""\
 Traceback (most recent call last):
@@ -80,7 +80,7 @@ def test_many_failures_are_summarized(tmp_path: Path, capsys: pytest.CaptureFixt
     monitor = Monitor(members)
     events = [{"event": "timer_failed", "command": "\x1b[2J", "key": n, "exception": TRACEBACK} for n in range(100)]
     members.processes[0].log_file.write_text("".join(f"{json.dumps(event)}\n" for event in events))
-    monitor.look()
+    monitor.poll()
     output = capsys.readouterr().out
-    assert (output.count("the timer for \\x1b[2J failed"), output.count("bank.py")) == (REPORTS_PER_LOOK, 1)
-    assert f"further failures: {100 - REPORTS_PER_LOOK};" in output
+    assert (output.count("the timer for \\x1b[2J failed"), output.count("bank.py")) == (REPORTS_PER_POLL, 1)
+    assert f"further failures: {100 - REPORTS_PER_POLL};" in output

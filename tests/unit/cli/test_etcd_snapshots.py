@@ -20,7 +20,7 @@ from tests.unit.cli.support import AUTH_ON, run, user
 from tests.unit.machine.support import OLD
 from typer.testing import CliRunner
 
-from oarlock.cli.app import make
+from oarlock.cli.app import build_app
 from oarlock.cli.backup_file import open_backup
 from oarlock.cli.output import FAILED, USAGE
 from oarlock.etcd_messages import authpb, etcdserverpb
@@ -90,7 +90,7 @@ def test_token_commands_never_grant_more_than_etcd_did() -> None:
     accounts = [user(b"root", "root"), user(b"web", "app", "all", "gone"), user(b"odd", "odd")]
     accounts += [user(b"peer", "all", options={"no_password": True}), user(b"x\n$(y)", "root")]
     snapshot = etcd_snapshot([], auth=AUTH_ON, authUsers=accounts, authRoles=roles)
-    printed = CliRunner().invoke(make(), ["snapshot", "inspect", "-"], input=snapshot).stdout
+    printed = CliRunner().invoke(build_app(), ["snapshot", "inspect", "-"], input=snapshot).stdout
     assert printed.partition("\n\n")[2].splitlines()[1:] == [
         "# Choose a prefix for the user 'odd', who also had --write for the key 'one'.",
         r"# Choose a prefix for the user 'odd', who also had --read for the keys from 'a' to '\x00'.",
@@ -105,9 +105,9 @@ def test_token_commands_never_grant_more_than_etcd_did() -> None:
 
 def test_inspect_explains_why_an_exported_file_requires_authentication() -> None:
     snapshot = etcd_snapshot([], oarlock=[(layout.PERMISSIONS, layout.PERMISSIONS_ON)])
-    result = CliRunner().invoke(make(), ["snapshot", "inspect", "-"], input=snapshot)
+    result = CliRunner().invoke(build_app(), ["snapshot", "inspect", "-"], input=snapshot)
     assert (result.exit_code, "exported from an Oarlock cluster" in result.stderr) == (0, True)
-    assert CliRunner().invoke(make(), ["snapshot", "inspect", "-"], input=etcd_snapshot([])).stderr == ""
+    assert CliRunner().invoke(build_app(), ["snapshot", "inspect", "-"], input=etcd_snapshot([])).stderr == ""
 
 
 def test_the_error_for_an_archive_names_the_file_to_import(tmp_path: Path) -> None:

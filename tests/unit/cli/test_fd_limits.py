@@ -6,7 +6,7 @@ import resource
 
 import pytest
 
-from oarlock.cli.process.fd_limits import LEAST_FILES, OWN_FILES, USUAL_FILES, divide_descriptors, raise_limit
+from oarlock.cli.process.fd_limits import MIN_FILES, OWN_FILES, USUAL_FILES, divide_descriptors, raise_limit
 
 
 def test_each_port_gets_the_requested_limit_if_descriptors_suffice() -> None:
@@ -14,7 +14,7 @@ def test_each_port_gets_the_requested_limit_if_descriptors_suffice() -> None:
     assert (ports.client, ports.peer, ports.ops) == (4096, 4096, 4096)
 
 
-@pytest.mark.parametrize("files", [LEAST_FILES, 256, 1024, 4096, 20_000, 65_536])
+@pytest.mark.parametrize("files", [MIN_FILES, 256, 1024, 4096, 20_000, 65_536])
 @pytest.mark.parametrize("wanted", [16, 300, 4096, 1_000_000])
 def test_port_limits_leave_descriptors_for_the_members_own_files(files: int, wanted: int) -> None:
     ports = divide_descriptors(files, wanted)
@@ -25,8 +25,8 @@ def test_port_limits_leave_descriptors_for_the_members_own_files(files: int, wan
 
 
 def test_error_for_too_few_descriptors_states_the_limit_and_the_minimum() -> None:
-    with pytest.raises(ValueError, match=rf"{LEAST_FILES - 1} files.* needs at least {LEAST_FILES}"):
-        divide_descriptors(LEAST_FILES - 1, 4096)
+    with pytest.raises(ValueError, match=rf"{MIN_FILES - 1} files.* needs at least {MIN_FILES}"):
+        divide_descriptors(MIN_FILES - 1, 4096)
 
 
 @pytest.mark.parametrize(

@@ -18,7 +18,7 @@ from tests.support.backup_files import damaged_backup, intact_backup, newer_back
 from typer.testing import CliRunner, Result
 
 from oarlock.cli import download_target
-from oarlock.cli.app import make
+from oarlock.cli.app import build_app
 from oarlock.cli.output import FAILED, USAGE
 
 Chunks = Callable[[], Iterator[bytes]]
@@ -53,7 +53,7 @@ def members(monkeypatch: pytest.MonkeyPatch) -> Members:
 
 
 def save(file: Path | str, *options: str) -> Result:
-    result = CliRunner().invoke(make(), ["snapshot", "save", str(file), "-e", "http://a,http://b", *options])
+    result = CliRunner().invoke(build_app(), ["snapshot", "save", str(file), "-e", "http://a,http://b", *options])
     assert result.exception is None or isinstance(result.exception, SystemExit), result.exception
     return result
 

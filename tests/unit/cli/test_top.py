@@ -7,7 +7,7 @@ import json
 from tests.support.overview_observations import DOWN, NOW_MS, observe, overview
 
 from oarlock.cli.top.layout import Line, overview_lines, sparkline
-from oarlock.cli.top.screen import fitted
+from oarlock.cli.top.screen import fit_to_screen
 from oarlock.wire.overview_models import OverviewEvent, OverviewResponse, OverviewSample
 
 
@@ -40,7 +40,7 @@ def test_sparkline_scales_to_the_largest_value_and_leaves_gaps() -> None:
 
 def test_small_terminal_wraps_long_lines_and_drops_the_last_lines() -> None:
     lines = [Line("No leader for 12 s", "critical"), Line(""), Line("last")]
-    assert fitted(lines, 10, 3) == [Line("No leader", "critical"), Line("  for 12 s", "critical"), Line("")]
+    assert fit_to_screen(lines, 10, 3) == [Line("No leader", "critical"), Line("  for 12 s", "critical"), Line("")]
 
 
 def test_narrow_terminal_omits_columns_and_old_samples_instead_of_wrapping_them() -> None:
@@ -49,7 +49,7 @@ def test_narrow_terminal_omits_columns_and_old_samples_instead_of_wrapping_them(
     headings = {}
     for width in (99, 79, 39):
         lines = overview_lines(healthy, charts=True, width=width)[3:]
-        assert fitted(lines, width, 100) == lines
+        assert fit_to_screen(lines, width, 100) == lines
         headings[width] = " ".join(lines[0].text.split())
     assert headings == {
         99: "MEMBER ROLE STATE VERSION TERM COMMIT LAG APPLY LAG DISK FREE CERT AGE",

@@ -66,7 +66,7 @@ def test_a_request_that_takes_almost_the_whole_timeout_completes(world, members)
 
 def test_a_keepalive_survives_six_attempts_that_a_load_balancer_sends_to_a_frozen_member(world):
     responses = iter([SILENT] * 6 + [(0.01, ok())])
-    world.run(Calls(URLS[:1], 10).keep("abc", 3), lambda request: next(responses))
+    world.run(Calls(URLS[:1], 10).keep_alive("abc", 3), lambda request: next(responses))
     assert world.now - 1000 < 2
 
 
@@ -223,7 +223,7 @@ def test_numbers_and_bytes_are_sent_unchanged_or_rejected():
     draft.write("k", bytearray(b"\xff"))
     assert draft.written == {"k": b"\xff"}
     rejected = [calls.do("add", {"amounts": [float("nan")]}), calls.do("../txn", {}), calls.revoke("../kv/ready")]
-    for steps in [*rejected, calls.keep("abc\r"), calls.do("add", {"name": "caf\udce9"})]:
+    for steps in [*rejected, calls.keep_alive("abc\r"), calls.do("add", {"name": "caf\udce9"})]:
         with pytest.raises(Error) as failure:
             next(steps)
         assert (failure.value.code, failure.value.outcome) == ("invalid_argument", "not_applied")

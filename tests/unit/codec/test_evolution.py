@@ -14,7 +14,7 @@ import pydantic
 import pytest
 
 from oarlock.codec import Codec, Signature, can_read, exact_schema_of, same_defaults, schema_of
-from oarlock.codec.legacy.schema import has_grown
+from oarlock.codec.legacy.schema import only_adds_fields
 
 
 def record(name: str, *fields: Any) -> Any:
@@ -142,7 +142,7 @@ def test_changed_default_is_detected() -> None:
 
 def test_field_of_a_newly_supported_type_counts_as_growth() -> None:
     common = [("a", dict[int, One | Two | None]), ("b", tuple[at_least(0), bytes]), ("c", Color, Color.R)]
-    assert has_grown(table(record("A", *common)), table(record("A", *common, ("d", A | B | None, None))))
+    assert only_adds_fields(table(record("A", *common)), table(record("A", *common, ("d", A | B | None, None))))
 
 
 @pytest.mark.parametrize(

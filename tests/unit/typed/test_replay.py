@@ -17,7 +17,7 @@ from tests.support.state_machine_driver import Driver
 import oarlock
 from oarlock import Machine, MachineError, Table, Value, command
 from oarlock.codec import schema_of
-from oarlock.codec.legacy.schema import has_grown
+from oarlock.codec.legacy.schema import only_adds_fields
 from oarlock.machine import Command
 from oarlock.raft.types import EntryKind
 from oarlock.typed import TypedMachine
@@ -113,7 +113,7 @@ def test_newer_class_produces_the_same_state_under_the_old_version() -> None:
     ],
 )
 def test_a_type_may_gain_fields_with_a_default(old: Any, new: Any, fits: bool) -> None:
-    assert has_grown(schema_of(old), schema_of(new)) == fits
+    assert only_adds_fields(schema_of(old), schema_of(new)) == fits
 
 
 def _versions() -> tuple[type[Machine], type[Machine]]:

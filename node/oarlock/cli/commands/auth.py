@@ -54,8 +54,8 @@ def checked_name(name: str) -> str:
 
 def new_token(name: str) -> tuple[str, str]:
     """Generates a client token. Returns the token and its SHA-256 hash. Raises CommandError for an invalid name."""
-    made = generate_client_token(checked_name(name))
-    return made, hashlib.sha256(made.encode()).hexdigest()
+    secret = generate_client_token(checked_name(name))
+    return secret, hashlib.sha256(secret.encode()).hexdigest()
 
 
 def seconds_of(text: str) -> int:
@@ -90,12 +90,12 @@ def enable(
 
       export OARLOCK_CLIENT_TOKEN=$(oarlock auth enable --token-file token)
     """
-    made, digest = new_token(name)
+    secret, digest = new_token(name)
     admin = connect_admin(peer, token_file, timeout)
-    _switch(admin, {"enabled": True, "name": name, "sha256": digest})
-    print_change(made, {"name": name, "token": made}, output)
+    _switch_auth(admin, {"enabled": True, "name": name, "sha256": digest})
+    print_change(secret, {"name": name, "token": secret}, output)
     with after_change("authentication was enabled, and the token above is valid"):
-        _wait(admin, on=True)
+        _wait_for_members(admin, enabled=True)
     print_note("authentication is enabled: every client now needs a token")
 
 
@@ -115,9 +115,9 @@ def disable(
       oarlock auth disable --token-file token
     """
     admin = connect_admin(peer, token_file, timeout)
-    _switch(admin, {"enabled": False})
+    _switch_auth(admin, {"enabled": False})
     with after_change("authentication was disabled"):
-        _wait(admin, on=False)
+        _wait_for_members(admin, enabled=False)
     print_note(
         "authentication is disabled: any client that can reach a member can read and write. However, a member with"
         " --tls-client-ca now rejects every client without a certificate"
@@ -125,30 +125,30 @@ def disable(
     print_change("", {"enabled": False}, output)
 
 
-def _switch(admin: AdminClient, body: dict[str, Any]) -> None:
+def _switch_auth(admin: AdminClient, body: dict[str, Any]) -> None:
     url, _ = admin.leader()
     admin.post(url, "/admin/access", body, AuthResponse, what="the authentication change")
 
 
-def _wait(admin: AdminClient, *, on: bool) -> None:
+def _wait_for_members(admin: AdminClient, *, enabled: bool) -> None:
     """Waits until every member reports that authentication is enabled (`on=True`) or disabled (`on=False`).
 
     On timeout, raises a CommandError that names the members which have not confirmed the change.
     """
     while True:
-        now = admin.configuration()
-        members = (*now.voters, *now.learners)
-        late = []
+        configuration = admin.configuration()
+        members = (*configuration.voters, *configuration.learners)
+        lagging = []
         for member in members:
             status = admin.try_status(member.peer_url)
-            if status is None or status.access_rights != on:
-                late.append(member.id)
-        if not late:
+            if status is None or status.access_rights != enabled:
+                lagging.append(member.id)
+        if not lagging:
             return
         if not admin.pause():
             raise CommandError(
-                f"the change has not been confirmed by {', '.join(late)}: check with `oarlock member status` that every"
-                " member is running",
+                f"the change has not been confirmed by {', '.join(lagging)}: check with `oarlock member status` that"
+                " every member is running",
                 UNKNOWN,
             )
 
@@ -206,19 +206,19 @@ def create(
         raise CommandError(
             "the token would have no permissions: give --read, --write, --lock, --call or --admin", USAGE
         )
-    for one in call or ():
-        if one != "*" and ("," in one or "*" in one):
+    for target in call or ():
+        if target != "*" and ("," in target or "*" in target):
             raise CommandError(
-                f"--call {one!r} would match nothing: repeat --call for each name, or give '*' for all names", USAGE
+                f"--call {target!r} would match nothing: repeat --call for each name, or give '*' for all names", USAGE
             )
-    made, digest = new_token(name)
+    secret, digest = new_token(name)
     body: dict[str, Any] = {
         "name": name,
         "admin": admin,
         **({"certificate": True} if certificate else {"sha256": digest}),
     }
-    for right, names in {"read": read, "write": write, "lock": lock, "call": call}.items():
-        body[right] = [argument_text(one, f"--{right}") for one in names]
+    for permission, names in {"read": read, "write": write, "lock": lock, "call": call}.items():
+        body[permission] = [argument_text(target, f"--{permission}") for target in names]
     if ttl is not None:
         body["ttl_seconds"] = seconds_of(ttl)
     client = connect(endpoint, client_token)
@@ -230,7 +230,7 @@ def create(
         print_note(f"clients whose certificate has the common name {name} now have these permissions")
         print_change("", {"name": name, "token": None}, output)
     else:
-        print_change(made, {"name": name, "token": made}, output)
+        print_change(secret, {"name": name, "token": secret}, output)
 
 
 @token.command("list", cls=OutputCommand)
@@ -252,10 +252,10 @@ def list_tokens(
         print_result(json_text(response.content))
         return
     rows = [("NAME", "READ", "WRITE", "LOCK", "CALL", "ADMIN", "EXPIRES")]
-    for one in TokensResponse.model_validate_json(response.content).tokens:
-        read, write, lock, call = map(words, (one.read, one.write, one.lock, one.call))
-        name = f"{one.name} (certificate)" if not one.sha256 else one.name  # Older members omit `certificate`.
-        rows.append((name, read, write, lock, call, "yes" if one.admin else "", one.expires_at or "never"))
+    for info in TokensResponse.model_validate_json(response.content).tokens:
+        read, write, lock, call = map(words, (info.read, info.write, info.lock, info.call))
+        name = f"{info.name} (certificate)" if not info.sha256 else info.name  # Older members omit `certificate`.
+        rows.append((name, read, write, lock, call, "yes" if info.admin else "", info.expires_at or "never"))
     print_result(table(rows))
 
 

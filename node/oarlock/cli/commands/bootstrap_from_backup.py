@@ -35,11 +35,11 @@ def restore(
 
     Raises CallError if that fails, or if the content of the new cluster differs from the backup.
     """
-    found = backup.found
-    print_note(f"verified the backup: {found.content.keys} keys{f' with the prefix {prefix!r}' if prefix else ''}")
+    report = backup.report
+    print_note(f"verified the backup: {report.content.keys} keys{f' with the prefix {prefix!r}' if prefix else ''}")
     if keep_tokens and backup.etcd is not None:
         print_note("warning: --keep-tokens has no effect, because a snapshot in etcd's format contains no tokens")
-    sent = _supported_jump(admin, url, jump, found.head.revision)
+    sent = _supported_jump(admin, url, jump, report.head.revision)
     if backup.size > LARGE_BYTES:
         print_note(f"sending {backup.size} bytes to {url}, which verifies them again")
     _send(admin, url, backup)
@@ -51,10 +51,12 @@ def restore(
         bump_revision=sent.bump or None,
         min_revision=sent.minimum or None,
     )
-    wanted = model.model_dump(exclude_defaults=True)  # Earlier releases reject the fields that they do not know.
-    what = f"restore (--request-id {body['request_id']})"
+    parameters = model.model_dump(exclude_defaults=True)  # Earlier releases reject the fields that they do not know.
+    description = f"restore (--request-id {body['request_id']})"
     try:
-        answer = admin.post(url, "/admin/bootstrap", {**body, "restore": wanted}, BootstrapResponse, what=what)
+        response = admin.post(
+            url, "/admin/bootstrap", {**body, "restore": parameters}, BootstrapResponse, what=description
+        )
     except CallError as e:
         if e.problem.get("code") not in ("already_bootstrapped", "not_idle") or not _is_embedded(admin, url):
             raise
@@ -63,16 +65,16 @@ def restore(
             " with an empty data directory and `Member(..., bootstrap=False)`"
         )
         raise CallError(text, reason=e.reason, problem=e.problem) from None
-    restored = answer.restored
-    if restored is None or (restored.keys, restored.content_hash) != found.content:
+    restored = response.restored
+    if restored is None or (restored.keys, restored.content_hash) != report.content:
         text = (
-            f"{answer.node_id} bootstrapped a cluster whose content does not match the backup. Reset the member, and"
+            f"{response.node_id} bootstrapped a cluster whose content does not match the backup. Reset the member, and"
             " then repeat the restore"
         )
         raise CommandError(text, UNKNOWN, reason="content_differs")
     if jump.minimum and restored.revision <= jump.minimum:
         text = (
-            f"{answer.node_id} started the cluster at revision {restored.revision}, which does not exceed the minimum"
+            f"{response.node_id} started the cluster at revision {restored.revision}, which does not exceed the minimum"
             f" revision {jump.minimum}. Upgrade the member, empty its data directory, and then repeat the restore"
         )
         raise CommandError(text, UNKNOWN, reason="member_outdated")
@@ -82,17 +84,17 @@ def restore(
         print_note(note)
     if backup.etcd is not None and not keep_revision:
         print_note(
-            f"the revision jumped from {found.head.revision} to {restored.revision} and the history was discarded,"
+            f"the revision jumped from {report.head.revision} to {restored.revision} and the history was discarded,"
             " because --keep-revision was not given; clients must list their keys again before they watch"
         )
-    if found.access.on and backup.etcd is not None:
+    if report.access.on and backup.etcd is not None:
         print_note(_missing_tokens_note(has_users=bool(backup.etcd.token_commands)))
-    elif found.access.on and not keep_tokens:
+    elif report.access.on and not keep_tokens:
         print_note(
             "authentication is enabled, and the tokens in the backup are not valid: run `oarlock auth enable` to issue"
             " an administrator token"
         )
-    return answer
+    return response
 
 
 def _supported_jump(admin: AdminClient, url: str, jump: RevisionJump, revision: int) -> RevisionJump:
@@ -104,8 +106,8 @@ def _supported_jump(admin: AdminClient, url: str, jump: RevisionJump, revision: 
         return jump
     if not jump.bump and legacy_first_revision(revision, time.time()) > jump.minimum:
         return DEFAULT_JUMP
-    what = "a revision bump" if jump.bump else f"the minimum revision {jump.minimum}"
-    text = f"{url} runs version {status.version}, which does not support {what}: upgrade that member first"
+    description = "a revision bump" if jump.bump else f"the minimum revision {jump.minimum}"
+    text = f"{url} runs version {status.version}, which does not support {description}: upgrade that member first"
     raise CommandError(text, reason="member_outdated")
 
 
@@ -137,19 +139,19 @@ def _send(admin: AdminClient, url: str, backup: BackupFile) -> None:
     while (status := admin.status(url)).state is State.IDLE:
         try:
             with backup.path.open("rb") as file:
-                left = max(1.0, admin.deadline - time.monotonic())
-                response = admin.client.put(f"{url}/admin/backups/{backup.sha256}", content=file, timeout=left)
+                remaining = max(1.0, admin.deadline - time.monotonic())
+                response = admin.client.put(f"{url}/admin/backups/{backup.sha256}", content=file, timeout=remaining)
         except (httpx.ConnectError, httpx.ConnectTimeout) as e:
             raise connect_failed(url, e, write=True) from None
         except httpx.HTTPError as e:
             raise no_response(url, e) from None
         if problem_of(response)["code"] == "no_such_route":
-            raise _too_old(url, status)
+            raise _too_old_error(url, status)
         check_port(url, response, admin=True)
         if response.status_code == 200:
             return
         if not problem_of(response).get("retryable") or not admin.pause():
-            raise call_error(response, write=True, at=url)
+            raise call_error(response, write=True, url=url)
 
 
 def _is_embedded(admin: AdminClient, url: str) -> bool:
@@ -158,6 +160,6 @@ def _is_embedded(admin: AdminClient, url: str) -> bool:
     return status is not None and status.client_url == status.peer_url
 
 
-def _too_old(url: str, status: StatusResponse) -> CommandError:
+def _too_old_error(url: str, status: StatusResponse) -> CommandError:
     text = f"{url} runs version {status.version}, which cannot restore a backup: upgrade that member first"
     return CommandError(text, reason="member_outdated")

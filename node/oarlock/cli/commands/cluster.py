@@ -109,22 +109,22 @@ def bootstrap(
         raise CommandError("--keep-revision applies only to a restore: name the backup with --from", USAGE)
     jump = RevisionJump(bump_revision or 0, min_revision or 0)
     if jump != DEFAULT_JUMP and (backup is None or keep_revision):
-        why = "--bump-revision and --min-revision require --from, and cannot be combined with --keep-revision"
-        raise CommandError(why, USAGE)
+        reason = "--bump-revision and --min-revision require --from, and cannot be combined with --keep-revision"
+        raise CommandError(reason, USAGE)
     admin = connect_admin([url], token_file, timeout or (30.0 if backup is None else 3600.0))
     body = {"request_id": request, "cluster_id": cluster_id, "min_voters": min_voters}
     if backup is None:
-        answer = admin.post(
+        response = admin.post(
             url, "/admin/bootstrap", body, BootstrapResponse, what=f"bootstrap (--request-id {request})"
         )
     else:
         with open_backup(backup, prefix) as source:
-            answer = restore(
+            response = restore(
                 admin, url, source, body, prefix=prefix, keep_tokens=keep_tokens, keep_revision=keep_revision, jump=jump
             )
-    print_note(f"{answer.node_id} is the first voter of cluster {answer.cluster_id}")
+    print_note(f"{response.node_id} is the first voter of cluster {response.cluster_id}")
     if min_voters > 1:
         print_note(
             f"the cluster accepts writes once it has {min_voters} voters; add members with: oarlock member add PEER_URL"
         )
-    print_change("", answer.model_dump(), output)
+    print_change("", response.model_dump(), output)

@@ -43,7 +43,7 @@ from oarlock.wire.recovery_steps import (
 
 T = TypeVar("T")
 
-Found = Mapping[str, StatusResponse | AdminFailure]
+StatusReplies = Mapping[str, StatusResponse | AdminFailure]
 
 
 def recover_cluster(
@@ -111,57 +111,57 @@ def recover_cluster(
     if cancelling and jump != DEFAULT_JUMP:
         raise CommandError("--bump-revision and --min-revision cannot be combined with --cancel", USAGE)
     admin = connect_admin(peer, token_file, timeout)
-    found = drive(admin, collect_statuses(admin.urls))
-    lost, successor = _clusters(found)
+    replies = run_steps(admin, collect_statuses(admin.urls))
+    lost, successor = _cluster_ids(replies)
     if cancelling:
         _cancel(admin, lost, successor, gone, start_over, output)
         return
     quarantine = ""
     if successor is None:
-        leader = drive(admin, confirmed_leader(found))
+        leader = run_steps(admin, confirmed_leader(replies))
         if leader is None:
-            for note in _notes(found, gone):
+            for note in _notes(replies, gone):
                 print_note(note)
-            if missing := _missing_in(found, lost, gone):
+            if missing := _find_missing_members(replies, lost, gone):
                 raise CommandError(missing, reason="not_fenced")
             if not yes and not stdin_is_terminal():
                 raise CommandError("stdin is not a terminal, so the recovery cannot be confirmed: add --yes", USAGE)
-            known = max(one.revision for one in found.values() if isinstance(one, StatusResponse))
-            done = _recover(admin, lost, gone, jump, known, start_over=start_over, ask=not yes)
-            successor, quarantine = done.cluster_id, done.quarantine
-        elif any(isinstance(one, StatusResponse) and one.recovered_from for one in found.values()):
+            known_revision = max(reply.revision for reply in replies.values() if isinstance(reply, StatusResponse))
+            outcome = _recover(admin, lost, gone, jump, known_revision, start_over=start_over, confirm=not yes)
+            successor, quarantine = outcome.cluster_id, outcome.quarantine
+        elif any(isinstance(reply, StatusResponse) and reply.recovered_from for reply in replies.values()):
             successor = lost  # An earlier run of this command recovered the cluster, but may not have finished.
         else:
-            why = (
+            reason = (
                 f"the cluster has a quorum, and {leader} is its leader: use `oarlock member replace` to replace lost"
                 " members"
             )
-            raise CommandError(why, reason="has_quorum")
+            raise CommandError(reason, reason="has_quorum")
     if jump != DEFAULT_JUMP and not quarantine:
         print_note(
             "warning: the cluster was already recovered, so --bump-revision and --min-revision have no effect now"
         )
     with after_change(f"the cluster was recovered as {successor}: run the same command again to continue"):
-        voters = _grow_back(admin, lost, successor)
+        voters = _rejoin_members(admin, lost, successor)
     print_change(successor, {"cluster_id": successor, "quarantine": quarantine, "voters": voters}, output)
 
 
-def drive(admin: AdminClient, steps: RecoverySteps[T]) -> T:
+def run_steps(admin: AdminClient, steps: RecoverySteps[T]) -> T:
     """Runs the generator `steps`, which implements a part of the recovery, and returns its result.
 
     The generator yields admin API requests. This function sends each request, and passes the response back.
     """
-    said: AdminReply = None
+    reply: AdminReply = None
     while True:
         try:
-            call = steps.send(said)
+            call = steps.send(reply)
         except StopIteration as end:
             result: T = end.value
             return result
         try:
-            said = _call(admin, call)
+            reply = _call(admin, call)
         except CallError as e:
-            said = AdminFailure("" if e.reason in ("unreachable", "no_answer") else e.reason, str(e))
+            reply = AdminFailure("" if e.reason in ("unreachable", "no_answer") else e.reason, str(e))
 
 
 def _call(admin: AdminClient, call: AdminCall) -> AdminReply:
@@ -192,24 +192,24 @@ def _call(admin: AdminClient, call: AdminCall) -> AdminReply:
         raise foreign_server(call.url, response, write=changes) from None
 
 
-def _clusters(found: Found) -> tuple[str, str | None]:
+def _cluster_ids(replies: StatusReplies) -> tuple[str, str | None]:
     """Returns two cluster IDs: the ID before the recovery, and the ID after it.
 
     The second ID is None if the recovery has not happened yet. Raises CommandError.
     """
-    statuses = {url: one for url, one in found.items() if isinstance(one, StatusResponse)}
+    statuses = {url: reply for url, reply in replies.items() if isinstance(reply, StatusResponse)}
     if mixed := _copy_and_original(statuses):
         copy, other = mixed
-        why = (
+        reason = (
             f"{copy} is a copy and {other} is not. In --peer, list either only the members that run on"
             " copied data, or only the members of the original cluster"
         )
         if statuses[other].copied_from is not None:
-            why = (
+            reason = (
                 f"{copy} and {other} run on copied data but have different scopes: choose a new --scope, and restart"
                 " both members with it"
             )
-        raise CommandError(why, USAGE)
+        raise CommandError(reason, USAGE)
     lost, successors = clusters_of(list(statuses.values()))
     if len(lost) > 1:
         raise CommandError(
@@ -218,8 +218,8 @@ def _clusters(found: Found) -> tuple[str, str | None]:
             USAGE,
         )
     if not lost:
-        failures = {url: one.why for url, one in found.items() if isinstance(one, AdminFailure)}
-        refused = [why if url in why else f"{url}: {why}" for url, why in failures.items()]
+        failures = {url: reply.why for url, reply in replies.items() if isinstance(reply, AdminFailure)}
+        refused = [reason if url in reason else f"{url}: {reason}" for url, reason in failures.items()]
         raise CommandError("; ".join(refused) or "these members are Idle and have no cluster data to recover")
     return lost[0], successors.get(lost[0])
 
@@ -246,9 +246,9 @@ def _cancel(
 ) -> None:
     if successor is not None:
         raise CommandError(f"it is too late to cancel: the cluster was already recovered as {successor}")
-    refused = drive(admin, cancel(str(uuid.uuid4()), lost, admin.urls, gone, start_over=start_over))
+    refused = run_steps(admin, cancel(str(uuid.uuid4()), lost, admin.urls, gone, start_over=start_over))
     if refused:
-        reasons = "; ".join(f"{url}: {one.why}" for url, one in refused.items())
+        reasons = "; ".join(f"{url}: {failure.why}" for url, failure in refused.items())
         raise CommandError(
             f"not all members could be unfrozen: {reasons}. Start the missing members, or name lost members with --gone"
         )
@@ -264,80 +264,83 @@ def _recover(
     known_revision: int = 0,
     *,
     start_over: bool,
-    ask: bool,
+    confirm: bool,
 ) -> RecoverResponse:
     request_id = str(uuid.uuid4())
-    everybody = drive(admin, freeze(request_id, lost, admin.urls))
-    if not everybody.frozen:
-        raise CommandError("; ".join(f"{url}: {one.why}" for url, one in everybody.failures.items()))
-    judgement = everybody.decide(gone, start_over=start_over)
-    _show(everybody, judgement, gone)
+    results = run_steps(admin, freeze(request_id, lost, admin.urls))
+    if not results.frozen:
+        raise CommandError("; ".join(f"{url}: {failure.why}" for url, failure in results.failures.items()))
+    decision = results.decide(gone, start_over=start_over)
+    _print_decision(results, decision, gone)
     cancelling = "To unfreeze the members, run the command with --cancel"
-    if not judgement.can_proceed:
-        why = f"{_obstacle(everybody, judgement)}. {cancelling}"
-        raise CommandError(why, reason="not_fenced", problem={"retryable": bool(judgement.contested)})
-    assert judgement.survivor is not None, "a recovery that may proceed has a survivor"
+    if not decision.can_proceed:
+        reason = f"{_describe_obstacle(results, decision)}. {cancelling}"
+        raise CommandError(reason, reason="not_fenced", problem={"retryable": bool(decision.contested)})
+    assert decision.survivor is not None, "a recovery that may proceed has a survivor"
     if not jump.minimum:
         print_note("if this data predates an earlier restore or recovery of the cluster, give --min-revision")
-    question = f"Recover the cluster from {judgement.survivor.node_id}? This cannot be undone"
-    if ask and not typer.confirm(question, err=True):
+    question = f"Recover the cluster from {decision.survivor.node_id}? This cannot be undone"
+    if confirm and not typer.confirm(question, err=True):
         raise CommandError(f"nothing was recovered. {cancelling}", reason="declined")
-    done = drive(admin, recover(request_id, lost, everybody, jump=jump, known_revision=known_revision))
-    if isinstance(done, AdminFailure):
-        code = FAILED if done.code else UNKNOWN
-        raise CommandError(f"{judgement.survivor.node_id}: {done.why}. Run the same command again to continue", code)
-    print_note(f"{done.node_id} is the first voter of cluster {done.cluster_id}")
-    return done
+    outcome = run_steps(admin, recover(request_id, lost, results, jump=jump, known_revision=known_revision))
+    if isinstance(outcome, AdminFailure):
+        code = FAILED if outcome.code else UNKNOWN
+        raise CommandError(f"{decision.survivor.node_id}: {outcome.why}. Run the same command again to continue", code)
+    print_note(f"{outcome.node_id} is the first voter of cluster {outcome.cluster_id}")
+    return outcome
 
 
-def _show(everybody: StepResults, judgement: RecoveryDecision, gone: Collection[str]) -> None:
+def _print_decision(results: StepResults, decision: RecoveryDecision, gone: Collection[str]) -> None:
     """Prints the state of each member, and warns about writes that may be lost."""
     rows = [("ID", "STATE", "LAST ENTRY", "PEER URL")]
-    for url, one in everybody.frozen.items():
-        last = f"{one.last_term}.{one.last_index}" if one.failure is None else "unreadable"
-        rows.append((one.node_id, "frozen", last, url))
-    known = {m.id: m for c in possibly_active(everybody.frozen.values()) for m in members_of(c)}
-    here = {one.node_id for one in everybody.frozen.values()}
-    for member in known.values():
-        if member.id not in here:
+    for url, item in results.frozen.items():
+        last = f"{item.last_term}.{item.last_index}" if item.failure is None else "unreadable"
+        rows.append((item.node_id, "frozen", last, url))
+    configured = {m.id: m for c in possibly_active(results.frozen.values()) for m in members_of(c)}
+    reachable = {item.node_id for item in results.frozen.values()}
+    for member in configured.values():
+        if member.id not in reachable:
             rows.append((member.id, "gone" if member.id in gone else "missing", "", member.peer_url))
     for line in table(rows).split("\n"):
         print_note(line)
-    for one in judgement.unreadable:
-        print_note(f"the data of {one.node_id} cannot be read: {one.failure}")
-    if lost := [*(node_id for node_id in known if node_id in gone), *(one.node_id for one in judgement.unreadable)]:
+    for item in decision.unreadable:
+        print_note(f"the data of {item.node_id} cannot be read: {item.failure}")
+    if lost := [
+        *(node_id for node_id in configured if node_id in gone),
+        *(item.node_id for item in decision.unreadable),
+    ]:
         print_note(f"if a write was stored only on {', '.join(lost)}, it will be lost")
 
 
-def _obstacle(everybody: StepResults, judgement: RecoveryDecision) -> str:
-    if judgement.returned:
+def _describe_obstacle(results: StepResults, decision: RecoveryDecision) -> str:
+    if decision.returned:
+        return f"--gone names {', '.join(decision.returned)}, which responded: omit --gone for members that are running"
+    if decision.outdated:
+        return "; ".join(f"the data of {item.node_id} is intact, but {item.failure}" for item in decision.outdated)
+    if decision.missing:
+        refused = {url: item.why for url, item in results.failures.items()}
+        return "; ".join(_describe_missing_member(member, refused.get(member.peer_url)) for member in decision.missing)
+    if decision.silent:
+        return f"no member responds at {', '.join(decision.silent)}: start that member, or omit its URL from --peer"
+    if decision.chosen:
+        reason = "If the earlier recovery did not create a cluster, or if the new cluster is lost too, add --start-over"
         return (
-            f"--gone names {', '.join(judgement.returned)}, which responded: omit --gone for members that are running"
+            f"the cluster may already have been recovered from {', '.join(decision.chosen)}, so check that member"
+            f" first. {reason}"
         )
-    if judgement.outdated:
-        return "; ".join(f"the data of {one.node_id} is intact, but {one.failure}" for one in judgement.outdated)
-    if judgement.missing:
-        refused = {url: one.why for url, one in everybody.failures.items()}
-        return "; ".join(_missing(member, refused.get(member.peer_url)) for member in judgement.missing)
-    if judgement.silent:
-        return f"no member responds at {', '.join(judgement.silent)}: start that member, or omit its URL from --peer"
-    if judgement.chosen:
-        why = "If the earlier recovery did not create a cluster, or if the new cluster is lost too, add --start-over"
-        return (
-            f"the cluster may already have been recovered from {', '.join(judgement.chosen)}, so check that member"
-            f" first. {why}"
-        )
-    if judgement.contested:
+    if decision.contested:
         return "another recovery of this cluster is in progress: run the command again after it has finished"
     return "none of the members has readable data: restore a backup instead"
 
 
-def _notes(found: Found, gone: Collection[str]) -> list[str]:
+def _notes(replies: StatusReplies, gone: Collection[str]) -> list[str]:
     """Returns the warnings that the user should read before confirming."""
-    statuses = [one for one in found.values() if isinstance(one, StatusResponse)]
-    known = {m.id for one in statuses if one.configuration is not None for m in members_of(one.configuration)}
-    notes = [f"warning: --gone {one} matches no member; give one full node ID" for one in gone if one not in known]
-    if copy := next((one for one in statuses if one.copied_from is not None), None):
+    statuses = [item for item in replies.values() if isinstance(item, StatusResponse)]
+    configured = {m.id for item in statuses if item.configuration is not None for m in members_of(item.configuration)}
+    notes = [
+        f"warning: --gone {item} matches no member; give one full node ID" for item in gone if item not in configured
+    ]
+    if copy := next((item for item in statuses if item.copied_from is not None), None):
         scope = f"the scope {copy.scope}" if copy.scope else "no scope"
         notes.append(
             f"this recovery detaches a copy from {copy.copied_from} and makes it an independent cluster. The copy has"
@@ -347,50 +350,58 @@ def _notes(found: Found, gone: Collection[str]) -> list[str]:
     return notes
 
 
-def _missing_in(found: Found, lost: str, gone: Collection[str]) -> str:
+def _find_missing_members(replies: StatusReplies, lost: str, gone: Collection[str]) -> str:
     """Checks that every configured member either has responded or is named with --gone.
 
     Returns "" if so, and otherwise an error message that lists the missing members. The recovery cannot succeed while a
     member is missing, so the command exits before it freezes any member.
     """
-    here = {url: one for url, one in found.items() if isinstance(one, StatusResponse)}
-    of_lost = [one for one in here.values() if one.cluster_id == lost]
-    known = {m.id: m for one in of_lost if one.configuration is not None for m in members_of(one.configuration)}
-    accounted = {*gone, *(one.node_id for one in of_lost)}
-    why = {
-        url: one.why if isinstance(one, AdminFailure) else f"its URL is now served by {one.node_id}"
-        for url, one in found.items()
+    reachable = {url: reply for url, reply in replies.items() if isinstance(reply, StatusResponse)}
+    lost_statuses = [reply for reply in reachable.values() if reply.cluster_id == lost]
+    configured = {
+        m.id: m for reply in lost_statuses if reply.configuration is not None for m in members_of(reply.configuration)
     }
-    return "; ".join(_missing(m, why.get(m.peer_url)) for m in known.values() if m.id not in accounted)
-
-
-def _missing(member: MemberModel, why: str | None) -> str:
-    return (
-        f"{member.id} is missing ({why or 'it does not respond'}): add its URL to --peer, or start it. If its data is"
-        f" permanently lost, add --gone {member.id}"
+    accounted = {*gone, *(reply.node_id for reply in lost_statuses)}
+    reason = {
+        url: reply.why if isinstance(reply, AdminFailure) else f"its URL is now served by {reply.node_id}"
+        for url, reply in replies.items()
+    }
+    return "; ".join(
+        _describe_missing_member(m, reason.get(m.peer_url)) for m in configured.values() if m.id not in accounted
     )
 
 
-def _grow_back(admin: AdminClient, lost: str, successor: str) -> list[str]:
+def _describe_missing_member(member: MemberModel, reason: str | None) -> str:
+    return (
+        f"{member.id} is missing ({reason or 'it does not respond'}): add its URL to --peer, or start it. If its data"
+        f" is permanently lost, add --gone {member.id}"
+    )
+
+
+def _rejoin_members(admin: AdminClient, lost: str, successor: str) -> list[str]:
     """Resets the frozen members, adds all Idle members to the new cluster, and returns the node IDs of its voters."""
-    found = drive(admin, collect_statuses(admin.urls))
-    statuses = {url: one for url, one in found.items() if isinstance(one, StatusResponse)}
-    frozen = {url: one.node_id for url, one in statuses.items() if one.cluster_id == lost and one.state is State.FROZEN}
-    learners = {m.peer_url for one in statuses.values() if one.configuration for m in one.configuration.learners}
-    for url, done in drive(admin, reset(frozen, successor)).items():
-        if isinstance(done, AdminFailure):
-            print_note(f"{frozen[url]} was not reset: {done.why}")
-    admin.urls = [url for url, one in statuses.items() if one.cluster_id == successor]
+    replies = run_steps(admin, collect_statuses(admin.urls))
+    statuses = {url: reply for url, reply in replies.items() if isinstance(reply, StatusResponse)}
+    frozen = {
+        url: reply.node_id
+        for url, reply in statuses.items()
+        if reply.cluster_id == lost and reply.state is State.FROZEN
+    }
+    learners = {m.peer_url for reply in statuses.values() if reply.configuration for m in reply.configuration.learners}
+    for url, outcome in run_steps(admin, reset(frozen, successor)).items():
+        if isinstance(outcome, AdminFailure):
+            print_note(f"{frozen[url]} was not reset: {outcome.why}")
+    admin.urls = [url for url, reply in statuses.items() if reply.cluster_id == successor]
     idle: dict[str, MemberModel] = {}  # The key is the node ID, because a member may be reachable at several URLs.
     for url in statuses:
-        while (now := admin.try_status(url)) is not None and now.state is State.REPLAYING and admin.pause():
+        while (current := admin.try_status(url)) is not None and current.state is State.REPLAYING and admin.pause():
             pass  # The member is restarting after its reset.
-        if now is not None and now.state is State.IDLE:
-            idle[now.node_id] = member_of(now, promote=learners.isdisjoint((url, now.peer_url)))
+        if current is not None and current.state is State.IDLE:
+            idle[current.node_id] = member_of(current, promote=learners.isdisjoint((url, current.peer_url)))
     if newcomers := list(idle.values()):
         print_note(f"adding {', '.join(m.id for m in newcomers)}")
         # A member is briefly busy after its reset, so `member_unreachable` is retried.
         admin.change(add_learners(newcomers), wait_on=("member_unreachable",))
         voters = {m.id for m in newcomers if m.promote}
-        admin.wait_until(lambda now: voters <= {m.id for m in now.voters}, "the promotion of the other members")
+        admin.wait_until(lambda current: voters <= {m.id for m in current.voters}, "the promotion of the other members")
     return [m.id for m in admin.configuration().voters]

@@ -77,10 +77,10 @@ def watch(
     with open_client(endpoint, client_token, write=False) as client:
         changes = client.watch(prefix=key, since=since) if prefix else client.watch(key, since=since)
         for change in changes:
-            print_result(_line(change, output))
+            print_result(_format_change(change, output))
 
 
-def _line(change: Change, output: Output) -> str:
+def _format_change(change: Change, output: Output) -> str:
     key = change.key.encode("utf-8", "surrogateescape")
     if output is Output.JSON:
         body = {"revision": change.revision, "type": change.type, **json_field("key", key)}
@@ -190,8 +190,10 @@ def list_leases(
       oarlock lease list
     """
     with open_client(endpoint, client_token, write=False) as client:
-        for one in client.list_leases():
-            print_result(json.dumps(one) if output is Output.JSON else f"{one['lease']}\t{number(one['ttl_seconds'])}")
+        for info in client.list_leases():
+            print_result(
+                json.dumps(info) if output is Output.JSON else f"{info['lease']}\t{number(info['ttl_seconds'])}"
+            )
 
 
 @lease.command("revoke", cls=OutputCommand)

@@ -24,7 +24,7 @@ import typer
 from oarlock.cli.dev import hints
 from oarlock.cli.dev.formation import form_cluster
 from oarlock.cli.dev.inspection import Inspection, Inspector
-from oarlock.cli.dev.members import HOST, LOOK_SECONDS, Members
+from oarlock.cli.dev.members import HOST, POLL_SECONDS, Members
 from oarlock.cli.dev.monitor import Monitor
 from oarlock.cli.dev.probe_messages import LoadedClass
 from oarlock.cli.dev.reloading import Reloader
@@ -101,7 +101,7 @@ def dev(
         os.environ[KEEP_REVISIONS_VARIABLE] = keep_revisions  # The members inherit the environment.
         inspector = Inspector(machine) if machine is not None else None
         first = _first_inspection(inspector) if inspector is not None else None
-        with _home(directory) as home:
+        with _cluster_directory(directory) as home:
             certificates = _certificates(home) if tls else None
             cluster = Members(home, members, port, machine, certificates, temporary=directory is None)
             monitor = Monitor(cluster)
@@ -114,7 +114,7 @@ def dev(
 
 
 @contextlib.contextmanager
-def _home(directory: Path | None) -> Iterator[Path]:
+def _cluster_directory(directory: Path | None) -> Iterator[Path]:
     if directory is None:
         home = Path(tempfile.mkdtemp(prefix="oarlock-dev-"))
         try:
@@ -131,27 +131,27 @@ def _home(directory: Path | None) -> Iterator[Path]:
 
 def _certificates(home: Path) -> TlsFiles:
     """Returns the certificates from a previous run, or generates new ones. Also makes this process trust their CA."""
-    place = home / "tls"
-    files = TlsFiles(place / "members.pem", place / "members.key", place / "ca.pem")
+    directory = home / "tls"
+    files = TlsFiles(directory / "members.pem", directory / "members.key", directory / "ca.pem")
     if not all(file.exists() for file in files):
         from oarlock.cli.commands.dev_ca import DevCa
 
-        place.mkdir(mode=0o700, exist_ok=True)
-        files = DevCa(place, datetime.now(UTC)).issue("members", [HOST, "localhost"])
+        directory.mkdir(mode=0o700, exist_ok=True)
+        files = DevCa(directory, datetime.now(UTC)).issue("members", [HOST, "localhost"])
     os.environ[CA_VARIABLE] = str(files.authority)
     return files
 
 
 def _first_inspection(inspector: Inspector) -> Inspection:
     """Loads the state machine class before any member starts. Raises CommandError if the class is invalid."""
-    found = inspector.inspect()
-    for line in found.output:
+    inspection = inspector.inspect()
+    for line in inspection.output:
         print_note(line)
-    if found.loaded is None:
-        raise CommandError(found.error, USAGE)
-    if found.error:
-        print_note(f"warning: {found.error}")
-    return found
+    if inspection.loaded is None:
+        raise CommandError(inspection.error, USAGE)
+    if inspection.error:
+        print_note(f"warning: {inspection.error}")
+    return inspection
 
 
 def _run(members: Members, monitor: Monitor, reloader: Reloader | None, loaded: LoadedClass | None) -> None:
@@ -174,12 +174,12 @@ def _run(members: Members, monitor: Monitor, reloader: Reloader | None, loaded: 
         form_cluster(members)
         actions = Actions(members)
         with serving(members, actions, lambda: loaded if reloader is None else reloader.running_class) as console_url:
-            _introduce(members, loaded, console_url)
+            _print_introduction(members, loaded, console_url)
             while not stopping:
-                monitor.look()
+                monitor.poll()
                 if reloader is not None:
-                    reloader.look()
-                actions.perform_next(LOOK_SECONDS)
+                    reloader.poll()
+                actions.perform_next(POLL_SECONDS)
     except KeyboardInterrupt:
         pass
     finally:
@@ -189,7 +189,7 @@ def _run(members: Members, monitor: Monitor, reloader: Reloader | None, loaded: 
         members.stop(members.processes)
 
 
-def _introduce(members: Members, loaded: LoadedClass | None, console_url: str) -> None:
+def _print_introduction(members: Members, loaded: LoadedClass | None, console_url: str) -> None:
     first, last = members.processes[0], members.processes[-1]
     typer.echo("")
     typer.echo(f"  Web console: {console_url}")

@@ -23,9 +23,9 @@ class DevCa:
         self.file.write_bytes(self._pair.certificate)
 
     def issue(self, name: str, hosts: Sequence[str], days: float = DAYS) -> TlsFiles:
-        made = issue(self._pair, name, hosts, self._now, days)
+        pair = issue(self._pair, name, hosts, self._now, days)
         files = TlsFiles(self._directory / f"{name}.pem", self._directory / f"{name}.key", self.file)
-        files.certificate.write_bytes(made.certificate)
+        files.certificate.write_bytes(pair.certificate)
         with open(os.open(files.key, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "wb") as out:
-            out.write(made.key)
+            out.write(pair.key)
         return files

@@ -51,44 +51,44 @@ class _Page(msgspec.Struct):
     next: str = ""
 
 
-def key_bytes(argument: str, what: str = "the key") -> bytes:
+def key_bytes(argument: str, description: str = "the key") -> bytes:
     """Returns the bytes of a key or a prefix. Raises CommandError if it is too long."""
     raw = argument_bytes(argument)
     if len(raw) > LIMITS.max_key_bytes:
-        raise too_large(what, LIMITS.max_key_bytes)
+        raise too_large(description, LIMITS.max_key_bytes)
     return raw
 
 
-def key_text(argument: str, what: str = "the key") -> str:
+def key_text(argument: str, description: str = "the key") -> str:
     """Converts a key argument to a string for the Python client. Raises CommandError.
 
     Invalid UTF-8 becomes surrogate escapes, so the client sends exactly the bytes that the shell passed.
     """
-    return key_bytes(argument, what).decode("utf-8", "surrogateescape")
+    return key_bytes(argument, description).decode("utf-8", "surrogateescape")
 
 
 def _path(key: str, **parameters: str | None) -> str:
     text = key_text(key)
     if not text:
         raise CommandError("the key is empty", USAGE)
-    return key_path(text, _given(parameters))
+    return key_path(text, _omit_none(parameters))
 
 
-def _given(parameters: dict[str, str | None]) -> dict[str, str]:
+def _omit_none(parameters: dict[str, str | None]) -> dict[str, str]:
     return {name: value for name, value in parameters.items() if value is not None}
 
 
-def _idempotency(given: str | None, client: CommandClient) -> dict[str, str]:
+def _idempotency(idempotency_key: str | None, client: CommandClient) -> dict[str, str]:
     """Returns the idempotency header, if one is needed.
 
     The header is needed if the user gave an idempotency key, or if the write may be retried on a different member.
     Raises CommandError.
     """
-    if given is None:
+    if idempotency_key is None:
         return {"idempotency-key": str(uuid.uuid4())} if client.has_several_endpoints else {}
-    if not re.fullmatch(r"[!-~]+", given.strip()):
+    if not re.fullmatch(r"[!-~]+", idempotency_key.strip()):
         raise CommandError("--idempotency-key takes visible ASCII characters without spaces, such as a UUID", USAGE)
-    return {"idempotency-key": given.strip()}
+    return {"idempotency-key": idempotency_key.strip()}
 
 
 def get(
@@ -177,8 +177,8 @@ def put(
     response = client.write("PUT", path, content, headers=headers | _idempotency(idempotency_key, client))
     if response.status_code not in (200, 201):
         raise call_error(response, write=True)
-    answer = response.json()
-    print_change(str(answer["revision"]), answer, output)
+    result = response.json()
+    print_change(str(result["revision"]), result, output)
 
 
 def _value(value: str | None, file: Path | None) -> bytes:
@@ -247,7 +247,7 @@ def list_keys(
         "revision": str(revision) if revision is not None else None,
         "consistency": "stale" if stale else None,
     }
-    path = "/v1/kv" + query_of(_given(parameters))
+    path = "/v1/kv" + query_of(_omit_none(parameters))
     client = connect(endpoint, client_token)
     if count:
         response = client.read(path)
@@ -257,7 +257,7 @@ def list_keys(
         return
     # Fetch all pages before printing. Otherwise, their revision could be compacted while a slow reader blocks stdout.
     for item in list(_items(client, path, limit)):
-        print_result(json_text(item) if output is Output.JSON else _line(msgspec.json.decode(item), keys_only))
+        print_result(json_text(item) if output is Output.JSON else _format_item(msgspec.json.decode(item), keys_only))
 
 
 def _items(client: CommandClient, path: str, limit: int | None) -> Iterator[bytes]:
@@ -283,7 +283,7 @@ def _items(client: CommandClient, path: str, limit: int | None) -> Iterator[byte
             path += f"&min_revision={page.revision}"
 
 
-def _line(item: dict[str, Any], keys_only: bool) -> str:
+def _format_item(item: dict[str, Any], keys_only: bool) -> str:
     names = ("key",) if keys_only else ("key", "value")
     fields = (item[name].encode() if name in item else base64.b64decode(item[f"{name}_b64"]) for name in names)
     return "\t".join(map(text_field, fields))

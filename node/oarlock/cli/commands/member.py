@@ -98,38 +98,48 @@ def status(
 
       oarlock member status --token-file token
     """
-    answers = _ask_everybody(connect_admin(peer, token_file, timeout))
-    if all(isinstance(answer, CallError) for answer in answers.values()):
-        raise next(answer for answer in answers.values() if isinstance(answer, CallError))
+    replies = _collect_statuses(connect_admin(peer, token_file, timeout))
+    if all(isinstance(reply, CallError) for reply in replies.values()):
+        raise next(reply for reply in replies.values() if isinstance(reply, CallError))
     if output is Output.JSON:
         statuses = {
-            without_credentials(url): answer.model_dump(mode="json") if isinstance(answer, StatusResponse) else None
-            for url, answer in answers.items()
+            without_credentials(url): reply.model_dump(mode="json") if isinstance(reply, StatusResponse) else None
+            for url, reply in replies.items()
         }
         print_result(json.dumps(statuses, separators=(",", ":")))
         return
     header = ("PEER URL", "ID", "STATE", "ROLE", "TERM", "COMMIT", "APPLIED", "REVISION", "VERSION")
     print_result(
-        table([header, *((without_credentials(url), *_status_cells(answer)) for url, answer in answers.items())])
+        table([header, *((without_credentials(url), *_status_cells(reply)) for url, reply in replies.items())])
     )
-    for url, answer in answers.items():
-        if isinstance(answer, CallError):
-            print_note(str(answer))
+    for url, reply in replies.items():
+        if isinstance(reply, CallError):
+            print_note(str(reply))
         else:
-            for remark in _remarks(answer):
+            for remark in _remarks(reply):
                 print_note(f"{url}: {remark}")
-    for warning in _disagreements([one for one in answers.values() if isinstance(one, StatusResponse)]):
+    for warning in _disagreements(
+        [member_status for member_status in replies.values() if isinstance(member_status, StatusResponse)]
+    ):
         print_note(f"warning: {warning}")
 
 
 def _disagreements(statuses: Sequence[StatusResponse]) -> list[str]:
-    members = [one for one in statuses if one.cluster_id is not None and one.copied_from is None]
+    members = [
+        member_status
+        for member_status in statuses
+        if member_status.cluster_id is not None and member_status.copied_from is None
+    ]
     warnings = []
-    if len(clusters := sorted({str(one.cluster_id) for one in members})) > 1:
+    if len(clusters := sorted({str(member_status.cluster_id) for member_status in members})) > 1:
         warnings.append(f"these members belong to different clusters: {', '.join(clusters)}")
-    elif scope := next((one.scope for one in members if one.scope), None):
-        warnings += [_missing_scope(one.node_id, scope) for one in members if not one.scope]
-    repeated = [node_id for node_id, count in Counter(one.node_id for one in members).items() if count > 1]
+    elif scope := next((member_status.scope for member_status in members if member_status.scope), None):
+        warnings += [
+            _missing_scope(member_status.node_id, scope) for member_status in members if not member_status.scope
+        ]
+    repeated = [
+        node_id for node_id, count in Counter(member_status.node_id for member_status in members).items() if count > 1
+    ]
     return warnings + [
         f"two processes run as {node_id}: stop the process that runs on a copied data directory" for node_id in repeated
     ]
@@ -155,41 +165,46 @@ def _remarks(status: StatusResponse) -> list[str]:
     return remarks
 
 
-def _status_cells(answer: StatusResponse | CallError) -> tuple[object, ...]:
-    if isinstance(answer, CallError):
+def _status_cells(reply: StatusResponse | CallError) -> tuple[object, ...]:
+    if isinstance(reply, CallError):
         return ("", "no answer", *[""] * 6)
-    numbers = (answer.term, answer.commit_index, answer.applied_index, answer.revision)
-    return (answer.node_id, answer.state, answer.role, *numbers, answer.version)
+    numbers = (reply.term, reply.commit_index, reply.applied_index, reply.revision)
+    return (reply.node_id, reply.state, reply.role, *numbers, reply.version)
 
 
-def _ask_everybody(admin: AdminClient) -> dict[str, StatusResponse | CallError]:
+def _collect_statuses(admin: AdminClient) -> dict[str, StatusResponse | CallError]:
     """Returns the status of each member, or the error from querying it.
 
     The function starts with the members that the user named, and then queries all members in their configurations. The
     members are queried concurrently, so that the timeouts of unresponsive members do not add up.
     """
 
-    def ask(url: str) -> StatusResponse | CallError:
+    def fetch_status(url: str) -> StatusResponse | CallError:
         try:
             return admin.status(url)
         except CallError as e:
             return e
 
-    answers: dict[str, StatusResponse | CallError] = {}
+    replies: dict[str, StatusResponse | CallError] = {}
     urls = list(admin.urls)
-    while new := [url for url in dict.fromkeys(urls) if url not in answers]:
+    while new := [url for url in dict.fromkeys(urls) if url not in replies]:
         with ThreadPoolExecutor(len(new)) as threads:
-            answers |= zip(new, threads.map(ask, new), strict=True)
-        urls = [url for one in answers.values() if isinstance(one, StatusResponse) for _, url in one.peer_urls()]
+            replies |= zip(new, threads.map(fetch_status, new), strict=True)
+        urls = [
+            url
+            for member_status in replies.values()
+            if isinstance(member_status, StatusResponse)
+            for _, url in member_status.peer_urls()
+        ]
     # If a member was queried at two addresses, it is shown once. A second process with the same node ID and URL is
     # still shown separately. The cluster has rejected that process, so its state differs.
     seen: set[tuple[str, str, State]] = set()
-    for url, said in reversed(list(answers.items())):
-        if isinstance(said, StatusResponse):
-            if (process := (said.node_id, said.peer_url, said.state)) in seen:
-                del answers[url]
+    for url, reply in reversed(list(replies.items())):
+        if isinstance(reply, StatusResponse):
+            if (process := (reply.node_id, reply.peer_url, reply.state)) in seen:
+                del replies[url]
             seen.add(process)
-    return answers
+    return replies
 
 
 @app.command("add", cls=OutputCommand)
@@ -214,19 +229,21 @@ def add(
       oarlock member add http://10.0.0.4:2380 --learner --token-file token
     """
     admin = connect_admin(peer, token_file, timeout)
-    newcomer = _newcomer(admin, url)
+    newcomer = _check_new_member(admin, url)
     member = member_of(newcomer, promote=not learner)
     admin.change(add_learners([member]))
     print_note(f"added {member.id} as a learner")
     if not learner:
         with after_change(f"{member.id} became a learner: run `oarlock member promote {member.id}` to continue"):
             admin.change(promote_learner(member.id))
-            admin.wait_until(lambda now: any(m.id == member.id for m in now.voters), f"the promotion of {member.id}")
+            admin.wait_until(
+                lambda current: any(m.id == member.id for m in current.voters), f"the promotion of {member.id}"
+            )
         print_note(f"{member.id} is a voter")
     print_change(member.id, {"node_id": member.id}, output)
 
 
-def _newcomer(admin: AdminClient, url: str) -> StatusResponse:
+def _check_new_member(admin: AdminClient, url: str) -> StatusResponse:
     """Returns the status of the member at `url`, which is about to be added. Raises CommandError if it cannot join.
 
     The member is normally Idle. It may also be in this cluster already, because an earlier run of the command added it.
@@ -266,7 +283,7 @@ def promote(
     """
     admin = connect_admin(peer, token_file, timeout)
     admin.change(promote_learner(node_id))
-    admin.wait_until(lambda now: any(m.id == node_id for m in now.voters), f"the promotion of {node_id}")
+    admin.wait_until(lambda current: any(m.id == node_id for m in current.voters), f"the promotion of {node_id}")
     print_note(f"{node_id} is a voter")
     print_change("", {"node_id": node_id}, output)
 
@@ -315,10 +332,10 @@ def replace(
       oarlock member replace m2-0123456789abcdef http://10.0.0.4:2380 --token-file token
     """
     admin = connect_admin(peer, token_file, timeout)
-    new = member_of(_newcomer(admin, url), promote=False)
-    now = admin.configuration()
-    check_id(now, node_id)
-    if {node_id, new.id} <= {m.id for m in now.voters}:  # The swap would only remove a voter.
+    new = member_of(_check_new_member(admin, url), promote=False)
+    current = admin.configuration()
+    check_id(current, node_id)
+    if {node_id, new.id} <= {m.id for m in current.voters}:  # The swap would only remove a voter.
         raise CommandError(f"{new.id} at {url} is already a voter: give the peer URL of a new, Idle member")
     admin.change(add_learners([new]))
     print_note(f"added {new.id} as a learner; waiting for it to catch up")
@@ -344,9 +361,9 @@ def move(
 
       oarlock member move http://10.0.0.9:2380 --token-file token
     """
-    there = single_endpoint(url)
-    admin = connect_admin([*peer, there], token_file, timeout)
-    member = member_of(admin.status(there), promote=False)
+    new_url = single_endpoint(url)
+    admin = connect_admin([*peer, new_url], token_file, timeout)
+    member = member_of(admin.status(new_url), promote=False)
     changed = admin.change(update_urls(member))
     print_note(f"{member.id} is at {member.peer_url}" if changed else f"{member.id} was already at {member.peer_url}")
     print_change("", {"node_id": member.id, "peer_url": member.peer_url, "client_url": member.client_url}, output)
@@ -369,9 +386,9 @@ def transfer(
     admin = connect_admin(peer, token_file, timeout)
     check_id(admin.configuration(), node_id)
     url, _ = admin.leader()
-    answer = admin.post(url, "/admin/transfer", {"target": node_id}, TransferResponse, what="the leadership transfer")
-    print_note(f"{answer.leader} is the leader in term {answer.term}")
-    print_change("", answer.model_dump(), output)
+    reply = admin.post(url, "/admin/transfer", {"target": node_id}, TransferResponse, what="the leadership transfer")
+    print_note(f"{reply.leader} is the leader in term {reply.term}")
+    print_change("", reply.model_dump(), output)
 
 
 @app.command("reset", cls=OutputCommand)
@@ -404,6 +421,6 @@ def reset(
         )
     # The request ID is derived from the node ID, so repeating a completed reset returns the original response.
     body = {"request_id": f"cli.{node_id}", "node_id": node_id}
-    answer = admin.post(target, "/admin/reset", body, ResetResponse, what="the reset")
-    print_note(f"the data of {node_id} is quarantined in {answer.quarantine}")
-    print_change(answer.node_id, answer.model_dump(), output)
+    reply = admin.post(target, "/admin/reset", body, ResetResponse, what="the reset")
+    print_note(f"the data of {node_id} is quarantined in {reply.quarantine}")
+    print_change(reply.node_id, reply.model_dump(), output)

@@ -28,7 +28,9 @@ from oarlock.errors import WrongEndpoint
 
 app = typer.Typer(help="Save, inspect and export backups.", no_args_is_help=True)
 
-TAKING_SECONDS = 300.0  # The timeout for the first byte. It is long, because the member may first copy a large store.
+FIRST_BYTE_SECONDS = (
+    300.0  # The timeout for the first byte. It is long, because the member may first copy a large store.
+)
 
 
 @app.callback()
@@ -95,9 +97,9 @@ def save(
             raise CommandError("--peer and --endpoint cannot be combined: give only one of them", USAGE)
         if token_file is None:
             raise CommandError("--peer requires the cluster token: give its file with --token-file", USAGE)
-        admin = connect_admin(peer, token_file, TAKING_SECONDS)
+        admin = connect_admin(peer, token_file, FIRST_BYTE_SECONDS)
         with admin.client as http, checked_download(file, scratch_dir) as out:
-            http.timeout = httpx.Timeout(TAKING_SECONDS, connect=CONNECT_SECONDS)
+            http.timeout = httpx.Timeout(FIRST_BYTE_SECONDS, connect=CONNECT_SECONDS)
             path = "/admin/snapshot" + ("?fresh=false" if last else "")
             size, index = _fetch(http, admin.urls, path, out, admin.check)
     else:
@@ -105,7 +107,7 @@ def save(
             raise CommandError("--token-file applies only to a peer URL: give that URL with --peer", USAGE)
         with connect(endpoint, client_token) as client, checked_download(file, scratch_dir) as out:
             urls, path = client.ordered_urls(), "/v1/snapshot" + ("" if last else "?fresh=true")
-            with client.connection(TAKING_SECONDS) as http:
+            with client.connection(FIRST_BYTE_SECONDS) as http:
                 size, index = _fetch(http, urls, path, out, _check_client_port)
     saved = f"saved {size} bytes to {file} (the state at log index {index})"
     is_unchecked = out.result.verdict == "unchecked"
@@ -135,23 +137,23 @@ def inspect(
       gunzip -c backup.snapshot.gz | oarlock snapshot inspect - --json
     """
     with open_backup(file, argument_text(prefix, "--prefix")) as backup:
-        found = backup.found
-    written = datetime.fromtimestamp(found.written_ms // 1000, UTC) if found.written_ms else None
+        report = backup.report
+    written = datetime.fromtimestamp(report.written_ms // 1000, UTC) if report.written_ms else None
     facts: dict[str, object] = {
-        "machine": found.machine,
-        "class_version": found.head.class_version or None,
-        "cluster_version": found.position.cluster_version,
+        "machine": report.machine,
+        "class_version": report.head.class_version or None,
+        "cluster_version": report.position.cluster_version,
         "last_write_at": written.isoformat().replace("+00:00", "Z") if written else None,
-        "revision": found.head.revision,
-        "keys": found.content.keys,
-        "access_rights": found.access.on,
+        "revision": report.head.revision,
+        "keys": report.content.keys,
+        "access_rights": report.access.on,
         "size_bytes": backup.size,
         "sha256": backup.sha256,
-        "content_hash": found.content.content_hash,
+        "content_hash": report.content.content_hash,
     }
     commands = []
     if backup.etcd is not None:
-        summary, commands = backup.etcd.summary, backup.etcd.token_commands if found.access.on else []
+        summary, commands = backup.etcd.summary, backup.etcd.token_commands if report.access.on else []
         facts = {"format": "etcd", **facts, **summary._asdict(), "etcd_version": summary.etcd_version or None}
     if output is Output.JSON:
         print_result(json.dumps(facts if backup.etcd is None else {**facts, "token_commands": commands}, indent=2))
@@ -159,14 +161,14 @@ def inspect(
     rows = []
     for name, fact in facts.items():
         if fact is not None:
-            shown = {True: "on", False: "off"}[fact] if isinstance(fact, bool) else str(fact)
-            rows.append((name.replace("_", " "), shown))
+            text = {True: "on", False: "off"}[fact] if isinstance(fact, bool) else str(fact)
+            rows.append((name.replace("_", " "), text))
     print_result(table(rows))
     if commands:
         print_result(
             "\n".join(["", "# After the restore, run `oarlock auth enable` and then these commands:", *commands])
         )
-    elif backup.etcd is not None and found.access.on:
+    elif backup.etcd is not None and report.access.on:
         print_note(
             "the data was exported from an Oarlock cluster that had authentication enabled, but the file has no tokens;"
             " after the restore, run `oarlock auth enable` and create the tokens again, or run `oarlock auth disable`"
@@ -198,23 +200,23 @@ def _fetch(
     wrong port.
     """
     for number, url in enumerate(urls):
-        another = number + 1 < len(urls)
+        has_next = number + 1 < len(urls)
         try:
             with client.stream("GET", url + path) as response:
                 if response.status_code != 200:
                     response.read()
-                    if response.status_code in TEMPORARY and another:
+                    if response.status_code in TEMPORARY and has_next:
                         continue
                 check(url, response)
                 if response.status_code != 200:
-                    raise call_error(response, write=False, at=url)
+                    raise call_error(response, write=False, url=url)
                 return _receive(response, out), response.headers.get("oarlock-snapshot-index", "")
         except (httpx.ConnectError, httpx.ConnectTimeout) as e:
             error = connect_failed(url, e)
-            if not another or isinstance(error, WrongEndpoint):
+            if not has_next or isinstance(error, WrongEndpoint):
                 raise error from None
         except httpx.HTTPError as e:
-            if not another:  # `_receive` handles errors after the first byte, so nothing has been written yet.
+            if not has_next:  # `_receive` handles errors after the first byte, so nothing has been written yet.
                 raise no_response(url, e) from None
     raise AssertionError("the attempt with the last URL always returns or raises")
 
@@ -229,13 +231,13 @@ def _receive(response: httpx.Response, out: CheckedDownload) -> int:
             digest.update(chunk)
             size += len(chunk)
     except httpx.HTTPError as e:
-        why = f"the snapshot is incomplete because the download was interrupted: {str(e) or type(e).__name__}"
-        raise CommandError(why, reason="no_answer") from None
-    wanted = response.headers.get("repr-digest", "").removeprefix("sha-256=:").removesuffix(":")
-    if base64.b64encode(digest.digest()).decode() != wanted:
-        why = (
+        reason = f"the snapshot is incomplete because the download was interrupted: {str(e) or type(e).__name__}"
+        raise CommandError(reason, reason="no_answer") from None
+    expected_digest = response.headers.get("repr-digest", "").removeprefix("sha-256=:").removesuffix(":")
+    if base64.b64encode(digest.digest()).decode() != expected_digest:
+        reason = (
             "the snapshot does not match its digest, so it was damaged in transit or on the member's disk: try again,"
             " or give only the endpoint of another member"
         )
-        raise CommandError(why, problem={"retryable": True})
+        raise CommandError(reason, problem={"retryable": True})
     return size

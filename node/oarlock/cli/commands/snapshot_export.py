@@ -58,12 +58,12 @@ def _convert(name: str, backup: BackupFile, file: str, out: BinaryIO) -> ExportP
 
     if backup.etcd is not None:
         raise CommandError(f"{name} is already an etcd snapshot, so etcd can restore it directly", reason="bad_backup")
-    if backup.found.machine != KvMachine.name:
-        why = (
-            f"{name} is a backup of the custom state machine {backup.found.machine}, but only the key-value store can"
+    if backup.report.machine != KvMachine.name:
+        reason = (
+            f"{name} is a backup of the custom state machine {backup.report.machine}, but only the key-value store can"
             " be exported to etcd"
         )
-        raise CommandError(why, reason="bad_backup")
+        raise CommandError(reason, reason="bad_backup")
     try:
         plan = plan_export(backup.path, progress_notes("measuring the snapshot"))
         with closing(export_chunks(backup.path, plan, progress_notes("writing the snapshot"))) as chunks:

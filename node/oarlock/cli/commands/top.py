@@ -51,7 +51,9 @@ def top(
         elif not stdout_is_terminal():
             print_result("\n".join(line.text for line in overview_lines(overview, charts=False)))
         elif once:
-            print_result("\n".join(map(screen.styled, overview_lines(overview, charts=False, width=screen.width()))))
+            print_result(
+                "\n".join(map(screen.apply_style, overview_lines(overview, charts=False, width=screen.width())))
+            )
         else:
             with contextlib.suppress(KeyboardInterrupt), screen.full_screen():
                 _follow(source, overview)
@@ -67,7 +69,7 @@ def _follow(source: OverviewSource, overview: OverviewResponse) -> None:
         lines = overview_lines(overview, charts=True, width=screen.width())
         if failure:
             notice = f"No update for {time.monotonic() - received_at:.0f} s: {printable(redacted(failure))}"
-            lines = [Line(notice, "critical"), Line("The last known status was:"), *(Line(one.text) for one in lines)]
+            lines = [Line(notice, "critical"), Line("The last known status was:"), *(Line(line.text) for line in lines)]
         screen.draw(lines)
         if screen.wants_to_quit(RETRY_SECONDS if failure else 0):
             return

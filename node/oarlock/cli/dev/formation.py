@@ -8,7 +8,7 @@ from functools import partial
 
 from oarlock.admin.client import AdminClient, http_client
 from oarlock.admin.membership_edits import add_learners, member_of, update_urls
-from oarlock.cli.dev.members import LOOK_SECONDS, START_SECONDS, MemberProcess, Members
+from oarlock.cli.dev.members import POLL_SECONDS, START_SECONDS, MemberProcess, Members
 from oarlock.cli.output import CommandError, print_note
 from oarlock.cli.process.token_reload import read_token
 from oarlock.errors import CallError
@@ -33,7 +33,7 @@ def form_cluster(members: Members) -> None:
                 _join(admin, urls[0], statuses)
                 return
             except CallError:
-                time.sleep(LOOK_SECONDS)  # An exiting member closes its ports shortly before its process ends.
+                time.sleep(POLL_SECONDS)  # An exiting member closes its ports shortly before its process ends.
                 _check(members)
                 if members.exits == exits:
                     raise
@@ -60,8 +60,10 @@ def _join(admin: AdminClient, first_url: str, statuses: list[StatusResponse]) ->
         newcomers = newcomers[1:]
     if newcomers:
         admin.change(add_learners([member_of(s, promote=True) for s in newcomers]))
-    wanted = {s.node_id for s in statuses}
-    admin.wait_until(lambda now: wanted <= {m.id for m in now.voters}, "the promotion of all members")
+    node_ids = {s.node_id for s in statuses}
+    admin.wait_until(
+        lambda configuration: node_ids <= {m.id for m in configuration.voters}, "the promotion of all members"
+    )
     for status in statuses:  # The members' URLs may have changed since the previous run.
         admin.change(update_urls(member_of(status, promote=True)))
 
@@ -73,7 +75,7 @@ def _wait_for(members: Members, admin: AdminClient, process: MemberProcess) -> S
     """
     while time.monotonic() < admin.deadline:
         code = process.child.poll() if process.child is not None else None
-        if code is not None and code >= 0 and not process.answered:
+        if code is not None and code >= 0 and not process.has_responded:
             cause = process.last_log_line()
             remedy = "; use --port to choose different ports" if "Address already in use" in cause else ""
             raise CommandError(f"{process.name} exited during startup: {cause}{remedy}")
@@ -82,7 +84,7 @@ def _wait_for(members: Members, admin: AdminClient, process: MemberProcess) -> S
         if status is not None and status.state is not State.REPLAYING:
             if status.name != process.name:
                 raise CommandError(f"port {process.client_port + 1} is in use by another member ({status.node_id})")
-            process.answered = True
+            process.has_responded = True
             return status
         time.sleep(0.1)
     raise CommandError(f"{process.name} did not start in time: {process.last_log_line()}")

@@ -73,11 +73,11 @@ def machine_hints(first: str, last: str, examples: Iterable[Example]) -> list[st
 
 def examples_of(machine: type[Machine], document: Schema) -> list[Example]:
     """Returns requests for the first few commands and queries of a class. `document` is its OpenAPI document."""
-    found: list[Example] = []
+    selected: list[Example] = []
     for prefix, calls in ((COMMANDS, machine._commands), (QUERIES, machine._queries)):
         examples = (_example(prefix + call.name, call.function, document) for call in calls.values())
-        found += itertools.islice(filter(None, examples), EXAMPLES_PER_KIND)
-    return found
+        selected += itertools.islice(filter(None, examples), EXAMPLES_PER_KIND)
+    return selected
 
 
 def _example(path: str, function: Callable[..., Any], document: Schema) -> Example | None:

@@ -16,7 +16,7 @@ from pathlib import Path
 
 import msgspec
 
-from oarlock.cli.dev.members import LOOK_SECONDS, START_SECONDS
+from oarlock.cli.dev.members import POLL_SECONDS, START_SECONDS
 from oarlock.cli.dev.probe_messages import LoadedClass, LoadError, Message, SourceFile
 from oarlock.cli.process.parent_death import Children
 from oarlock.cli.process.source_files import Fingerprints, changed_paths
@@ -40,8 +40,8 @@ class Inspection:
 class Inspector:
     """Inspects the class that `--machine` names."""
 
-    def __init__(self, given: str) -> None:
-        self._given = given
+    def __init__(self, machine_spec: str) -> None:
+        self._machine_spec = machine_spec
         self._children = Children()
 
     def inspect(self, while_waiting: Callable[[], None] = lambda: None, *, until_changed: bool = False) -> Inspection:
@@ -54,7 +54,7 @@ class Inspector:
             report, output = Path(directory, "report"), Path(directory, "output")
             report.touch()
             with output.open("wb") as log:
-                command = [sys.executable, "-m", "oarlock.cli.dev.probe", self._given, str(report)]
+                command = [sys.executable, "-m", "oarlock.cli.dev.probe", self._machine_spec, str(report)]
                 child = self._children.start(command, log)
             deadline = time.monotonic() + START_SECONDS
             try:
@@ -70,15 +70,15 @@ class Inspector:
         loaded = next((m for m in messages if isinstance(m, LoadedClass)), None)
         error = next((m.message for m in messages if isinstance(m, LoadError)), "")
         if not error and code is None:
-            error = f"importing {self._given} did not finish within {START_SECONDS:g} s"
+            error = f"importing {self._machine_spec} did not finish within {START_SECONDS:g} s"
         elif not error and (code or loaded is None):
-            error = f"importing {self._given} ended the process with code {code}"
+            error = f"importing {self._machine_spec} ended the process with code {code}"
         return Inspection(loaded, error, _files(messages), printed)
 
 
 def _exit_code(child: subprocess.Popen[bytes]) -> int | None:
     try:
-        return child.wait(LOOK_SECONDS)
+        return child.wait(POLL_SECONDS)
     except subprocess.TimeoutExpired:
         return None
 

@@ -65,10 +65,10 @@ class LogTail:
         # An incomplete last line is read again next time, unless it fills the whole buffer.
         end = data.rfind(b"\n") + 1 or (len(data) if len(data) == READ_BYTES else 0)
         self._offset += end
-        return [event for line in data[:end].splitlines() if isinstance(event := _parsed(line), dict)]
+        return [event for line in data[:end].splitlines() if isinstance(event := _parse_event(line), dict)]
 
 
-def _parsed(line: bytes) -> object:
+def _parse_event(line: bytes) -> object:
     try:
         return json.loads(line)
     except (ValueError, RecursionError):
@@ -81,15 +81,15 @@ def report_of(event: Mapping[str, Any]) -> Report | None:
     if name not in HEADLINES:
         return None
     omitted = (*OMITTED_FIELDS, *_PLACEHOLDER.findall(HEADLINES[name]))
-    headline = _PLACEHOLDER.sub(lambda found: f" {event.get(found[1], '(unknown)')}", HEADLINES[name])
+    headline = _PLACEHOLDER.sub(lambda match: f" {event.get(match[1], '(unknown)')}", HEADLINES[name])
     fields = ", ".join(f"{key}: {value}" for key, value in event.items() if key not in omitted)
     trace = next((str(event[key]) for key in TRACEBACK_FIELDS if key in event), "")
-    return Report(name, headline, _shortened(fields), user_traceback(trace.splitlines()))
+    return Report(name, headline, _shorten_line(fields), user_traceback(trace.splitlines()))
 
 
 def user_traceback(lines: Iterable[str]) -> tuple[str, ...]:
     """Returns the lines of a traceback without Oarlock's frames. If there are too many, omits the middle lines."""
-    kept: list[str] = []
+    user_lines: list[str] = []
     hidden = False
     for line in lines:
         if frame := _FRAME.match(line):
@@ -97,14 +97,14 @@ def user_traceback(lines: Iterable[str]) -> tuple[str, ...]:
         elif not line.startswith("    "):
             hidden = False
         if not hidden and line.strip(" ^~") and line != "Traceback (most recent call last):":
-            kept.append(_shortened(line))
-    if len(kept) > TRACEBACK_LINES:
+            user_lines.append(_shorten_line(line))
+    if len(user_lines) > TRACEBACK_LINES:
         half = TRACEBACK_LINES // 2
-        kept[half:-half] = [f"[{len(kept) - 2 * half} more lines are in the member's log]"]
-    return tuple(kept)
+        user_lines[half:-half] = [f"[{len(user_lines) - 2 * half} more lines are in the member's log]"]
+    return tuple(user_lines)
 
 
-def _shortened(text: str) -> str:
+def _shorten_line(text: str) -> str:
     return text if len(text) <= LINE_CHARACTERS else f"{text[:LINE_CHARACTERS]}..."
 
 
@@ -117,8 +117,8 @@ class RecentReports:
 
     def is_duplicate(self, report: Report, member: str, now: float) -> bool:
         """Returns True if a different member has just logged the same failure."""
-        first, at = self._first_seen.get(report, (member, now))
-        if first != member and now - at < DUPLICATE_SECONDS:
+        first, first_seen_at = self._first_seen.get(report, (member, now))
+        if first != member and now - first_seen_at < DUPLICATE_SECONDS:
             return True
         self._first_seen[report] = (member, now)
         self._first_seen.move_to_end(report)

@@ -33,7 +33,7 @@ PORTS_APART = 10
 START_SECONDS = 60.0
 RESTART_SECONDS = 5.0
 STOP_SECONDS = 20.0
-LOOK_SECONDS = 0.25
+POLL_SECONDS = 0.25
 
 
 @dataclass(slots=True, eq=False)
@@ -47,8 +47,8 @@ class MemberProcess:
     tls: TlsFiles | None = None
     child: subprocess.Popen[bytes] | None = None
     restart_at: float = 0.0
-    answered: bool = False
-    seen: StatusResponse | None = None  # The latest status whose state has been shown to the user.
+    has_responded: bool = False
+    last_status: StatusResponse | None = None  # The latest status whose state has been shown to the user.
     missed_checks: int = 0  # The number of consecutive status requests that got no response.
     pause: Pause | None = None
     restarting: bool = False  # True from the user's request for a restart until the new process starts.
@@ -95,10 +95,11 @@ class Members:
     def __init__(
         self, home: Path, count: int, port: int, machine: str | None, tls: TlsFiles | None, *, temporary: bool
     ) -> None:
-        kept = sorted(p.name for p in home.glob("m[1-9]") if p.is_dir())
-        if len(kept) > count:
+        existing = sorted(p.name for p in home.glob("m[1-9]") if p.is_dir())
+        if len(existing) > count:
             raise CommandError(
-                f"{home} contains the data of {len(kept)} members: use --members {len(kept)}, or a different --dir",
+                f"{home} contains the data of {len(existing)} members: use --members {len(existing)}, or a"
+                " different --dir",
                 USAGE,
             )
         if port + PORTS_APART * (count - 1) + 2 > 65_535:
@@ -152,13 +153,13 @@ class Members:
                 return
             self.resume(process)
             if process.restarting:
-                process.child, process.restart_at, process.seen = None, now, None
+                process.child, process.restart_at, process.last_status = None, now, None
                 return
             self.exits += 1
-            process.child, process.restart_at, process.seen = None, now + RESTART_SECONDS, None
-            how = f"was killed by {signal.Signals(-code).name}" if code < 0 else f"exited with code {code}"
+            process.child, process.restart_at, process.last_status = None, now + RESTART_SECONDS, None
+            exit_description = f"was killed by {signal.Signals(-code).name}" if code < 0 else f"exited with code {code}"
             when = "once the class is fixed" if self.restarts_paused else f"in {RESTART_SECONDS:g} s"
-            show(f"{process.name} {how}; restarting it {when} (log: {process.log_file})")
+            show(f"{process.name} {exit_description}; restarting it {when} (log: {process.log_file})")
         elif now >= process.restart_at and not self.restarts_paused:
             self.start(process)
             assert process.child is not None, "just started"
@@ -170,7 +171,7 @@ class Members:
         process.child.kill()
         process.child.wait()
         self.resume(process)
-        process.child, process.restart_at, process.seen, process.restarting = None, math.inf, None, False
+        process.child, process.restart_at, process.last_status, process.restarting = None, math.inf, None, False
 
     def pause(self, process: MemberProcess) -> None:
         assert process.child is not None, "the member is running"
@@ -189,14 +190,14 @@ class Members:
             self.resume(process)
             process.child.terminate()
 
-    def stop(self, processes: Sequence[MemberProcess], patience_seconds: float = STOP_SECONDS) -> None:
+    def stop(self, processes: Sequence[MemberProcess], grace_seconds: float = STOP_SECONDS) -> None:
         """Sends SIGTERM to the members, and then SIGKILL to those that do not exit in time."""
         for process in processes:
             self.resume(process)
         children = [p.child for p in processes if p.child is not None]
         for child in children:
             child.terminate()
-        deadline = time.monotonic() + patience_seconds
+        deadline = time.monotonic() + grace_seconds
         for child in children:
             try:
                 child.wait(max(0.0, deadline - time.monotonic()))
@@ -204,15 +205,15 @@ class Members:
                 child.kill()
                 child.wait()
         for process in processes:
-            process.child, process.seen = None, None
+            process.child, process.last_status = None, None
 
     def discard_data(self) -> None:
         """Kills all members and deletes their data directories. The logs, the token and the certificates remain."""
         if not self.temporary:
             raise AssertionError("a directory that the user chose must never be emptied")
-        self.stop(self.processes, patience_seconds=0.0)
+        self.stop(self.processes, grace_seconds=0.0)
         for process in self.processes:
-            process.answered = False
+            process.has_responded = False
             if process.data_dir.exists():
                 shutil.rmtree(process.data_dir)
 

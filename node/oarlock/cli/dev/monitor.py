@@ -10,7 +10,7 @@ from oarlock.cli.dev.terminal import show
 from oarlock.wire.admin_models import State, StatusResponse
 
 DISABLED = (State.OUTDATED, State.CORRUPT, State.REMOVED, State.STALE, State.FROZEN, State.COPIED)
-REPORTS_PER_LOOK = 5
+REPORTS_PER_POLL = 5
 
 
 def show_state(process: MemberProcess, status: StatusResponse) -> None:
@@ -33,14 +33,14 @@ class Monitor:
         self._recent = RecentReports()
         self._leader: tuple[str | None, int] = (None, -1)
 
-    def look(self) -> None:
+    def poll(self) -> None:
         """Restarts members that have exited, and shows the changes since the previous call."""
         statuses = []
         for process in self._members.processes:
             self._members.keep_running(process)
             if (status := self._members.status(process)) is None:
                 continue
-            before, process.seen = process.seen, status
+            before, process.last_status = process.last_status, status
             noteworthy = status.state in DISABLED if before is None else status.state is not before.state
             if noteworthy:
                 show_state(process, status)
@@ -86,7 +86,7 @@ class Monitor:
                 self.migration_failed |= is_migration
                 if self._recent.is_duplicate(report, member, time.monotonic()):
                     continue
-                if shown >= REPORTS_PER_LOOK and not is_migration:
+                if shown >= REPORTS_PER_POLL and not is_migration:
                     omitted += 1
                     continue
                 shown += 1

@@ -25,13 +25,13 @@ from oarlock.cli.process.parent_death import stop_with_parent
 from oarlock.typed import Machine
 
 
-def probe(given: str, send: Callable[[Message], None]) -> None:
+def probe(machine_spec: str, send: Callable[[Message], None]) -> None:
     tracker = ImportTracker(lambda path, fingerprint: send(SourceFile(path, fingerprint)))
-    if (where := given.rpartition(":")[0]).endswith(".py"):
-        tracker.add(Path(where))
+    if (module_spec := machine_spec.rpartition(":")[0]).endswith(".py"):
+        tracker.add(Path(module_spec))
     sys.meta_path.insert(0, tracker)
     try:
-        cls = load(given)
+        cls = load(machine_spec)
     except CommandError as error:
         send(LoadError(str(error)))
         return
@@ -57,13 +57,13 @@ def _examples(cls: type[Machine]) -> list[Example]:
 
 def main() -> None:
     stop_with_parent()
-    given, path = sys.argv[1:]
+    machine_spec, path = sys.argv[1:]
     with open(path, "wb", buffering=0) as out:
 
         def send(message: Message) -> None:
             out.write(msgspec.json.encode(message) + b"\n")
 
-        probe(given, send)
+        probe(machine_spec, send)
     sys.stdout.flush()
     sys.stderr.flush()
     os._exit(0)  # A normal exit would wait for any thread that the user's module has started.

@@ -34,7 +34,7 @@ class Reloader:
     def __init__(self, members: Members, monitor: Monitor, inspector: Inspector, first: Inspection) -> None:
         assert first.loaded is not None, "the members have started"
         self._members, self._monitor, self._inspector = members, monitor, inspector
-        self._files = self._previous_look = first.files
+        self._files = self._previous_fingerprints = first.files
         self._running = first.loaded  # The latest class that all members have been restarted with.
         self._schemas = {first.loaded.version: first.loaded.schema}  # The schemas that the members have accepted.
         self._formed = True
@@ -43,34 +43,34 @@ class Reloader:
     def running_class(self) -> LoadedClass:
         return self._running
 
-    def look(self) -> None:
+    def poll(self) -> None:
         """Reloads the class if a source file has changed.
 
         An editor may save a file in several steps, so the class is reloaded only after two consecutive calls have found
         the files in the same state.
         """
-        now = fingerprints(self._files)
-        previous, self._previous_look = self._previous_look, now
-        if now == self._files or now != previous:
+        current = fingerprints(self._files)
+        previous, self._previous_fingerprints = self._previous_fingerprints, current
+        if current == self._files or current != previous:
             return
-        changed = [_display_name(path) for path in now if now[path] != self._files[path]]
+        changed = [_display_name(path) for path in current if current[path] != self._files[path]]
         show(f"{changed[0]} has changed" if len(changed) == 1 else f"{changed[0]} and other files have changed")
-        found = self._inspector.inspect(self._monitor.look, until_changed=True)
+        inspection = self._inspector.inspect(self._monitor.poll, until_changed=True)
         # A failed import may not have reached all files, so the previous files stay watched.
-        self._files = {**now, **found.files} if found.error else found.files
-        if changed_paths(found.files):
+        self._files = {**current, **inspection.files} if inspection.error else inspection.files
+        if changed_paths(inspection.files):
             return  # The result is already out of date, and the next calls load the class again.
-        if found.output:
-            show("the import printed:", found.output)
-        self._monitor.look()
-        if found.error or found.loaded is None:
-            self._hold(found.error, "Fix the error and save the file.")
+        if inspection.output:
+            show("the import printed:", inspection.output)
+        self._monitor.poll()
+        if inspection.error or inspection.loaded is None:
+            self._pause_restarts(inspection.error, "Fix the error and save the file.")
         elif not self._formed:
-            self._start_new_cluster(found.loaded)
-        elif not self._members.temporary and (conflict := self._conflict(found.loaded)):
-            self._hold(conflict, *self._advice(found.loaded))
+            self._start_new_cluster(inspection.loaded)
+        elif not self._members.temporary and (conflict := self._conflict(inspection.loaded)):
+            self._pause_restarts(conflict, *self._advice(inspection.loaded))
         else:
-            self._restart_members(found.loaded)
+            self._restart_members(inspection.loaded)
 
     @property
     def _active_version(self) -> int:
@@ -97,13 +97,17 @@ class Reloader:
             f"To start with an empty state, {self._members.empty_start_advice}.",
         ]
 
-    def _hold(self, problem: str, *advice: str) -> None:
+    def _pause_restarts(self, problem: str, *advice: str) -> None:
         """Reports why the reload failed, and pauses automatic member restarts until a source file changes."""
         self._members.restarts_paused = True
         show(f"not reloaded: {problem}", [*self._unchanged_members(), *advice])
 
     def _unchanged_members(self) -> list[str]:
-        names = [p.name for p in self._members.processes if p.running and p.seen and p.seen.state not in DISABLED]
+        names = [
+            p.name
+            for p in self._members.processes
+            if p.running and p.last_status and p.last_status.state not in DISABLED
+        ]
         return [f"The previous code keeps running on {', '.join(names)}."] if names else []
 
     def _restart_members(self, new: LoadedClass) -> None:
@@ -117,15 +121,15 @@ class Reloader:
                 problem = "did not start in time" if process.running else "exited during startup"
                 show(f"{process.name} {problem}: {process.last_log_line()}", ["Save the source file to try again."])
                 return
-            process.seen = status
+            process.last_status = status
             if status.state is State.OUTDATED:
-                self._rejected(new, process, status)
+                self._handle_rejection(new, process, status)
                 return
             if status.state in DISABLED:
                 show_state(process, status)
             else:
                 show(f"{process.name} restarted with the new code")
-        self._accepted(new)
+        self._handle_acceptance(new)
 
     def _restart(self, process: MemberProcess) -> StatusResponse | None:
         """Restarts one member, and waits until it is Participating, Isolated or disabled. Returns its status.
@@ -143,7 +147,7 @@ class Reloader:
             time.sleep(0.1)
         return None
 
-    def _rejected(self, new: LoadedClass, process: MemberProcess, status: StatusResponse) -> None:
+    def _handle_rejection(self, new: LoadedClass, process: MemberProcess, status: StatusResponse) -> None:
         active = self._active_version
         if self._members.temporary and new.version <= active:
             show(
@@ -153,7 +157,7 @@ class Reloader:
             self._start_new_cluster(new)
         else:  # A user who has raised the version wants to keep the data, even if it is temporary.
             problem = f"{process.name} is {status.state} and serves no requests: {status.reason}"
-            self._hold(problem, *self._advice(new))
+            self._pause_restarts(problem, *self._advice(new))
 
     def _start_new_cluster(self, new: LoadedClass) -> None:
         self._members.discard_data()
@@ -168,13 +172,13 @@ class Reloader:
         # If a file has changed in the meantime, the members may have failed or loaded different classes.
         self._formed = not changed_paths(self._files)
         if self._formed:
-            self._accepted(new)
+            self._handle_acceptance(new)
             show("the new cluster runs the new code on the same ports, with an empty state")
         else:
             self._members.restarts_paused = True
             self._members.discard_data()
 
-    def _accepted(self, new: LoadedClass) -> None:
+    def _handle_acceptance(self, new: LoadedClass) -> None:
         self._running, self._schemas[new.version] = new, new.schema
         self._monitor.code_changed()
 
@@ -184,7 +188,7 @@ def _restart_order(process: MemberProcess) -> tuple[bool, bool]:
 
     Members that serve no requests come first, and the leader comes last.
     """
-    status = process.seen
+    status = process.last_status
     return (False, False) if status is None else (status.state not in DISABLED, status.role is Role.LEADER)
 
 

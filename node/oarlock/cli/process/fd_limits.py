@@ -12,10 +12,10 @@ from dataclasses import dataclass
 from oarlock import system
 
 OWN_FILES = 80  # the log, the state file, snapshots and their readers, streams to eight peers, and DNS lookups
-LEAST_PEER_CONNECTIONS = 48  # streams from eight peers, snapshot transfers, and admin API calls
-LEAST_OPS_CONNECTIONS = 16  # probes and metrics
-LEAST_CLIENT_CONNECTIONS = 16
-LEAST_FILES = OWN_FILES + LEAST_PEER_CONNECTIONS + LEAST_OPS_CONNECTIONS + LEAST_CLIENT_CONNECTIONS
+MIN_PEER_CONNECTIONS = 48  # streams from eight peers, snapshot transfers, and admin API calls
+MIN_OPS_CONNECTIONS = 16  # probes and metrics
+MIN_CLIENT_CONNECTIONS = 16
+MIN_FILES = OWN_FILES + MIN_PEER_CONNECTIONS + MIN_OPS_CONNECTIONS + MIN_CLIENT_CONNECTIONS
 USUAL_FILES = 65_536  # The process always requests at least this limit.
 
 
@@ -28,16 +28,16 @@ class ConnectionLimits:
     ops: int
 
 
-def divide_descriptors(files: int, wanted: int) -> ConnectionLimits:
-    """Divides `files` descriptors among the ports. `wanted` is the requested connection limit of each port. Raises
+def divide_descriptors(files: int, requested: int) -> ConnectionLimits:
+    """Divides `files` descriptors among the ports. `requested` is the requested connection limit of each port. Raises
     ValueError if there are too few descriptors."""
-    if files < LEAST_FILES:
-        raise ValueError(f"this process may open only {files} files, but a member needs at least {LEAST_FILES}")
-    peer = max(LEAST_PEER_CONNECTIONS, min(wanted, files // 8))
-    ops = max(LEAST_OPS_CONNECTIONS, min(wanted, files // 16))
-    return ConnectionLimits(min(wanted, files - OWN_FILES - peer - ops), peer, ops)
+    if files < MIN_FILES:
+        raise ValueError(f"this process may open only {files} files, but a member needs at least {MIN_FILES}")
+    peer = max(MIN_PEER_CONNECTIONS, min(requested, files // 8))
+    ops = max(MIN_OPS_CONNECTIONS, min(requested, files // 16))
+    return ConnectionLimits(min(requested, files - OWN_FILES - peer - ops), peer, ops)
 
 
-def raise_limit(wanted: int) -> int:
-    """Tries to raise the open file limit enough for `wanted` connections per port, and returns the resulting limit."""
-    return system.raise_open_file_limit(max(USUAL_FILES, OWN_FILES + 3 * wanted))
+def raise_limit(requested: int) -> int:
+    """Tries to raise the open file limit enough for `requested` connections per port, and returns the new limit."""
+    return system.raise_open_file_limit(max(USUAL_FILES, OWN_FILES + 3 * requested))

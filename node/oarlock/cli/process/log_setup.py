@@ -32,15 +32,15 @@ QUIET = {"uvicorn": logging.ERROR, "httpx": logging.WARNING, "httpcore": logging
 """The minimum log levels for some libraries. With more verbose levels, client requests could flood the log."""
 
 
-def configure(format_: LogFormat, level: LogLevel, **always: str) -> None:
-    """Sends structlog and the standard library's logging to stderr. The fields in `always` are added to every line."""
+def configure(format_: LogFormat, level: LogLevel, **constant_fields: str) -> None:
+    """Sends structlog and the standard library's logging to stderr. Adds `constant_fields` to every line."""
     import structlog  # It is imported here because only `serve` writes a log.
 
     shared: list[Processor] = [
         structlog.contextvars.merge_contextvars,
         structlog.stdlib.add_log_level,
         structlog.processors.TimeStamper(fmt="iso", utc=True),
-        _adding(always),
+        _field_adder(constant_fields),
         structlog.processors.format_exc_info,  # The console renderer's own tracebacks would show local variables.
     ]
     if format_ is LogFormat.JSON:
@@ -69,9 +69,9 @@ def configure(format_: LogFormat, level: LogLevel, **always: str) -> None:
         logging.getLogger(name).setLevel(max(number, quiet))
 
 
-def _adding(always: dict[str, str]) -> Processor:
+def _field_adder(constant_fields: dict[str, str]) -> Processor:
     def add(logger: object, method: str, event: EventDict) -> EventDict:
-        for key, value in always.items():
+        for key, value in constant_fields.items():
             event.setdefault(key, value)
         return event
 

@@ -19,23 +19,23 @@ from oarlock.cli.process.fd_limits import ConnectionLimits, divide_descriptors, 
 WORKERS = min(32, (os.cpu_count() or 1) + 4)  # This is the size of asyncio's default thread pool.
 
 
-def share_files(wanted: int) -> ConnectionLimits:
+def share_files(requested: int) -> ConnectionLimits:
     """Divides the process's file descriptors among the ports, and returns each port's maximum number of connections.
 
-    `wanted` is the requested maximum for each port. A port gets fewer connections if the open file limit is too low.
+    `requested` is the requested maximum for each port. A port gets fewer connections if the open file limit is too low.
     """
     from oarlock.event_logging import log
 
-    files = raise_limit(wanted)
+    files = raise_limit(requested)
     try:
-        connections = divide_descriptors(files, wanted)
+        connections = divide_descriptors(files, requested)
     except ValueError as e:
         raise CommandError(f"{e}: raise the limit with ulimit -n, or with LimitNOFILE= in a systemd unit") from None
-    if connections.client < wanted:
+    if connections.client < requested:
         log.warning(
             "connections_reduced",
             max_connections=connections.client,
-            asked_for=wanted,
+            asked_for=requested,
             open_files=files,
             why="each connection uses a file descriptor, and the open file limit is too low",
         )
@@ -60,12 +60,12 @@ def check_directory(path: Path) -> None:
     from oarlock.event_logging import log
 
     try:
-        found = path.stat()
+        status = path.stat()
     except OSError:
         return  # A new directory gets private permissions. Other problems are reported when the directory is opened.
-    open_to_others = found.st_mode & stat.S_IWOTH and not found.st_mode & stat.S_ISVTX
+    open_to_others = status.st_mode & stat.S_IWOTH and not status.st_mode & stat.S_ISVTX
     # If a different user owns the directory, assume that it is a volume and that its mode was chosen deliberately.
-    if open_to_others and found.st_uid == os.geteuid():
+    if open_to_others and status.st_uid == os.geteuid():
         log.warning("directory_writable", directory=str(path), remedy=f"chmod o-w {path}")
 
 
@@ -78,18 +78,18 @@ async def start_threads() -> None:
     """
     loop = asyncio.get_running_loop()
     pool = ThreadPoolExecutor(WORKERS, thread_name_prefix="worker")
-    all_there = threading.Event()
+    barrier = threading.Event()
     try:
         for _ in range(WORKERS):
-            pool.submit(all_there.wait)  # Each task blocks its thread, so the next task starts a new one.
+            pool.submit(barrier.wait)  # Each task blocks its thread, so the next task starts a new one.
     except RuntimeError as e:
-        why = (
+        reason = (
             f"this process cannot start {WORKERS} threads: raise the limit with ulimit -u, or with TasksMax= in a"
             " systemd unit"
         )
-        raise CommandError(why) from e
+        raise CommandError(reason) from e
     finally:
-        all_there.set()
+        barrier.set()
     loop.set_default_executor(pool)
     # This starts libuv's thread pool without sending a DNS query.
     await loop.getaddrinfo("127.0.0.1", None, flags=socket.AI_NUMERICHOST)

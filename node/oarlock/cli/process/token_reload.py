@@ -66,17 +66,17 @@ async def reload_tokens(tokens: ClusterTokens, sent: Path, accepted: Sequence[Pa
     """Reloads the token files periodically until the task is canceled."""
     from oarlock.event_logging import log
 
-    said = ""
+    reported = ""
     while True:
         await asyncio.sleep(EVERY_SECONDS)
         try:
-            found = await asyncio.to_thread(read_tokens, sent, accepted)
+            reloaded = await asyncio.to_thread(read_tokens, sent, accepted)
         except CommandError as error:
-            if str(error) != said:
+            if str(error) != reported:
                 log.warning("tokens_not_reloaded", why=str(error))
-            said = str(error)
+            reported = str(error)
             continue
-        said = ""
-        if found != tokens.known:
-            tokens.change(*found)
+        reported = ""
+        if reloaded != tokens.known:
+            tokens.change(*reloaded)
             log.info("tokens_reloaded", accepted=len(tokens.known))

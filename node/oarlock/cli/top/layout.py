@@ -47,7 +47,7 @@ def _lines(overview: OverviewResponse, *, charts: bool, width: int) -> Iterator[
     names = {member.id: member.name for member in overview.members}
     yield Line(overview.verdict.text, overview.verdict.level)
     seen_by = names.get(overview.seen_by, overview.seen_by)
-    yield Line(f"Cluster {overview.cluster_id or '-'}, as seen by {seen_by} at {_clock(overview.time_ms)}")
+    yield Line(f"Cluster {overview.cluster_id or '-'}, as seen by {seen_by} at {_format_time(overview.time_ms)}")
     yield Line("")
     heading, *rows = _member_table(overview, width)
     yield Line(heading, "heading")
@@ -63,20 +63,22 @@ def _lines(overview: OverviewResponse, *, charts: bool, width: int) -> Iterator[
         recent = overview.samples[-max(1, min(SAMPLES_SHOWN, width - _CHART_LABEL_WIDTH)) :]
         series = [(title, unit, [value_of(sample) for sample in recent]) for title, unit, value_of in _CHARTS]
         for row in table(
-            (title, f"{_latest(values, unit):>10}", sparkline(values)) for title, unit, values in series
+            (title, f"{_format_latest(values, unit):>10}", sparkline(values)) for title, unit, values in series
         ).split("\n"):
             yield Line(row)
     if overview.events:
         yield from (Line(""), Line("EVENTS", "heading"))
     for event in overview.events[:EVENTS_SHOWN]:
-        yield Line(f"{_clock(event.time_ms, with_date=overview.time_ms - event.time_ms > 43_200_000)}  {event.text}")
+        yield Line(
+            f"{_format_time(event.time_ms, with_date=overview.time_ms - event.time_ms > 43_200_000)}  {event.text}"
+        )
 
 
 def _member_table(overview: OverviewResponse, width: int) -> list[str]:
     rows: list[Sequence[object]] = [_COLUMNS, *(_row(member, overview.time_ms) for member in overview.members)]
     for count in range(len(_OPTIONAL_COLUMNS) + 1):
-        shown = [index for index, title in enumerate(_COLUMNS) if title not in _OPTIONAL_COLUMNS[:count]]
-        lines = table([row[index] for index in shown] for row in rows).split("\n")
+        visible = [index for index, title in enumerate(_COLUMNS) if title not in _OPTIONAL_COLUMNS[:count]]
+        lines = table([row[index] for index in visible] for row in rows).split("\n")
         if max(map(len, lines)) <= width:
             break
     return lines
@@ -92,7 +94,7 @@ def _row(member: OverviewMember, now_ms: int) -> list[object]:
         member.term,
         member.commit_lag,
         member.apply_lag,
-        _size(member.free_bytes) if member.free_bytes is not None else None,
+        _format_size(member.free_bytes) if member.free_bytes is not None else None,
         None
         if expires_ms is None
         else "expired"
@@ -109,15 +111,15 @@ def sparkline(values: Sequence[float | None]) -> str:
     return "".join(" " if value is None else _BARS[round(max(0, value) / top * (len(_BARS) - 1))] for value in values)
 
 
-def _latest(values: Sequence[float | None], unit: str) -> str:
+def _format_latest(values: Sequence[float | None], unit: str) -> str:
     if not values or (value := values[-1]) is None:
         return "-"
     return f"{value:,.0f}{unit}" if value >= 100 or value == int(value) else f"{value:.1f}{unit}"
 
 
-def _size(size: int) -> str:
+def _format_size(size: int) -> str:
     return f"{size / (1 << 30):.1f} GiB" if size >= 1 << 30 else f"{size >> 20} MiB"
 
 
-def _clock(time_ms: int, *, with_date: bool = False) -> str:
+def _format_time(time_ms: int, *, with_date: bool = False) -> str:
     return time.strftime("%Y-%m-%d %H:%M:%S" if with_date else "%H:%M:%S", time.localtime(time_ms / 1000))

@@ -23,12 +23,12 @@ _HOME, _CLEAR_LINE, _CLEAR_REST = "\x1b[H", "\x1b[K", "\x1b[J"
 _ENTER, _LEAVE = b"\x1b[?1049h\x1b[?25l", b"\x1b[?25h\x1b[?1049l"  # The alternate screen, without a cursor.
 
 
-def styled(line: Line) -> str:
+def apply_style(line: Line) -> str:
     code = None if os.environ.get("NO_COLOR") else _STYLES.get(line.style)
     return f"\x1b[{code}m{line.text}\x1b[0m" if code else line.text
 
 
-def fitted(lines: Sequence[Line], columns: int, rows: int) -> list[Line]:
+def fit_to_screen(lines: Sequence[Line], columns: int, rows: int) -> list[Line]:
     """Wraps long lines, and drops the lines that do not fit on the screen."""
     wrapped = [
         Line(part, line.style)
@@ -48,7 +48,7 @@ def width() -> int:
 
 
 def draw(lines: Sequence[Line]) -> None:
-    text = f"{_CLEAR_LINE}\n".join(map(styled, fitted(lines, width(), shutil.get_terminal_size().lines)))
+    text = f"{_CLEAR_LINE}\n".join(map(apply_style, fit_to_screen(lines, width(), shutil.get_terminal_size().lines)))
     print_result(f"{_HOME}{text}{_CLEAR_REST}".encode(sys.stdout.encoding, "replace"))
 
 
@@ -61,7 +61,7 @@ def full_screen() -> Iterator[None]:
     """
     settings = termios.tcgetattr(0) if os.isatty(0) else None
 
-    def take_over() -> None:
+    def enter_screen() -> None:
         if settings is not None:
             restore.callback(_restore_settings, settings)
             tty.setcbreak(0)
@@ -73,12 +73,12 @@ def full_screen() -> Iterator[None]:
         signal.signal(signal.SIGTSTP, signal.SIG_DFL)
         signal.raise_signal(signal.SIGTSTP)  # This call returns when the process continues.
         signal.signal(signal.SIGTSTP, suspend)
-        take_over()
+        enter_screen()
 
     with contextlib.ExitStack() as handlers, contextlib.ExitStack() as restore:
         handlers.callback(signal.signal, signal.SIGTERM, signal.signal(signal.SIGTERM, signal.default_int_handler))
         handlers.callback(signal.signal, signal.SIGTSTP, signal.signal(signal.SIGTSTP, suspend))
-        take_over()
+        enter_screen()
         yield
 
 

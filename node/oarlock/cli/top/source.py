@@ -41,7 +41,9 @@ class OverviewSource:
             except CallError as error:
                 errors.append(error)
             else:
-                if not any(one.id == overview.seen_by and one.state == State.REMOVED for one in overview.members):
+                if not any(
+                    member.id == overview.seen_by and member.state == State.REMOVED for member in overview.members
+                ):
                     break
             self._urls.append(self._urls.pop(0))
         if overview is not None:
@@ -53,15 +55,17 @@ class OverviewSource:
             with self._client.connection(TIMEOUT_SECONDS) as http:
                 response = http.get(f"{url}/v1/overview", params={} if after is None else {"after": after})
                 if response.status_code == 404 and "oarlock-member" in http.get(f"{url}/v1/status").headers:
-                    why = f"{url} runs a release without the overview API; upgrade it, or use `oarlock member status`"
-                    raise CallError(why, problem=diagnostics.problem_of(response))
+                    reason = (
+                        f"{url} runs a release without the overview API; upgrade it, or use `oarlock member status`"
+                    )
+                    raise CallError(reason, problem=diagnostics.problem_of(response))
         except (httpx.ConnectError, httpx.ConnectTimeout) as error:
             raise diagnostics.connect_failed(url, error) from None
         except httpx.HTTPError as error:
             raise diagnostics.no_response(url, error) from None
         diagnostics.check_port(url, response)
         if not response.is_success:
-            raise diagnostics.call_error(response, write=False, at=url)
+            raise diagnostics.call_error(response, write=False, url=url)
         try:
             return OverviewResponse.model_validate_json(response.content)
         except ValidationError:

@@ -69,9 +69,9 @@ def reserve_standard_descriptors() -> None:
 
     The command does not inherit this /dev/null descriptor, so the stream is still closed for the command.
     """
-    while (spare := os.open(os.devnull, os.O_RDWR | os.O_CLOEXEC)) <= 2:
+    while (descriptor := os.open(os.devnull, os.O_RDWR | os.O_CLOEXEC)) <= 2:
         pass
-    os.close(spare)
+    os.close(descriptor)
 
 
 def close_inherited_descriptors() -> None:

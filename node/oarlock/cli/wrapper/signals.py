@@ -17,15 +17,19 @@ from typing import NoReturn
 from oarlock import system
 
 
-def _named(*names: str) -> frozenset[int]:
+def _signals_by_name(*names: str) -> frozenset[int]:
     return frozenset(getattr(signal, f"SIG{name}") for name in names if hasattr(signal, f"SIG{name}"))
 
 
-TERMINATING = _named("HUP", "INT", "QUIT", "TERM")
-IGNORED_BY_PYTHON = _named("PIPE", "XFSZ")
+TERMINATING = _signals_by_name("HUP", "INT", "QUIT", "TERM")
+IGNORED_BY_PYTHON = _signals_by_name("PIPE", "XFSZ")
 # The signals named here are excluded because they cannot be caught, or because they report a fault of the wrapper.
-CAUGHT = frozenset(signal.valid_signals()) - IGNORED_BY_PYTHON - _named("KILL", "STOP", "SEGV", "BUS", "ILL", "FPE")
-_NOT_FATAL = _named("CHLD", "CONT", "INFO", "TSTP", "TTIN", "TTOU", "URG", "WINCH")
+CAUGHT = (
+    frozenset(signal.valid_signals())
+    - IGNORED_BY_PYTHON
+    - _signals_by_name("KILL", "STOP", "SEGV", "BUS", "ILL", "FPE")
+)
+_NOT_FATAL = _signals_by_name("CHLD", "CONT", "INFO", "TSTP", "TTIN", "TTOU", "URG", "WINCH")
 
 # If the same terminating signal arrives twice within this time, it is forwarded only once. The `timeout` program
 # signals its child and then its process group. Without the wrapper, the kernel would merge those two signals.

@@ -155,19 +155,21 @@ class Supervisor:
         was_running = self._exit_code is None
         stop = self._reap()
         # Forward terminal signals after reaping, so that the calling script receives Ctrl-C before the wrapper exits.
-        seen = self._listener.take_signals() if self._listener is not None else set()
-        for number in seen & _FROM_TERMINAL:
+        group_signals = self._listener.take_signals() if self._listener is not None else set()
+        for number in group_signals & _FROM_TERMINAL:
             signal_callers(number)
         if self._groups[1:] == [self._pid]:
-            for number in seen & {*_FROM_TERMINAL, SIGTSTP}:
+            for number in group_signals & {*_FROM_TERMINAL, SIGTSTP}:
                 signal_groups([self._pid], number)
-        if SIGTSTP in seen:
+        if SIGTSTP in group_signals:
             self._stop_requested = self._stop_callers = True
         if self._exit_code is not None:
             self._handle_exit(self._exit_code, first=was_running)
         if stop is not None:
             self._handle_stop(*stop)
-        elif seen & _NEEDS_TERMINAL and self._groups:  # the command catches the signal, but its children may not
+        elif (
+            group_signals & _NEEDS_TERMINAL and self._groups
+        ):  # the command catches the signal, but its children may not
             self._grant_terminal(self._groups[0])
         elif self._stop_requested and self._exit_code is not None and self._groups:
             self._suspend(SIGTSTP)

@@ -44,40 +44,40 @@ _SCALAR = frozenset(_SCALARS)
 
 def pack(value: object) -> bytes:
     """Encodes a value. Raises TypeError, ValueError or OverflowError if it cannot be encoded."""
-    return _encoder.encode(value if type(value) in _SCALAR else _plain(value, MAX_DEPTH))
+    return _encoder.encode(value if type(value) in _SCALAR else _to_builtins(value, MAX_DEPTH))
 
 
-def _plain(value: Any, deeper: int) -> Any:
-    """Converts a value to lists, dicts and scalars in canonical order. `deeper` is the remaining nesting depth."""
+def _to_builtins(value: Any, depth_left: int) -> Any:
+    """Converts a value to lists, dicts and scalars in canonical order. `depth_left` is the remaining nesting depth."""
     if type(value) in _SCALAR:
         return value
-    if not deeper:
+    if not depth_left:
         # Legacy calls can store this message in their results, so its wording must stay as in release 0.2.0.
         raise ValueError(f"a value is nested in at most {MAX_DEPTH} levels")
-    deeper -= 1
+    depth_left -= 1
     if isinstance(value, (list, tuple)):
-        return [_plain(item, deeper) for item in value]
+        return [_to_builtins(item, depth_left) for item in value]
     if isinstance(value, dict):
-        items = ((_key(key, deeper), _plain(item, deeper)) for key, item in value.items())
+        items = ((_key(key, depth_left), _to_builtins(item, depth_left)) for key, item in value.items())
         return dict(sorted(items, key=lambda item: _encoder.encode(item[0])))
     if isinstance(value, (set, frozenset)):
-        return sorted((_plain(item, deeper) for item in value), key=_encoder.encode)
+        return sorted((_to_builtins(item, depth_left) for item in value), key=_encoder.encode)
     kind: type = type(value)
     fields = _fields(kind)
     if fields is None:
         return value
-    found = [(one, _plain(item, deeper)) for one, item in _attributes(value, fields.all)]
+    pairs = [(field, _to_builtins(item, depth_left)) for field, item in _attributes(value, fields.all)]
     if fields.as_list:
-        while found and _encoder.encode(found[-1][1]) == found[-1][0].default:
-            found.pop()
-        return [*([fields.tag] if fields.tag is not None else []), *(item for _, item in found)]
-    written = {one.encoded: item for one, item in found if _encoder.encode(item) != one.default}
+        while pairs and _encoder.encode(pairs[-1][1]) == pairs[-1][0].default:
+            pairs.pop()
+        return [*([fields.tag] if fields.tag is not None else []), *(item for _, item in pairs)]
+    written = {field.encoded: item for field, item in pairs if _encoder.encode(item) != field.default}
     return written if fields.tag is None else {fields.tag_field: fields.tag, **written}
 
 
-def _key(key: Any, deeper: int) -> Any:
-    """Converts a dict key like `_plain`, but returns tuples instead of lists, because a key must be hashable."""
-    plain = _plain(key, deeper)
+def _key(key: Any, depth_left: int) -> Any:
+    """Converts a dict key like `_to_builtins`, but returns tuples instead of lists, because a key must be hashable."""
+    plain = _to_builtins(key, depth_left)
     return _hashable(plain) if isinstance(plain, list) else plain
 
 
@@ -101,10 +101,10 @@ class _Fields(NamedTuple):
 
 
 def _attributes(value: Any, fields: tuple[_Field, ...]) -> Iterator[tuple[_Field, Any]]:
-    for one in fields:
-        item = getattr(value, one.name)
+    for field in fields:
+        item = getattr(value, field.name)
         if item is not msgspec.UNSET:
-            yield one, item
+            yield field, item
 
 
 @functools.cache
@@ -112,15 +112,17 @@ def _fields(kind: type) -> _Fields | None:
     """Returns the fields of a Struct, a dataclass or an attrs class, and None for any other class."""
     if issubclass(kind, msgspec.Struct):
         config = kind.__struct_config__
-        found = [
+        fields = [
             _Field(f.name, f.encode_name, _default(f.default, f.default_factory, msgspec.NODEFAULT))
             for f in msgspec.structs.fields(kind)
         ]
-        return _Fields(tuple(found), config.array_like, config.tag, config.tag_field or "")
+        return _Fields(tuple(fields), config.array_like, config.tag, config.tag_field or "")
     if dataclasses.is_dataclass(kind):
-        given = [f for f in dataclasses.fields(kind) if f.init]
+        init_fields = [f for f in dataclasses.fields(kind) if f.init]
         missing = dataclasses.MISSING
-        return _Fields(tuple([_Field(f.name, f.name, _default(f.default, f.default_factory, missing)) for f in given]))
+        return _Fields(
+            tuple([_Field(f.name, f.name, _default(f.default, f.default_factory, missing)) for f in init_fields])
+        )
     attributes = getattr(kind, "__attrs_attrs__", None)
     if attributes is not None:
         return _Fields(tuple([_Field(a.name, a.name, None) for a in attributes if a.init]))
@@ -156,7 +158,7 @@ def is_immutable(declared: Any) -> bool:
     arguments = typing.get_args(declared)
     if arguments:
         safe = typing.get_origin(declared) in (typing.Union, types.UnionType, tuple, frozenset)
-        return safe and all(one is Ellipsis or is_immutable(one) for one in arguments)
+        return safe and all(argument is Ellipsis or is_immutable(argument) for argument in arguments)
     return isinstance(declared, type) and issubclass(declared, (*_SCALARS, enum.Enum))
 
 
@@ -173,12 +175,14 @@ class LegacySignature:
         fields: list[Any] = []
         self.positional: list[str] = []
         self.by_name: list[str] = []
-        for one in parameters:
-            if one.kind in (one.VAR_POSITIONAL, one.VAR_KEYWORD):
-                raise TypeError(f"variadic parameters such as *{one.name} are not supported; name each parameter")
-            (self.by_name if one.kind is one.KEYWORD_ONLY else self.positional).append(one.name)
-            field = (one.name, hints.get(one.name, Any))
-            fields.append(field if one.default is one.empty else (*field, _parameter_default(one.default)))
+        for parameter in parameters:
+            if parameter.kind in (parameter.VAR_POSITIONAL, parameter.VAR_KEYWORD):
+                raise TypeError(f"variadic parameters such as *{parameter.name} are not supported; name each parameter")
+            (self.by_name if parameter.kind is parameter.KEYWORD_ONLY else self.positional).append(parameter.name)
+            field = (parameter.name, hints.get(parameter.name, Any))
+            fields.append(
+                field if parameter.default is parameter.empty else (*field, _parameter_default(parameter.default))
+            )
         self.arguments = msgspec.defstruct(name, fields, kw_only=True, forbid_unknown_fields=True)
         # Unknown fields are allowed here, because a newer version of the class may have written the log entry.
         logged = msgspec.defstruct(name, fields, kw_only=True)
@@ -191,8 +195,8 @@ class LegacySignature:
     def bind(self, *arguments: Any, **named: Any) -> bytes:
         """Returns the encoded arguments. Raises TypeError if they do not match the parameters."""
         bound = self.signature.bind(None, *arguments, **named)
-        given = {name: bound.arguments[name] for name in list(bound.arguments)[1:]}
-        data = pack(self.arguments(**given))
+        values = {name: bound.arguments[name] for name in list(bound.arguments)[1:]}
+        data = pack(self.arguments(**values))
         try:
             self.decode(data)
         except msgspec.ValidationError as error:

@@ -20,24 +20,28 @@ def schema_of(declared: Any) -> str:
 
 def canonical_text(schema: dict[str, Any]) -> str:
     """Returns a schema as JSON with sorted keys and without documentation."""
-    return json.dumps(_bare(schema), sort_keys=True, default=str)
+    return json.dumps(_strip_documentation(schema), sort_keys=True, default=str)
 
 
-def _bare(schema: Any) -> Any:
+def _strip_documentation(schema: Any) -> Any:
     if isinstance(schema, dict):
         # A property or a type may itself have a name such as "title", and must not be removed as documentation.
-        kept = {
-            key: {name: _bare(one) for name, one in value.items()} if key in ("properties", "$defs") else _bare(value)
+        stripped = {
+            key: {name: _strip_documentation(part) for name, part in value.items()}
+            if key in ("properties", "$defs")
+            else _strip_documentation(value)
             for key, value in schema.items()
             if key not in _DOCUMENTATION or not isinstance(value, (str, list))
         }
-        if isinstance(kept.get("default"), list):  # The default may be a set, whose order is arbitrary.
-            kept["default"] = sorted(kept["default"], key=lambda one: json.dumps(one, sort_keys=True, default=str))
-        return kept
-    return [_bare(one) for one in schema] if isinstance(schema, list) else schema
+        if isinstance(stripped.get("default"), list):  # The default may be a set, whose order is arbitrary.
+            stripped["default"] = sorted(
+                stripped["default"], key=lambda part: json.dumps(part, sort_keys=True, default=str)
+            )
+        return stripped
+    return [_strip_documentation(part) for part in schema] if isinstance(schema, list) else schema
 
 
-def has_grown(old: str, new: str) -> bool:
+def only_adds_fields(old: str, new: str) -> bool:
     """Returns True if `new` equals `old`, or only adds optional fields to it.
 
     The names of types are ignored. A schema that cannot be parsed counts as incompatible.
@@ -45,20 +49,20 @@ def has_grown(old: str, new: str) -> bool:
     if old == new:
         return True
     try:
-        return _grown(json.loads(old), json.loads(new), _Types({}, {}, set()))
+        return _extends(json.loads(old), json.loads(new), _Types({}, {}, set()))
     except (ValueError, LookupError, TypeError, AttributeError, RecursionError):
         return False
 
 
-def is_same(one: str, other: str) -> bool:
-    return has_grown(one, other) and has_grown(other, one)
+def is_same(first: str, second: str) -> bool:
+    return only_adds_fields(first, second) and only_adds_fields(second, first)
 
 
 def parameters(schema: str) -> frozenset[str]:
     """Returns the parameter names in the schema of a command."""
-    found = json.loads(schema)
-    named = found.get("$defs", {}).get(found.get("$ref", "").rpartition("/")[2], found)
-    return frozenset(named.get("properties", {}))
+    parsed = json.loads(schema)
+    definition = parsed.get("$defs", {}).get(parsed.get("$ref", "").rpartition("/")[2], parsed)
+    return frozenset(definition.get("properties", {}))
 
 
 class _Types(NamedTuple):
@@ -73,7 +77,7 @@ class _Types(NamedTuple):
     seen: set[tuple[str, str]]
 
 
-def _grown(old: Any, new: Any, types: _Types) -> bool:
+def _extends(old: Any, new: Any, types: _Types) -> bool:
     if isinstance(old, dict) and isinstance(new, dict):
         if "$defs" in old or "$defs" in new:
             types = _Types(old.pop("$defs", {}), new.pop("$defs", {}), types.seen)
@@ -82,18 +86,20 @@ def _grown(old: Any, new: Any, types: _Types) -> bool:
             if pair in types.seen:
                 return True
             types.seen.add(pair)
-            return _grown(types.old[pair[0]], types.new[pair[1]], types)
+            return _extends(types.old[pair[0]], types.new[pair[1]], types)
         if old.keys() - new.keys() or new.keys() - old.keys() - {"properties"}:
             return False
         for key, before in old.items():
             after = new[key]
             if key == "properties":
-                fits = before.keys() <= after.keys() and all(_grown(one, after[n], types) for n, one in before.items())
+                fits = before.keys() <= after.keys() and all(
+                    _extends(part, after[n], types) for n, part in before.items()
+                )
             else:
-                fits = _grown(before, after, types)
+                fits = _extends(before, after, types)
             if not fits:
                 return False
         return True
     if isinstance(old, list) and isinstance(new, list):
-        return len(old) == len(new) and all(_grown(one, other, types) for one, other in zip(old, new, strict=True))
+        return len(old) == len(new) and all(_extends(part, other, types) for part, other in zip(old, new, strict=True))
     return bool(old == new)

@@ -43,13 +43,13 @@ class ClusterClock:
         self._latest_ms = 0
         self._led_term = 0
 
-    def heard(self, message: ClusterTime, core: Core, now: float) -> None:
-        known = self._readings.get(message.term)
-        if core.role is Role.LEADER or (known is not None and known.time_ms >= message.time_ms):
+    def record_announcement(self, message: ClusterTime, core: Core, now: float) -> None:
+        previous = self._readings.get(message.term)
+        if core.role is Role.LEADER or (previous is not None and previous.time_ms >= message.time_ms):
             return
         self._readings[message.term] = _Reading(message.time_ms, now)
-        kept = (max(self._readings), core.term_at(core.last_index))
-        self._readings = {term: one for term, one in self._readings.items() if term in kept}
+        kept_terms = (max(self._readings), core.term_at(core.last_index))
+        self._readings = {term: reading for term, reading in self._readings.items() if term in kept_terms}
 
     def estimate_for(self, peer: NodeId, core: Core, now: float) -> ClusterTime | None:
         """Returns a message for `peer` with this member's estimate of the cluster time.

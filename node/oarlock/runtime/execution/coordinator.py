@@ -33,13 +33,13 @@ MAX_CANCELED = 16 * MAX_WAITING
 
 class ExecutionCoordinator:
     def __init__(self, owner: PipelineOwner, new_executor: Callable[[int], Executor]) -> None:
-        self.tickets = Tickets(owner.loop, owner.host.rng.getrandbits(56), self._canceled)
+        self.tickets = Tickets(owner.loop, owner.host.rng.getrandbits(56), self._on_ticket_canceled)
         self._owner, self._new_executor = owner, new_executor
         self._thread = owner.host.command_thread(owner.loop, owner.wake)
         self._clock = ClusterClock()
         self._pipeline: Pipeline | None = None
         self._orphan: tuple[Job, Executor] | None = None  # a round of an earlier term that is still running
-        self._place = (0, NOBODY)  # the term and the leader in the last step
+        self._term_and_leader = (0, NOBODY)  # the term and the leader in the last step
         self._stopped_waiting: list[Ticket] = []  # the ended waits that have not been reported to the executor yet
         self._limit = TimeLimit(owner.settings, self._thread, owner.now())
         self._announced_at = self._not_before = owner.now()
@@ -54,8 +54,8 @@ class ExecutionCoordinator:
 
     def step(self) -> None:
         replica = self._owner.replica
-        if replica.core.term_and_leader != self._place:
-            self._place, replica.pending_class_version = replica.core.term_and_leader, 0
+        if replica.core.term_and_leader != self._term_and_leader:
+            self._term_and_leader, replica.pending_class_version = replica.core.term_and_leader, 0
             self._end_term()
             self.tickets.wake_all()
             if replica.core.role is Role.LEADER and replica.writes.executes:
@@ -141,9 +141,9 @@ class ExecutionCoordinator:
         if self._alarm is not None:
             self._alarm.cancel()
         self._alarm_ms, wait_ms = due_ms, due_ms - self.now_ms()
-        self._alarm = self._owner.loop.call_later(max(wait_ms + 1, 0) / 1000 if wait_ms > 0 else 0, self._ring)
+        self._alarm = self._owner.loop.call_later(max(wait_ms + 1, 0) / 1000 if wait_ms > 0 else 0, self._on_alarm)
 
-    def _ring(self) -> None:
+    def _on_alarm(self) -> None:
         self._alarm, self._alarm_ms = None, NEVER_MS
         self._owner.wake()
 
@@ -203,7 +203,7 @@ class ExecutionCoordinator:
 
     def receive(self, message: ExecutionMessage) -> None:
         if isinstance(message, ClusterTime):
-            self._clock.heard(message, self._owner.replica.core, self._owner.now())
+            self._clock.record_announcement(message, self._owner.replica.core, self._owner.now())
         elif isinstance(message, Wake):
             self.tickets.wake_all() if ALL_TICKETS in message.tickets else self.tickets.wake(message.tickets)
         else:
@@ -239,7 +239,7 @@ class ExecutionCoordinator:
             if peer != replica.core.node_id:
                 replica.outputs.send(ClusterTime(replica.core.node_id, peer, replica.core.term, time_ms))
 
-    def _canceled(self, number: int) -> None:
+    def _on_ticket_canceled(self, number: int) -> None:
         replica, core = self._owner.replica, self._owner.replica.core
         if core.role is Role.LEADER:
             self._stop_waiting([Ticket(core.node_id, number)])

@@ -129,7 +129,9 @@ class Pipeline:
                     self.executor.settle(reader)
                     self._settled_index = reader.applied_index
             if self._unconfirmed:
-                self._unconfirmed = [one for one in self._unconfirmed if not self._conclude(one)]
+                self._unconfirmed = [
+                    unconfirmed for unconfirmed in self._unconfirmed if not self._resolve_unconfirmed(unconfirmed)
+                ]
 
     def start(self, batch: list[PendingWrite], time_ms: int, *, own_work: bool) -> None:
         """Starts to execute `batch`.
@@ -160,9 +162,9 @@ class Pipeline:
         self.discard_round()
         for _, batch in reversed(self._outbox):
             self._writes.requeue(batch)
-        for one in (*self._unconfirmed, self._newest):
-            if one is not None:
-                self._writes.requeue([pending for pending, _ in one.results])
+        for unconfirmed in (*self._unconfirmed, self._newest):
+            if unconfirmed is not None:
+                self._writes.requeue([pending for pending, _ in unconfirmed.results])
 
     def _collect(self, running: Running, outcome: Round | BaseException) -> None:
         if running.reader.closed:  # A repair has replaced the state during the round.
@@ -220,17 +222,17 @@ class Pipeline:
                     self._writes.reject(pending, error)
                 self._unconfirmed.pop()
 
-    def _conclude(self, one: Unconfirmed) -> bool:
+    def _resolve_unconfirmed(self, unconfirmed: Unconfirmed) -> bool:
         """Finishes executed commands that need no log entry. Returns False if their results cannot be delivered yet.
 
         The results are delivered once a quorum has confirmed that this member is still the leader, and the entries of
         the commands that ran earlier have been applied. If the confirmation failed, or an earlier entry did not take
         effect, the commands are requeued instead.
         """
-        if one.failed or one.resets != self.executor.resets:
-            self._writes.requeue([pending for pending, _ in one.results])
-        elif one.read and one.index <= self._settled_index:
-            for pending, result in one.results:
+        if unconfirmed.failed or unconfirmed.resets != self.executor.resets:
+            self._writes.requeue([pending for pending, _ in unconfirmed.results])
+        elif unconfirmed.read and unconfirmed.index <= self._settled_index:
+            for pending, result in unconfirmed.results:
                 self._writes.complete(pending, result)
         else:
             return False

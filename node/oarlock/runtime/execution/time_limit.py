@@ -28,7 +28,7 @@ class TimeLimit:
         `running` is an object that stands for the running command, or None if no command is running. The time is
         measured from zero whenever that object changes.
         """
-        elapsed = min(self._elapse(now), PAUSE_SECONDS)
+        elapsed = min(self._measure_elapsed(now), PAUSE_SECONDS)
         self._seconds = self._seconds + elapsed if running is self._running else 0.0
         self._running = running
         if running is not None:
@@ -42,7 +42,7 @@ class TimeLimit:
 
         Each stall is reported only once. A stall that was detected more than BLAME_SECONDS ago is not reported.
         """
-        self._elapse(now)
+        self._measure_elapsed(now)
         frozen_at, self._frozen_at = self._frozen_at, float("-inf")
         return now - frozen_at < BLAME_SECONDS
 
@@ -57,15 +57,15 @@ class TimeLimit:
             self._guarded_at = float("-inf")
             self._thread.exit_unless_called_within(None)
 
-    def _elapse(self, now: float) -> float:
+    def _measure_elapsed(self, now: float) -> float:
         """Returns the time since the last call, and records whether the event loop was blocked during that time.
 
         The loop counts as blocked if more than an election timeout has passed, and the process was using the CPU
         meanwhile. The second condition excludes a process that was merely paused.
         """
-        (then, cpu_then), cpu = self._checked, self._thread.cpu_seconds()
+        (previous, previous_cpu), cpu = self._checked, self._thread.cpu_seconds()
         self._checked = (now, cpu)
-        was_busy = cpu - cpu_then > min((now - then) / 4, BUSY_SECONDS)
-        if now - then > self._settings.election_timeout_seconds and was_busy:
+        was_busy = cpu - previous_cpu > min((now - previous) / 4, BUSY_SECONDS)
+        if now - previous > self._settings.election_timeout_seconds and was_busy:
             self._frozen_at = now
-        return now - then
+        return now - previous

@@ -37,15 +37,15 @@ def activation_changes(active: ActiveVersion, source: RowSource, context: Contex
     for field in _changed_fields(active):
         changes.write(generated_defaults(field, changes))
     if 0 < active.version < cls.version:
-        changes.write(_migration(cls, active.version, changes, context))
+        changes.write(_run_migration(cls, active.version, changes, context))
     _check_removed_tables(cls, active.schema, changes)
     _check_timers(cls, changes)
     for name, schema in active.schema.items():
         if kind_of(schema) == "index" and name not in cls._indexes:
             changes.write([(key, value, None) for key, value in scan(changes, prefix_of(name))])
     for index in cls._indexes.values():  # A change to an index function cannot be detected, so all are rebuilt.
-        changes.write(_rebuilt(index, changes))
-    changes.write(_bookkeeping(active, changes))
+        changes.write(_rebuild_index(index, changes))
+    changes.write(_internal_changes(active, changes))
     return changes
 
 
@@ -59,7 +59,7 @@ def _changed_fields(active: ActiveVersion) -> list[Field]:
     return [field for field in fields if not active.is_adopted or active.schema.get(field.name) != field.schema]
 
 
-def _migration(cls: type[Machine], old: int, source: RowSource, context: Context) -> Changes:
+def _run_migration(cls: type[Machine], old: int, source: RowSource, context: Context) -> Changes:
     rows = Rows(source, writable=True)
     allow_timers(context, rows, ActiveVersion(cls, cls.version, {}, source))
     state = cls._at(rows, context)
@@ -84,10 +84,10 @@ def _check_removed_tables(cls: type[Machine], schema: Mapping[str, str], source:
 
     Such a change is probably an attempt to rename the table, which would leave its rows behind under the old name.
     """
-    known = stored_types(schema)
-    added = [f.name for f in cls._fields.values() if isinstance(f, TableField) and f.name not in known]
-    for name, one in schema.items():
-        if kind_of(one) != "table" or name.startswith((RETIRED, EXACT)) or name in cls._fields:
+    stored_schemas = stored_types(schema)
+    added = [f.name for f in cls._fields.values() if isinstance(f, TableField) and f.name not in stored_schemas]
+    for name, type_schema in schema.items():
+        if kind_of(type_schema) != "table" or name.startswith((RETIRED, EXACT)) or name in cls._fields:
             continue
         rows = source.length(name.encode() + b"\0")
         if rows and (empty := [table for table in added if not source.length(table.encode() + b"\0")]):
@@ -113,30 +113,30 @@ def _check_timers(cls: type[Machine], source: RowSource) -> None:
             ) from None
 
 
-def _rebuilt(index: IndexField, source: RowSource) -> Changes:
+def _rebuild_index(index: IndexField, source: RowSource) -> Changes:
     """Returns the changes that make the entries of an index match the rows of its table."""
-    wanted: dict[bytes, None] = {}
-    taken: set[bytes] = set()
+    expected_entries: dict[bytes, None] = {}
+    used_keys: set[bytes] = set()
     for row, data in scan(source, index.table.prefix):
         entry = index.entry(row, index.table.codec.decode(data))
         if entry is None:
             continue
-        wanted[entry] = None
+        expected_entries[entry] = None
         if index.unique:
             key = entry[: len(entry) - len(row) + len(index.table.prefix)]
-            if key in taken:
+            if key in used_keys:
                 raise CannotActivate(f"{index.violation(entry)}; remove the duplicate in `migrate`")
-            taken.add(key)
+            used_keys.add(key)
     changes: Changes = []
     for entry, value in scan(source, index.prefix):
-        if entry in wanted:
-            del wanted[entry]
+        if entry in expected_entries:
+            del expected_entries[entry]
         else:
             changes.append((entry, value, None))
-    return changes + [(entry, None, ENTRY_VALUE) for entry in wanted]
+    return changes + [(entry, None, ENTRY_VALUE) for entry in expected_entries]
 
 
-def _bookkeeping(active: ActiveVersion, source: RowSource) -> Changes:
+def _internal_changes(active: ActiveVersion, source: RowSource) -> Changes:
     """Returns the changes to Oarlock's internal tables.
 
     If stored rows may lack an attribute that has a default, the changes schedule a backfill of that table or value (see

@@ -48,7 +48,7 @@ def step(active: ActiveVersion, source: RowSource) -> Changes:
             following = key
             break
         size += len(data)
-        if (filled := _filled(field, data)) != data:
+        if (filled := _fill_defaults(field, data)) != data:
             changes.append((key, data, filled))
     return [*changes, (mark, resume, following)]
 
@@ -61,13 +61,13 @@ def generated_defaults(field: Field, source: RowSource) -> Changes:
     if not field.codec.has_generated_defaults:
         return []
     rows = scan(source, field.prefix)
-    return [(key, data, _filled(field, data)) for key, data in rows if field.codec.lacks_generated_default(data)]
+    return [(key, data, _fill_defaults(field, data)) for key, data in rows if field.codec.lacks_generated_default(data)]
 
 
-def _filled(field: Field, data: bytes) -> bytes:
+def _fill_defaults(field: Field, data: bytes) -> bytes:
     try:
         return field.codec.encode(field.codec.decode(data))
     except BaseException as error:
-        why = describe(error, str)
-        log.warning("row_not_rewritten", table=field.name, why=why, effect="the row keeps its stored bytes")
+        reason = describe(error, str)
+        log.warning("row_not_rewritten", table=field.name, why=reason, effect="the row keeps its stored bytes")
         return data

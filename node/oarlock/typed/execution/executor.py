@@ -102,9 +102,9 @@ class TypedExecutor:
             self._merge()
             return
         is_broken = self._base is not None and (bool(appended) or execution != self._base.execution)
-        head = metadata.read_metadata(reader.trees)
-        self._base = Base(*execution, head.commands, head.version)
-        self._latest_version = max(head.version, head.failed)
+        stored_metadata = metadata.read_metadata(reader.trees)
+        self._base = Base(*execution, stored_metadata.commands, stored_metadata.version)
+        self._latest_version = max(stored_metadata.version, stored_metadata.failed)
         appended.clear()
         if expected is not None:
             self._slow = None  # The term has outlasted that command, so it must not be blamed for a later freeze.
@@ -118,8 +118,8 @@ class TypedExecutor:
 
     def _merge(self) -> None:
         self._rows, self._unapplied = None, Unapplied(set(), 0)
-        for one in self._appended:
-            self._include(one.writer)
+        for appended in self._appended:
+            self._include(appended.writer)
 
     def _include(self, writer: RoundWriter) -> None:
         if self._rows is None:
@@ -134,7 +134,7 @@ class TypedExecutor:
         self._rows.source = stored
         return self._rows
 
-    def _activates(self, class_due: int) -> bool:
+    def _needs_activation(self, class_due: int) -> bool:
         """Returns True if the leader must activate its version of the state machine class.
 
         `class_due` is a class version that every member runs but that is not active yet, or 0. An activation is needed
@@ -143,31 +143,35 @@ class TypedExecutor:
         converts the stored state to the format of cluster version 3.
         """
         assert self._base is not None, "settle comes first"
-        is_mine = self._base.version == self._machine.cls.version
-        return class_due > self._latest_version or (is_mine and not self._is_adopted)
+        is_own_version = self._base.version == self._machine.cls.version
+        return class_due > self._latest_version or (is_own_version and not self._is_adopted)
 
     def due_ms(self, class_due: int, *, own_work: bool) -> int:
-        due_ms = self._retry_ms if self._activates(class_due) else NEVER_MS
-        return self._due_ms if own_work and self._due_ms < due_ms and self._has_room else due_ms
+        due_ms = self._retry_ms if self._needs_activation(class_due) else NEVER_MS
+        return self._due_ms if own_work and self._due_ms < due_ms and self._may_add_own_round else due_ms
 
     @property
-    def _has_room(self) -> bool:
-        return len(self._appended) < OWN_ROUNDS or sum([one.has_own_work for one in self._appended]) < OWN_ROUNDS
+    def _may_add_own_round(self) -> bool:
+        return (
+            len(self._appended) < OWN_ROUNDS or sum([appended.has_own_work for appended in self._appended]) < OWN_ROUNDS
+        )
 
     def run(self, reader: ThreadReader, assignment: Assignment) -> Round:
         assert self._base is not None, "settle comes first"
         machine, stored = self._machine, RoundRows(reader.trees, reader.lock)
-        active = machine.active_versions.of(self._base.version, self._schema, stored)
+        active = machine.active_versions.for_version(self._base.version, self._schema, stored)
         writer = RoundWriter(self._term, self._serials, self._base, Overlay(self._source(stored)), assignment)
         runner = RoundRunner(machine, active, reader, writer, assignment)
         plan = self._plan = _Plan(runner, self._due_ms, self._postponed)
-        if self._activates(assignment.class_due) and self._retry_ms <= assignment.time_ms:
-            began = machine.clock()
+        if self._needs_activation(assignment.class_due) and self._retry_ms <= assignment.time_ms:
+            started_at = machine.clock()
             if not runner.activate():
-                plan.retry_ms = assignment.time_ms + max(RETRY_MS, int((machine.clock() - began) * 1000 * RETRY_FACTOR))
+                plan.retry_ms = assignment.time_ms + max(
+                    RETRY_MS, int((machine.clock() - started_at) * 1000 * RETRY_FACTOR)
+                )
             return writer.round
         work = OwnWork(runner, plan.postponed)
-        is_due = assignment.own_work and self._due_ms <= assignment.time_ms and self._has_room
+        is_due = assignment.own_work and self._due_ms <= assignment.time_ms and self._may_add_own_round
         plan.has_own_work = is_due and not (self._clients_first and assignment.commands)
         if plan.has_own_work and active.version:
             work.run()
@@ -207,10 +211,10 @@ class TypedExecutor:
         if (culprit := (runner and (runner.slow or runner.running)) or self._slow) is not None:
             self._block(culprit, time_ms, HELD_THE_GIL)
 
-    def _block(self, call: Running, time_ms: int, why: str, **details: str) -> None:
-        self._machine.blocked.add(call.name, Timeout(call.arguments, time_ms, why))
+    def _block(self, call: Running, time_ms: int, reason: str, **details: str) -> None:
+        self._machine.blocked.add(call.name, Timeout(call.arguments, time_ms, reason))
         self._machine.times[call.name].timeouts += 1
-        log.error("command_timeout", command=call.name, why=why, **details)
+        log.error("command_timeout", command=call.name, why=reason, **details)
 
     def wake_ms(self) -> int:
         wake_ms = self.waits.wake_ms()

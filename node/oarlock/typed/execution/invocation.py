@@ -51,8 +51,8 @@ def invoke(
     try:
         body, changes = _run(active, rows, call, arguments, context)
         if keyed and len(body) > KEPT_RESULT_BYTES:
-            why = f"the result of a command with an idempotency key can have at most {KEPT_RESULT_BYTES >> 10} KiB"
-            raise Rejected(why, code="result_too_large")
+            reason = f"the result of a command with an idempotency key can have at most {KEPT_RESULT_BYTES >> 10} KiB"
+            raise Rejected(reason, code="result_too_large")
         outcome = Outcome(Status.OK, body, changes)
     except BaseException as error:
         outcome = failure(error, context.index)
@@ -69,8 +69,8 @@ def failure(error: BaseException, index: int) -> Outcome:
         status = Status.NOT_YET if is_a(error, NotYet) else Status.REJECTED
         rejection = plain_rejection(error)
         return Outcome(status, encode_failure(rejection.code, rejection.message, index), [], error)
-    what = f"ValueError ({error})" if type(error) is CannotStore else type(error).__name__
-    return Outcome(Status.FAILED, encode_failure("machine_error", what, index), [], error)
+    description = f"ValueError ({error})" if type(error) is CannotStore else type(error).__name__
+    return Outcome(Status.FAILED, encode_failure("machine_error", description, index), [], error)
 
 
 def allow_timers(context: Context, rows: Rows, active: ActiveVersion) -> None:
@@ -100,7 +100,7 @@ def _run(active: ActiveVersion, rows: Rows, call: Call, encoded: bytes, context:
     except ValueError as error:
         if not active.converts:
             raise CannotStore(str(error)) from error
-        body, changes = _converted(active, rows, call, result, error)
+        body, changes = _convert_and_encode(active, rows, call, result, error)
     if active.is_older:
         active.check_changes(rows, changes)
     if indexes is not None:
@@ -108,7 +108,9 @@ def _run(active: ActiveVersion, rows: Rows, call: Call, encoded: bytes, context:
     return body, changes
 
 
-def _converted(active: ActiveVersion, rows: Rows, call: Call, result: Any, error: ValueError) -> tuple[bytes, Changes]:
+def _convert_and_encode(
+    active: ActiveVersion, rows: Rows, call: Call, result: Any, error: ValueError
+) -> tuple[bytes, Changes]:
     """Converts a command's result and row values to their declared types, as release 0.2.0 did, and encodes them.
 
     For example, a tuple becomes a list if a list is declared.

@@ -46,7 +46,7 @@ class OwnWork:
         runner, writer = self._runner, self._runner.writer
         deadline = runner.machine.clock() + WORK_SECONDS
         for call, key, last in list(self._periodic()):
-            if not writer.is_large and (last is None or _ms(last) + call.every_ms <= self._time_ms):
+            if not writer.is_large and (last is None or _decode_time_ms(last) + call.every_ms <= self._time_ms):
                 self._run_periodic(call, key, last)
         for count, (row, data) in enumerate(scan(self._rows, TIMERS, self.postponed.before)):
             is_full = writer.is_large or count >= WORK_TIMERS or (count and runner.machine.clock() > deadline)
@@ -64,20 +64,20 @@ class OwnWork:
         if default_fill.is_due(self._runner.active, self._rows):
             return 0
         row = self._rows.first(max(TIMERS, self.postponed.before), end_of_table(TIMERS))
-        periodic = (0 if last is None else _ms(last) + call.every_ms for call, _, last in self._periodic())
+        periodic = (0 if last is None else _decode_time_ms(last) + call.every_ms for call, _, last in self._periodic())
         return min((NEVER_MS if row is None else due_ms_of(row), self.postponed.until_ms, *periodic))
 
     def _periodic(self) -> Iterator[tuple[Call, bytes, bytes | None]]:
         """Yields each periodic command, with the key and the value of the row that stores its last run time."""
         active = self._runner.active
         for call in active.cls._commands.values():
-            if call.every_ms and active.knows(call):
+            if call.every_ms and active.has_command(call):
                 key = PERIODIC + call.name.encode()
                 yield call, key, self._rows.get(key)
 
     def _run_periodic(self, call: Call, key: bytes, last: bytes | None) -> None:
         """Runs a periodic command. If no earlier run is recorded, only records the start of its first period."""
-        due_ms = self._time_ms if last is None else _ms(last) + call.every_ms
+        due_ms = self._time_ms if last is None else _decode_time_ms(last) + call.every_ms
         at_ms = due_ms if self._time_ms - due_ms < call.every_ms else self._time_ms
         mark: Changes = [(key, last, at_ms.to_bytes(8, "big"))]
         if last is None or not self._execute(call, NO_ARGUMENTS, mark):
@@ -99,8 +99,8 @@ class OwnWork:
         runner, writer = self._runner, self._runner.writer
         context = writer.context(runner.active.version)
         outcome: Outcome
-        if why := runner.machine.blocked.timeout_of(call.name, arguments, self._time_ms):
-            outcome = failure(TimeoutError(f"{call.name} was skipped, because {why}"), context.index)
+        if reason := runner.machine.blocked.timeout_of(call.name, arguments, self._time_ms):
+            outcome = failure(TimeoutError(f"{call.name} was skipped, because {reason}"), context.index)
         elif runner.machine.blocked.is_suspended(call.name, self._time_ms):
             return False
         else:
@@ -119,5 +119,5 @@ class OwnWork:
         return True
 
 
-def _ms(data: bytes) -> int:
+def _decode_time_ms(data: bytes) -> int:
     return int.from_bytes(data, "big")

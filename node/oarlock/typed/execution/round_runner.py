@@ -100,17 +100,17 @@ class RoundRunner:
                 writer.round.log(command, position)
                 continue
             try:
-                called = decode_submitted_call(command.payload)
+                submitted = decode_submitted_call(command.payload)
             except UNDECODABLE:
-                called = None
-            if called is not None and called.wait is not None:
-                self.returned.append(Ticket(called.wait.member, called.wait.ticket))
+                submitted = None
+            if submitted is not None and submitted.wait is not None:
+                self.returned.append(Ticket(submitted.wait.member, submitted.wait.ticket))
             if self._is_decided(command, unapplied):
-                writer.round.log(command if called is not None else _without_payload(command), position)
-            elif called is None:
+                writer.round.log(command if submitted is not None else _without_payload(command), position)
+            elif submitted is None:
                 writer.add(command, position, "", Status.INVALID, b"", [], counts=False)
             else:
-                self._run_command(command, position, called)
+                self._run_command(command, position, submitted)
 
     def _is_decided(self, command: Command, unapplied: Unapplied) -> bool:
         """Returns True if the leader can skip executing the command, because its result is already determined.
@@ -128,21 +128,23 @@ class RoundRunner:
         records, kept_bytes = len(unapplied.keys) + len(writer.keys), unapplied.kept_bytes + writer.kept_bytes
         return self._reader.key_decides(command, assignment.time_ms, assignment.wall_ms, records, kept_bytes)
 
-    def _run_command(self, command: Command, position: int, called: SubmittedCall) -> None:
-        writer, name = self.writer, called.name
+    def _run_command(self, command: Command, position: int, submitted: SubmittedCall) -> None:
+        writer, name = self.writer, submitted.name
         call = self.machine.cls._commands.get(name)
         if call is None or not self.active.version:
             status = Status.UNKNOWN_COMMAND if self.active.version else Status.NO_VERSION
             writer.add(command, position, "", status, b"", [], counts=False)
             return
         blocked = self.machine.blocked
-        if name in blocked.by_command and (why := blocked.rejection(name, called.arguments, self.assignment.time_ms)):
-            result = Result(Status.TIMED_OUT, 0, encode_failure("command_timeout", why, 0))
+        if name in blocked.by_command and (
+            reason := blocked.rejection(name, submitted.arguments, self.assignment.time_ms)
+        ):
+            result = Result(Status.TIMED_OUT, 0, encode_failure("command_timeout", reason, 0))
             writer.round.immediate.append((position, result))
             return
         context = writer.context(self.active.version)
-        recording = RecordingRows(writer.rows) if called.wait is not None else None
-        outcome = self.invoke(call, called.arguments, context, recording or writer.rows, keyed=called.keyed)
+        recording = RecordingRows(writer.rows) if submitted.wait is not None else None
+        outcome = self.invoke(call, submitted.arguments, context, recording or writer.rows, keyed=submitted.keyed)
         if outcome.error is None:
             writer.add(command, position, name, outcome.status, outcome.body, outcome.changes, counts=True)
         elif outcome.status is not Status.NOT_YET:
@@ -150,12 +152,12 @@ class RoundRunner:
                 self.machine.failed(name, context.index, outcome.error)
             counts = outcome.status is not Status.UNKNOWN_COMMAND
             writer.add(command, position, name, outcome.status, outcome.body, outcome.changes, counts=counts)
-        elif called.wait is None or recording is None:
+        elif submitted.wait is None or recording is None:
             writer.round.unconfirmed.append((position, Result(Status.NOT_YET, 0, outcome.body)))
-        elif not called.wait.milliseconds:
+        elif not submitted.wait.milliseconds:
             writer.add(command, position, name, Status.REJECTED, outcome.body, [], counts=True)
         else:
-            wait, time_ms = called.wait, self.assignment.time_ms
+            wait, time_ms = submitted.wait, self.assignment.time_ms
             order = wait.order or time_ms * 1000 + position + 1
             ticket, until_ms = Ticket(wait.member, wait.ticket), min(time_ms + wait.milliseconds, NEVER_MS)
             self.waiters.append(Waiter(order, ticket, until_ms, command.key, recording.reads(), context._was_timed))
@@ -170,11 +172,11 @@ class RoundRunner:
                 active.check_defaults(source)
             except VersionNotActive as error:
                 return failure(error, context.index)
-        began, self.running = machine.clock(), Running(call.name, arguments)
+        started_at, self.running = machine.clock(), Running(call.name, arguments)
         try:
             outcome = invoke(active, source, call, arguments, context, keyed=keyed)
         finally:
-            seconds = machine.clock() - began
+            seconds = machine.clock() - started_at
             if seconds >= SLOW_SECONDS:
                 self.slow = self.running
             self.running = None

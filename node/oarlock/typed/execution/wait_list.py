@@ -97,8 +97,8 @@ class WaitList:
     def remove(self, ticket: Ticket) -> None:
         """Removes a waiting command from the list, because it has been submitted again or has stopped waiting."""
         if ticket.number == ALL_TICKETS:
-            for one in [one for one in (*self._waiters, *self._woken) if one.member == ticket.member]:
-                self.remove(one)
+            for other in [other for other in (*self._waiters, *self._woken) if other.member == ticket.member]:
+                self.remove(other)
             return
         for group in self._woken.pop(ticket, (0, ()))[1]:
             group.busy = False
@@ -127,7 +127,7 @@ class WaitList:
 
     def wake_all(self) -> None:
         """Wakes every waiter, because any row, or the class version, may have changed."""
-        self._due = [ticket for _, ticket in sorted((one.order, one.ticket) for one in self._waiters.values())]
+        self._due = [ticket for _, ticket in sorted((waiter.order, waiter.ticket) for waiter in self._waiters.values())]
 
     def wake_ms(self) -> int:
         if self._suspect or self._due:
@@ -153,9 +153,13 @@ class WaitList:
             if group.busy or not group.queue:
                 continue
             waiter = self._waiters[group.queue[0][1]]
-            busy = [one for read in waiter.reads if (one := self._groups[read]) in is_changed and not one.busy]
-            for one in busy:
-                one.busy = True
+            busy = [
+                candidate
+                for read in waiter.reads
+                if (candidate := self._groups[read]) in is_changed and not candidate.busy
+            ]
+            for candidate in busy:
+                candidate.busy = True
             self.remove(waiter.ticket)
             self._woken[waiter.ticket] = (time_ms + RETURN_MS, busy)
             woken.append(waiter.ticket)
@@ -170,5 +174,5 @@ class WaitList:
             self._clock = None
         if self._swept_ms + SWEEP_MS <= time_ms:
             self._swept_ms = time_ms
-            for waiter in [one for one in self._waiters.values() if one.until_ms < time_ms]:
+            for waiter in [candidate for candidate in self._waiters.values() if candidate.until_ms < time_ms]:
                 self.remove(waiter.ticket)

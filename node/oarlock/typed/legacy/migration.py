@@ -21,22 +21,22 @@ def run_migration(new_state: Callable[[], Machine], old: int, new: int) -> Itera
     Ctrl-C does not count as a failed migration.
     """
     try:
-        yield from _once(new_state, old, new)
+        yield from _attempt_migration(new_state, old, new)
     except KeyboardInterrupt:
-        yield from _once(new_state, old, new)
+        yield from _attempt_migration(new_state, old, new)
 
 
-def _once(new_state: Callable[[], Machine], old: int, new: int) -> Iterator[Changes | None]:
+def _attempt_migration(new_state: Callable[[], Machine], old: int, new: int) -> Iterator[Changes | None]:
     state = new_state()
     for version in range(old, new):
         steps: Any = with_equal_frames(state.migrate, version)
         if inspect.isgenerator(steps):
-            while with_equal_frames(_step, steps):
+            while with_equal_frames(_advance_migration, steps):
                 yield None
     yield with_equal_frames(state._rows.changes)
 
 
-def _step(steps: Any) -> bool:
+def _advance_migration(steps: Any) -> bool:
     """Advances the migration to its next `yield`. Returns False if the migration has finished.
 
     If the migration raises GeneratorExit, this function raises RuntimeError instead. Python uses GeneratorExit to close

@@ -34,6 +34,6 @@ def _depth() -> int:
     """
     try:
         sys.setrecursionlimit(1)
-    except RecursionError as refused:
-        return int(re.findall(r"\d+", str(refused))[1])
+    except RecursionError as error:
+        return int(re.findall(r"\d+", str(error))[1])
     raise AssertionError("the interpreter accepted a recursion limit of 1")

@@ -55,53 +55,53 @@ class LegacySession:
 
     def apply_legacy_call(self, payload: bytes, context: ApplyContext) -> Result:
         try:
-            called = decode_command_entry(payload)
+            entry = decode_command_entry(payload)
         except UNDECODABLE:
             return Result(Status.INVALID, self._revision)
         if not self._version:
             return Result(Status.NO_VERSION, self._revision)
         if self._schema is None:
             self._schema = metadata.read_schema(self._trees)
-        machine, call = self._machine, self._machine.cls._legacy_declarations.commands.get(called.name)
-        if call is None or call.since > self._version or (self._schema and called.name not in self._schema):
+        machine, call = self._machine, self._machine.cls._legacy_declarations.commands.get(entry.name)
+        if call is None or call.since > self._version or (self._schema and entry.name not in self._schema):
             return Result(Status.UNKNOWN_COMMAND, self._revision)
         self._commands += 1
         index = self._commands
-        if called.name in machine.times:
-            machine.times[called.name].count += 1
+        if entry.name in machine.times:
+            machine.times[entry.name].count += 1
         if index in machine.skip:
             # This message is stored in the command's result, so its wording must stay as in release 0.2.0.
             body = encode_failure("machine_error", "nothing, as it was skipped,", index)
             return Result(Status.FAILED, self._revision, body)
-        began = machine.clock()
-        machine.running_legacy_call = (called.name, index, began)
+        started_at = machine.clock()
+        machine.running_legacy_call = (entry.name, index, started_at)
         try:
-            return self._execute(call, called, context, index)
+            return self._execute(call, entry, context, index)
         finally:
             machine.running_legacy_call = None
-            machine.record_time(called.name, index, machine.clock() - began)
+            machine.record_time(entry.name, index, machine.clock() - started_at)
 
-    def _execute(self, call: Call, called: CommandEntry, context: ApplyContext, index: int) -> Result:
+    def _execute(self, call: Call, entry: CommandEntry, context: ApplyContext, index: int) -> Result:
         try:
             try:
-                body, changes = with_equal_frames(self._call, call, called, context, index)
+                body, changes = with_equal_frames(self._call, call, entry, context, index)
             except KeyboardInterrupt:
                 # Ctrl-C must not change the result, so the command runs again. If the command itself raised
                 # KeyboardInterrupt, the second run raises it too, and the command fails.
-                body, changes = with_equal_frames(self._call, call, called, context, index)
+                body, changes = with_equal_frames(self._call, call, entry, context, index)
         except BaseException as error:
-            return self._raised(called.name, index, error)
+            return self._failure_result(entry.name, index, error)
         if self._buffer.failure is not None:
             raise self._buffer.failure
         self._write(changes)
         return Result(Status.OK, self._revision, body)
 
-    def _call(self, call: Call, called: CommandEntry, context: ApplyContext, index: int) -> tuple[bytes, Changes]:
-        state, signature = self._state(index, context, self._version), call.signature
+    def _call(self, call: Call, entry: CommandEntry, context: ApplyContext, index: int) -> tuple[bytes, Changes]:
+        state, signature = self._new_instance(index, context, self._version), call.signature
         self._buffer.is_legacy_class = self._version == self._machine.cls.version
         legacy, result = signature.legacy, None
         try:
-            arguments: Any = (legacy or signature).decode(self._known(called))
+            arguments: Any = (legacy or signature).decode(self._declared_arguments(entry))
         except (msgspec.DecodeError, UnicodeDecodeError, InvalidArguments) as error:
             raise Rejected(str(error), code="invalid_argument") from None
         if legacy is not None:
@@ -113,29 +113,29 @@ class LegacySession:
             body = encode_legacy_if_lossless(
                 signature.run(state, arguments), signature.encode_result, signature.decode_result
             )
-        if called.keyed and len(body) > KEPT_RESULT_BYTES:
+        if entry.keyed and len(body) > KEPT_RESULT_BYTES:
             # This message is stored in the command's result, so its wording must stay as in release 0.2.0.
-            why = f"a result that is kept for its Idempotency-Key has at most {KEPT_RESULT_BYTES >> 10} KiB"
-            raise Rejected(why, code="result_too_large")
+            reason = f"a result that is kept for its Idempotency-Key has at most {KEPT_RESULT_BYTES >> 10} KiB"
+            raise Rejected(reason, code="result_too_large")
         return body, self._buffer.changes()
 
-    def _known(self, called: CommandEntry) -> bytes:
+    def _declared_arguments(self, entry: CommandEntry) -> bytes:
         """Returns the call's encoded arguments. Omits any argument that the active class version does not declare."""
-        schema = (self._schema or {}).get(called.name)
+        schema = (self._schema or {}).get(entry.name)
         if schema is None or self._version == self._machine.cls.version:
-            return called.arguments
-        given = msgspec.msgpack.decode(called.arguments)
-        known = parameters(schema)
-        if not isinstance(given, dict) or given.keys() <= known:
-            return called.arguments
-        return pack({name: value for name, value in given.items() if name in known})
+            return entry.arguments
+        arguments = msgspec.msgpack.decode(entry.arguments)
+        declared = parameters(schema)
+        if not isinstance(arguments, dict) or arguments.keys() <= declared:
+            return entry.arguments
+        return pack({name: value for name, value in arguments.items() if name in declared})
 
     def _write(self, changes: Changes) -> None:
         for key, _, value in changes:
             self._rows.write(key, value)
         self._revision += bool(changes)
 
-    def _raised(self, name: str, index: int, error: BaseException) -> Result:
+    def _failure_result(self, name: str, index: int, error: BaseException) -> Result:
         if self._buffer.failure is not None:
             raise self._buffer.failure
         if is_a(error, Rejected):
@@ -145,36 +145,38 @@ class LegacySession:
         self._machine.failed(name, index, error)
         return Result(Status.FAILED, self._revision, encode_failure("machine_error", type(error).__name__, index))
 
-    def _state(self, index: int, context: ApplyContext, version: int) -> Machine:
+    def _new_instance(self, index: int, context: ApplyContext, version: int) -> Machine:
         seed = f"{index} {context.term}.{context.index} {context.wall_ms}"
         self._buffer = Rows(self._rows, writable=True, legacy=True)
         inputs = LegacyContext(index, context.time_ms / 1000, context.wall_ms / 1000, version, seed)
         return self._machine.cls._at(self._buffer, inputs)
 
-    def apply_legacy_upgrade(self, raised: VersionEntry, context: ApplyContext) -> Iterator[None]:
+    def apply_legacy_upgrade(self, entry: VersionEntry, context: ApplyContext) -> Iterator[None]:
         """Activates a version of the class. If its migration fails, the rows and the active version do not change."""
-        if raised.version <= max(self._version, self._failed):
+        if entry.version <= max(self._version, self._failed):
             return
-        check_version(self._machine.cls, raised.version, raised.schema)
+        check_version(self._machine.cls, entry.version, entry.schema)
         if self._version:
             self._commands += 1
             index, changes = self._commands, None
-            steps = run_migration(lambda: self._state(index, context, raised.version), self._version, raised.version)
+            steps = run_migration(
+                lambda: self._new_instance(index, context, entry.version), self._version, entry.version
+            )
             while changes is None:
                 try:
                     changes = next(steps)
                 except BaseException as error:
                     if self._buffer.failure is not None:
                         raise self._buffer.failure from None
-                    self._machine.migration_failed(raised.version, error)
-                    self._failed = raised.version
+                    self._machine.migration_failed(entry.version, error)
+                    self._failed = entry.version
                     return
                 if changes is None:
                     yield
             self._write(changes)
-        self._version, self._schema = raised.version, dict(raised.schema)
-        metadata.write_schema(self._trees, raised.schema)
-        log.info("class_version_raised", machine=self._machine.cls.__name__, version=raised.version)
+        self._version, self._schema = entry.version, dict(entry.schema)
+        metadata.write_schema(self._trees, entry.schema)
+        log.info("class_version_raised", machine=self._machine.cls.__name__, version=entry.version)
 
     def finish(self) -> None:
         head = TypedMetadata(self._revision, self._commands, self._version, self._failed, self._rows.finish())

@@ -17,25 +17,25 @@ from oarlock.event_logging import log
 from oarlock.typed.runtime_state import RuntimeState
 
 STUCK_SECONDS = 10.0
-LOOK_SECONDS = 1.0
-NOTE = "stuck-command"
+POLL_SECONDS = 1.0
+RECORD_FILE = "stuck-command"
 
 
-def start_watchdog(machine: RuntimeState, data_dir: Path, over: threading.Event) -> None:
-    """Starts a thread that watches for stuck commands until the event `over` is set.
+def start_watchdog(machine: RuntimeState, data_dir: Path, stopped: threading.Event) -> None:
+    """Starts a thread that watches for stuck commands until the event `stopped` is set.
 
     A command may have been recorded as stuck before the member restarted. In that case, this function first sets
     `machine.hold` to a message about the command. The member then pauses before it replays the command.
     """
-    note = data_dir / NOTE
-    machine.hold = _noted(note, machine)
-    threading.Thread(target=_watch, args=(machine, note, over), name="commands", daemon=True).start()
+    record_file = data_dir / RECORD_FILE
+    machine.hold = _read_hold_reason(record_file, machine)
+    threading.Thread(target=_watch, args=(machine, record_file, stopped), name="commands", daemon=True).start()
 
 
-def _noted(note: Path, machine: RuntimeState) -> str:
+def _read_hold_reason(record_file: Path, machine: RuntimeState) -> str:
     try:
-        said = json.loads(note.read_text())
-        command, index = str(said["command"]), int(said["index"])
+        record = json.loads(record_file.read_text())
+        command, index = str(record["command"]), int(record["index"])
     except (OSError, ValueError, KeyError, TypeError):
         return ""
     if index in machine.skip:
@@ -46,18 +46,23 @@ def _noted(note: Path, machine: RuntimeState) -> str:
     )
 
 
-def _watch(machine: RuntimeState, note: Path, over: threading.Event) -> None:
-    told = 0
-    while not over.wait(LOOK_SECONDS):
+def _watch(machine: RuntimeState, record_file: Path, stopped: threading.Event) -> None:
+    reported_index = 0
+    while not stopped.wait(POLL_SECONDS):
         running = machine.running_legacy_call
-        if told and (running is None or running[1] != told):
-            note.unlink(missing_ok=True)  # The command has finished after all.
-            told = 0
-        if running is None or told or time.perf_counter() - running[2] < STUCK_SECONDS:
+        if reported_index and (running is None or running[1] != reported_index):
+            record_file.unlink(missing_ok=True)  # The command has finished after all.
+            reported_index = 0
+        if running is None or reported_index or time.perf_counter() - running[2] < STUCK_SECONDS:
             continue
-        command, told, _ = running
-        log.error("command_stuck", command=command, index=told, remedy=f"start all members with --skip {told}")
+        command, reported_index, _ = running
+        log.error(
+            "command_stuck",
+            command=command,
+            index=reported_index,
+            remedy=f"start all members with --skip {reported_index}",
+        )
         try:
-            note.write_text(json.dumps({"command": command, "index": told}))
+            record_file.write_text(json.dumps({"command": command, "index": reported_index}))
         except OSError as error:
-            log.warning("command_stuck", command=command, index=told, why=str(error))
+            log.warning("command_stuck", command=command, index=reported_index, why=str(error))

@@ -65,14 +65,14 @@ class Rows:
 
     __slots__ = (
         "_added",
-        "_grown",
+        "_length_changes",
         "_owner",
         "cells",
+        "closed_reason",
         "failure",
         "is_legacy_class",
         "legacy",
         "on_assign",
-        "over",
         "source",
         "writable",
     )
@@ -81,12 +81,12 @@ class Rows:
         self.source, self.writable, self.legacy = source, writable, legacy
         self.is_legacy_class = False
         self.failure: lmdb.Error | None = None
-        self.over = ""  # the error message for reads after the transaction has been closed
+        self.closed_reason = ""  # the error message for reads after the transaction has been closed
         # This callback receives the table, the key and the new value of each assignment.
         self.on_assign: Callable[[bytes, bytes, Any], None] | None = None
         self.cells: dict[bytes, Cell] = {}
         self._added: AddedKeys | None = None
-        self._grown: dict[bytes, int] = {}  # the command's change to the row count of each table
+        self._length_changes: dict[bytes, int] = {}  # the command's change to the row count of each table
         self._owner: Rows | None = None
 
     def sibling(self) -> Rows:
@@ -123,7 +123,7 @@ class Rows:
         try:
             return self.source.get(key)
         except lmdb.Error as error:
-            raise self._failed(error) from None
+            raise self._record_failure(error) from None
 
     def first(self, low: bytes, high: bytes) -> bytes | None:
         """Returns the lowest key that is at least `low` and less than `high`, or None."""
@@ -132,7 +132,7 @@ class Rows:
                 return self.source.first(low, high)
             return self._added.first(self.source, low, high, self._is_deleted)
         except lmdb.Error as error:
-            raise self._failed(error) from None
+            raise self._record_failure(error) from None
 
     def last(self, low: bytes, high: bytes) -> bytes | None:
         """Returns the highest key that is at least `low` and less than `high`, or None."""
@@ -141,22 +141,22 @@ class Rows:
                 return self.source.last(low, high)
             return self._added.last(self.source, low, high, self._is_deleted)
         except lmdb.Error as error:
-            raise self._failed(error) from None
+            raise self._record_failure(error) from None
 
     def length(self, table: bytes) -> int:
         try:
-            return self.source.length(table) + self._grown.get(table, 0)
+            return self.source.length(table) + self._length_changes.get(table, 0)
         except lmdb.Error as error:
-            raise self._failed(error) from None
+            raise self._record_failure(error) from None
 
     def _is_deleted(self, key: bytes) -> bool:
         cell = self.cells.get(key)
         return cell is not None and cell.value is ABSENT
 
-    def _failed(self, error: lmdb.Error) -> Exception:
+    def _record_failure(self, error: lmdb.Error) -> Exception:
         owner = self._owner or self
-        if owner.over:
-            return RuntimeError(owner.over)
+        if owner.closed_reason:
+            return RuntimeError(owner.closed_reason)
         owner.failure = error
         return error
 
@@ -172,11 +172,11 @@ class Rows:
         if cell is None:
             before = self.stored(key)
             cell = self.cells[key] = Cell(before, ABSENT if before is None else None, codec)
-        if grown := (value is not ABSENT) - (cell.value is not ABSENT):
-            self._grown[table] = self._grown.get(table, 0) + grown
+        if length_change := (value is not ABSENT) - (cell.value is not ABSENT):
+            self._length_changes[table] = self._length_changes.get(table, 0) + length_change
             if self._added is None:
                 self._added = AddedKeys()
-            if grown > 0:
+            if length_change > 0:
                 self._added.add(key)
         cell.value, cell.origin = value, None
 

@@ -14,5 +14,5 @@ def digest(key: bytes, value: bytes) -> int:
     )
 
 
-def add_digests(one: int, other: int) -> int:
-    return (one + other) % _MODULUS
+def add_digests(first: int, second: int) -> int:
+    return (first + second) % _MODULUS

@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 from oarlock.typed.rows.source import Changes, RowSource, table_of
 
-_FEW = 16  # Up to this many new keys are inserted one by one. Sorting the list again is faster for more.
+_MAX_SINGLE_INSERTS = 16  # Up to this many new keys are inserted one by one. Sorting the list again is faster for more.
 
 
 class AddedKeys:
@@ -32,27 +32,27 @@ class AddedKeys:
     def first(self, source: RowSource, low: bytes, high: bytes, is_deleted: Callable[[bytes], bool]) -> bytes | None:
         """Returns the lowest key in the range, whether it is in `source` or was added. Skips deleted keys."""
         keys = self._in_order()
-        at = bisect_left(keys, low)
-        while at < len(keys) and keys[at] < high and is_deleted(keys[at]):
-            at += 1
-        added = keys[at] if at < len(keys) and keys[at] < high else None
-        while (found := source.first(low, added or high)) is not None and is_deleted(found):
-            low = found + b"\0"
-        return found or added
+        index = bisect_left(keys, low)
+        while index < len(keys) and keys[index] < high and is_deleted(keys[index]):
+            index += 1
+        added = keys[index] if index < len(keys) and keys[index] < high else None
+        while (stored := source.first(low, added or high)) is not None and is_deleted(stored):
+            low = stored + b"\0"
+        return stored or added
 
     def last(self, source: RowSource, low: bytes, high: bytes, is_deleted: Callable[[bytes], bool]) -> bytes | None:
         """Returns the highest key in the range, whether it is in `source` or was added. Skips deleted keys."""
         keys = self._in_order()
-        at = bisect_left(keys, high) - 1
-        while at >= 0 and keys[at] >= low and is_deleted(keys[at]):
-            at -= 1
-        added = keys[at] if at >= 0 and keys[at] >= low else None
-        while (found := source.last(added or low, high)) is not None and is_deleted(found):
-            high = found
-        return found or added
+        index = bisect_left(keys, high) - 1
+        while index >= 0 and keys[index] >= low and is_deleted(keys[index]):
+            index -= 1
+        added = keys[index] if index >= 0 and keys[index] >= low else None
+        while (stored := source.last(added or low, high)) is not None and is_deleted(stored):
+            high = stored
+        return stored or added
 
     def _in_order(self) -> list[bytes]:
-        if len(self._unsorted) > _FEW:
+        if len(self._unsorted) > _MAX_SINGLE_INSERTS:
             self._sorted += self._unsorted
             self._sorted.sort()
         else:

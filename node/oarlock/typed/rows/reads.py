@@ -103,8 +103,8 @@ class RecordingRows:
             self._reads[read] = None
             return
         table, (low, high) = table_of(read.low), read.span
-        known = self._ranges.get(table, (low, high))
-        self._ranges[table] = (min(low, known[0]), max(high, known[1]))
+        span = self._ranges.get(table, (low, high))
+        self._ranges[table] = (min(low, span[0]), max(high, span[1]))
 
 
 def merged_spans(reads: Iterable[Read]) -> list[Span]:

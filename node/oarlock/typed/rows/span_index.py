@@ -53,18 +53,18 @@ class SpanIndex(Generic[T]):
         if self._wider is None:
             self._wider = _previous_wider(self._spans)
         spans, wider = self._spans, self._wider
-        found: dict[T, None] = {}
+        matches: dict[T, None] = {}
         for key in keys:
             if key in self._by_key:
-                found.update(self._by_key[key])
-            at = bisect_right(spans, key, key=_LOW) - 1 if spans else -1
-            while at >= 0:
-                if spans[at][1] > key:
-                    found.update(self._by_span[spans[at]])
-                    at -= 1
+                matches.update(self._by_key[key])
+            index = bisect_right(spans, key, key=_LOW) - 1 if spans else -1
+            while index >= 0:
+                if spans[index][1] > key:
+                    matches.update(self._by_span[spans[index]])
+                    index -= 1
                 else:
-                    at = wider[at]
-        return found
+                    index = wider[index]
+        return matches
 
 
 def _previous_wider(spans: list[Span]) -> list[int]:
@@ -76,10 +76,10 @@ def _previous_wider(spans: list[Span]) -> list[int]:
     """
     wider: list[int] = []
     for position, (_, high) in enumerate(spans):
-        at = position - 1
-        while at >= 0 and spans[at][1] <= high:
-            at = wider[at]
-        wider.append(at)
+        index = position - 1
+        while index >= 0 and spans[index][1] <= high:
+            index = wider[index]
+        wider.append(index)
     return wider
 
 

@@ -33,15 +33,15 @@ class StoredRows:
 
     def first(self, low: bytes, high: bytes) -> bytes | None:
         with self._lock:
-            found = self._cursor.key() if self._cursor.set_range(low) else None
-        return found if found is not None and found < high else None
+            key = self._cursor.key() if self._cursor.set_range(low) else None
+        return key if key is not None and key < high else None
 
     def last(self, low: bytes, high: bytes) -> bytes | None:
         cursor = self._cursor
         with self._lock:
-            there = cursor.prev() if cursor.set_range(high) else cursor.last()
-            found = cursor.key() if there else None
-        return found if found is not None and found >= low else None
+            exists = cursor.prev() if cursor.set_range(high) else cursor.last()
+            key = cursor.key() if exists else None
+        return key if key is not None and key >= low else None
 
     def length(self, table: bytes) -> int:
         with self._lock:
@@ -70,11 +70,11 @@ class RowWriter(StoredRows):
     def __init__(self, trees: Trees, digest: bytes, changed: ChangedKeys | None) -> None:
         super().__init__(trees)
         self._digest = int.from_bytes(digest, "big")
-        self._grown: dict[bytes, int] = {}
+        self._length_changes: dict[bytes, int] = {}
         self._changed = changed
 
     def length(self, table: bytes) -> int:
-        return super().length(table) + self._grown.get(table, 0)
+        return super().length(table) + self._length_changes.get(table, 0)
 
     def write(self, key: bytes, value: bytes | None) -> None:
         """Stores a row, or deletes it if `value` is None."""
@@ -87,13 +87,13 @@ class RowWriter(StoredRows):
             self._digest -= digest(key, before)
         if (before is None) != (value is None):
             table = table_of(key)
-            self._grown[table] = self._grown.get(table, 0) + (1 if before is None else -1)
+            self._length_changes[table] = self._length_changes.get(table, 0) + (1 if before is None else -1)
         if self._changed is not None:
             self._changed.add(key)
 
     def finish(self) -> bytes:
         """Stores the new row count of each table, and returns the digest of the state after all writes."""
-        for table in self._grown:
+        for table in self._length_changes:
             self._txn.put(_LENGTH + table, self.length(table).to_bytes(8, "big"), db=self._head)
-        self._grown.clear()
+        self._length_changes.clear()
         return add_digests(self._digest, 0).to_bytes(DIGEST_BYTES, "big")

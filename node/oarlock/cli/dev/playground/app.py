@@ -133,12 +133,18 @@ class PlaygroundApp:
         response = await self._forwarder.call("GET", b"/v1/tokens", credentials)
         if not response.is_success:
             problem = problem_of(response)
-            why = f"this control requires an administrator's token, which a member must verify: {problem.get('detail')}"
-            raise ApiError(problem["code"], why, status=response.status_code)
+            reason = (
+                f"this control requires an administrator's token, which a member must verify: {problem.get('detail')}"
+            )
+            raise ApiError(problem["code"], reason, status=response.status_code)
 
     def _view(self) -> PlaygroundView:
         processes, workload = self._members.processes, self._workload()
-        statuses = [seen for p in processes if (seen := p.seen) is not None and not p.missed_checks and not p.paused]
+        statuses = [
+            last_status
+            for p in processes
+            if (last_status := p.last_status) is not None and not p.missed_checks and not p.paused
+        ]
         term = max((status.term for status in statuses), default=0)
         leader = next((s.name for s in statuses if s.role is Role.LEADER and s.term == term), None)
         limits = f"{RATE} per second for up to {SECONDS // 60} minutes"
@@ -153,5 +159,5 @@ def _member_view(process: MemberProcess) -> MemberView:
         return MemberView(process.name, "restarting")
     if process.child is None:
         return MemberView(process.name, "stopped")
-    seen = process.seen
-    return MemberView(process.name, "starting" if seen is None or seen.state is State.REPLAYING else "running")
+    status = process.last_status
+    return MemberView(process.name, "starting" if status is None or status.state is State.REPLAYING else "running")

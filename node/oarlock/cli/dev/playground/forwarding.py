@@ -17,7 +17,7 @@ import httpx
 
 from oarlock.api.http.asgi import Receive, Scope, Send, until_disconnected
 from oarlock.api.http.errors import ApiError, Headers
-from oarlock.cli.dev.members import LOOK_SECONDS, MemberProcess
+from oarlock.cli.dev.members import POLL_SECONDS, MemberProcess
 from oarlock.cli.dev.monitor import DISABLED
 from oarlock.wire.admin_models import Role, State
 
@@ -41,7 +41,7 @@ def candidates(processes: Sequence[MemberProcess]) -> list[MemberProcess]:
     """
     running = [p for p in processes if p.child is not None and not p.paused]
     responsive = [p for p in running if p.missed_checks < MISSED_CHECKS]
-    return [p for p in responsive if (seen := p.seen) and seen.state not in NOT_SERVING] or running
+    return [p for p in responsive if (status := p.last_status) and status.state not in NOT_SERVING] or running
 
 
 class Forwarder:
@@ -124,7 +124,9 @@ class Forwarder:
         """
         choices = [p for p in candidates(self._processes) if p.name not in tried]
         if self.current not in choices:
-            self.current = min(choices, key=lambda p: bool((seen := p.seen) and seen.role is Role.LEADER), default=None)
+            self.current = min(
+                choices, key=lambda p: bool((status := p.last_status) and status.role is Role.LEADER), default=None
+            )
         return self.current
 
     async def _unless_lost(self, member: MemberProcess, method: str, step: Callable[[], Awaitable[T]]) -> T:
@@ -135,7 +137,7 @@ class Forwarder:
         """
         task = asyncio.ensure_future(step())
         try:
-            while not (await asyncio.wait([task], timeout=LOOK_SECONDS))[0]:
+            while not (await asyncio.wait([task], timeout=POLL_SECONDS))[0]:
                 if member.paused or (method in READS and member not in candidates(self._processes)):
                     raise _MemberLost
             return task.result()
@@ -151,5 +153,5 @@ def _end_to_end(headers: Headers) -> Headers:
 def _broken(member: MemberProcess, method: str) -> ApiError:
     if method in READS:
         return ApiError("not_ready", f"{member.name} stopped responding; try again", retryable=True)
-    why = f"{member.name} stopped responding after it received the write, which may or may not have been applied"
-    return ApiError("forward_broken", why, outcome="unknown")
+    reason = f"{member.name} stopped responding after it received the write, which may or may not have been applied"
+    return ApiError("forward_broken", reason, outcome="unknown")
