@@ -25,6 +25,8 @@ SOURCES = ("node", "operator")
 
 COORDINATION = frozenset({"sum", "lease", "lock", "watch"})
 """Oracles of tests/simulation/scenarios/coordination.py."""
+KUBERNETES = frozenset({"etcd read", "etcd txn", "etcd compaction", "etcd watch"})
+"""Oracles of tests/simulation/scenarios/kubernetes.py."""
 
 
 class DoesNotApply(Exception):
@@ -55,6 +57,8 @@ class Mutant(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         """Whose scenarios have the oracles that must catch it (runner.py)."""
         if self.edits[0].file.startswith("operator/"):
             return "operator"
+        if not KUBERNETES.isdisjoint(self.caught_by):
+            return "kubernetes"
         return "simulation" if COORDINATION.isdisjoint(self.caught_by) else "coordination"
 
 

@@ -82,11 +82,22 @@ def simulation(seed: int) -> tuple[str, str]:
 
 
 def coordination(seed: int) -> tuple[str, str]:
-    from tests.simulation.scenario import run_scenario
     from tests.simulation.scenarios.coordination import CoordinationScenario
 
+    return _run_coordination(seed, CoordinationScenario)
+
+
+def kubernetes(seed: int) -> tuple[str, str]:
+    from tests.simulation.scenarios.kubernetes import KubernetesScenario
+
+    return _run_coordination(seed, KubernetesScenario)
+
+
+def _run_coordination(seed: int, kind: type) -> tuple[str, str]:
+    from tests.simulation.scenario import run_scenario
+
     try:
-        run_scenario(seed, COORDINATION_EVENTS, kind=CoordinationScenario)
+        run_scenario(seed, COORDINATION_EVENTS, kind=kind)
     except Exception as error:
         failure = f"{type(error).__name__}: {error}"
         return verdicts.of_scenario(failure), failure
@@ -106,7 +117,12 @@ def operator(seed: int) -> tuple[str, str]:
     return "", ""
 
 
-HARNESSES: dict[str, RunScenario] = {"simulation": simulation, "coordination": coordination, "operator": operator}
+HARNESSES: dict[str, RunScenario] = {
+    "simulation": simulation,
+    "coordination": coordination,
+    "kubernetes": kubernetes,
+    "operator": operator,
+}
 
 
 def main() -> None:
