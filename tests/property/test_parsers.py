@@ -387,7 +387,7 @@ class Owner:
 
     @asynccontextmanager
     async def open_stream(
-        self, address: DialAddress, path: str, handshake: Handshake
+        self, address: DialAddress, path: str, handshake: Handshake, on_tls_start: object
     ) -> AsyncIterator[tuple[Owner, Handshake]]:
         yield self, msgspec.structs.replace(handshake, node_id=handshake.target_node_id)
 

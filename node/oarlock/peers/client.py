@@ -11,7 +11,7 @@ from __future__ import annotations
 import errno
 import socket
 import ssl
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 
@@ -123,7 +123,7 @@ class PeerClient:
 
     @asynccontextmanager
     async def open_stream(
-        self, address: DialAddress, path: str, handshake: Handshake
+        self, address: DialAddress, path: str, handshake: Handshake, on_tls_start: Callable[[], None]
     ) -> AsyncIterator[tuple[StreamConnection, Handshake]]:
         """Opens a stream and reads the response headers. Yields the connection and the peer's handshake.
 
@@ -138,7 +138,7 @@ class PeerClient:
         )
         tls = self._tls if address.base_url.startswith("https:") else None
         try:
-            connection = await connect(address.connect_to, address.port, request, tls, address.name)
+            connection = await connect(address.connect_to, address.port, request, tls, address.name, on_tls_start)
         except ConnectionRefusedError as error:
             raise PeerGone(f"{address.base_url}: {error}") from error
         except OSError as error:

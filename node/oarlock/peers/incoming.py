@@ -30,7 +30,7 @@ from oarlock.peers.client import (
 from oarlock.peers.frames import FrameError, FrameReader
 from oarlock.peers.handshake import Handshake, HandshakeKind, Process
 from oarlock.peers.messages import KINDS, PeerMessage, StreamKind, Undecodable, decode_message
-from oarlock.peers.options import PeerCounters, PeerOptions
+from oarlock.peers.options import TLS_TIMEOUT_FACTOR, PeerCounters, PeerOptions
 from oarlock.peers.stream_client import StreamBroken
 from oarlock.raft.types import NodeId
 
@@ -168,13 +168,10 @@ class Link:
         opened = False
         timeout = self._dial_timeout = asyncio.timeout(self._owner.options.dial_timeout_seconds)
         try:
-            async with (
-                timeout,
-                self._owner.client.open_stream(address, f"/raft/stream?kind={self.kind}", handshake) as (
-                    stream,
-                    response,
-                ),
-            ):
+            opening = self._owner.client.open_stream(
+                address, f"/raft/stream?kind={self.kind}", handshake, self._extend_timeout_for_tls
+            )
+            async with timeout, opening as (stream, response):
                 check_response(handshake, response)
                 self._owner.admit_response(response)
                 opened = True
@@ -209,6 +206,17 @@ class Link:
         self.last_failure = ""
         self._owner.counters.streams_opened += 1
         self._owner.received_handshake(response)
+
+    def _extend_timeout_for_tls(self) -> None:
+        """Allows more time once the peer's host has accepted the connection.
+
+        A TLS handshake needs several round trips and CPU time on both sides. A member that is short of CPU time would
+        otherwise abort and repeat its handshakes forever.
+        """
+        timeout = self._dial_timeout
+        if timeout is not None and not timeout.expired():
+            seconds = TLS_TIMEOUT_FACTOR * self._owner.options.dial_timeout_seconds
+            timeout.reschedule(asyncio.get_running_loop().time() + seconds)
 
     def _receive_chunk(self, chunk: bytes) -> None:
         """Delivers the messages in `chunk` immediately, within the same event loop iteration. Raises FrameError."""

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections import Counter
 from dataclasses import dataclass, field
 
+TLS_TIMEOUT_FACTOR = 5  # Opening a stream with TLS may take this many dial timeouts after the TCP connection is made.
+
 
 @dataclass(frozen=True, slots=True)
 class PeerOptions:

@@ -133,14 +133,20 @@ class StreamConnection(asyncio.Protocol):
 
 
 async def connect(
-    host: str, port: int, request: bytes, tls: ssl.SSLContext | None, server_name: str
+    host: str, port: int, request: bytes, tls: ssl.SSLContext | None, server_name: str, on_tls_start: Callable[[], None]
 ) -> StreamConnection:
-    """Connects and sends `request`.
+    """Connects and sends `request`. With TLS, `on_tls_start` is called when the host has accepted the connection.
 
     The DNS lookup does not block the event loop. Raises OSError for network, DNS and TLS errors.
     """
-    loop = asyncio.get_running_loop()
-    _, connection = await loop.create_connection(
-        lambda: StreamConnection(request), host, port, ssl=tls, server_hostname=server_name if tls is not None else None
-    )
+    loop, connection = asyncio.get_running_loop(), StreamConnection(request)
+    if tls is None:
+        await loop.create_connection(lambda: connection, host, port)
+        return connection
+    tcp, _ = await loop.create_connection(asyncio.Protocol, host, port)
+    on_tls_start()
+    encrypted = None if tcp.is_closing() else await loop.start_tls(tcp, connection, tls, server_hostname=server_name)
+    if encrypted is None or tcp.is_closing():
+        raise ConnectionResetError("the peer closed the connection during the TLS handshake")
+    connection.connection_made(encrypted)
     return connection

@@ -91,7 +91,9 @@ class Node(NodeState):
             on_snapshot_progress=self._snapshot_served,
             extra_urls=[url for url in settings.further_peers if url != settings.peer_url],
             options=PeerOptions(
-                heartbeat_seconds=settings.heartbeat_seconds, silence_seconds=settings.election_timeout_seconds
+                heartbeat_seconds=settings.heartbeat_seconds,
+                silence_seconds=settings.election_timeout_seconds,
+                dial_timeout_seconds=max(PeerOptions().dial_timeout_seconds, settings.election_timeout_seconds),
             ),
             rng=host.rng,
             client=host.peer_client(self.tokens),

@@ -336,7 +336,7 @@ class Client(PeerClient):
 
     @asynccontextmanager
     async def open_stream(
-        self, address: DialAddress, path: str, handshake: Handshake
+        self, address: DialAddress, path: str, handshake: Handshake, on_tls_start: object
     ) -> AsyncIterator[tuple[Any, Handshake]]:
         async with self._open(address, path, handshake, {}) as (connection, answer):
             yield connection, answer
