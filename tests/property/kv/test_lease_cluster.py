@@ -110,6 +110,39 @@ def test_a_keepalive_of_a_checkpointed_lease_survives_an_immediate_failover(clus
     check_expiry(cluster, "key", renewed.sent_at + 8, cluster.now + 8 + LATE)
 
 
+def test_a_new_leader_serves_no_lease_request_before_it_commits_in_its_term(cluster: ScriptedCluster) -> None:
+    """The old leader acknowledges a revocation, and dies before its followers learn that the entry is committed."""
+    old, followers, lease = cluster.leader, cluster.followers, cluster.lease_key("key", 30)
+    cluster.sleep(0.3)
+    assert cluster.call(old, "DELETE", f"/v1/leases/{lease}").status == 204
+    revoked_at = old.state.applied.index
+    cluster.isolate(old)
+    old.kill()
+    new = cluster.leader
+    assert new.node.active_driver().core.commit_index < revoked_at
+    calls = [keepalive(cluster, member, lease) for member in followers]
+    calls.append(cluster.send(new, "GET", f"/v1/leases/{lease}"))
+    assert [cluster.finish(call).status for call in calls] == [404] * 3
+
+
+@pytest.mark.usefixtures("short_minute")
+def test_a_new_leader_starts_no_ttl_before_it_applies_an_entry_of_its_term(cluster: ScriptedCluster) -> None:
+    """The new leader's state still has a checkpoint, which an acknowledged keepalive has cleared."""
+    lease = cluster.lease_key("key", 12)
+    cluster.sleep(10.5)
+    cluster.lagging = set(cluster.followers)
+    renewed = cluster.finish(keepalive(cluster, cluster.leader, lease))
+    assert renewed.status == 200
+    cluster.leader.kill()
+    driver = cluster.leader.node.active_driver()
+    cluster.until(lambda: driver.core.noop_committed)
+    cluster.sleep(0.3)
+    assert driver.environment.applied.term < driver.core.term
+    cluster.lagging = set()
+    cluster.until(lambda: driver.environment.applied.term == driver.core.term)
+    check_expiry(cluster, "key", renewed.sent_at + 12, cluster.now + 12 + LATE)
+
+
 # -- followers
 
 
