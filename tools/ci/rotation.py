@@ -20,6 +20,7 @@ ROOT = pathlib.Path(__file__).resolve().parents[2]
 T = TypeVar("T")
 
 ROTATING_SEEDS = 100
+ROTATING_ETCD_SEEDS = 4
 FIRST_ROTATING_SEED = 1000  # lower seeds are left to the fixed set
 ETCD_SHARES = 12  # This many consecutive commits run all tests of the suites in tests/etcd/suites.
 
@@ -78,6 +79,12 @@ def seeds(rotation: int) -> range:
     return range(first, first + ROTATING_SEEDS)
 
 
+def etcd_seeds(rotation: int) -> range:
+    """The seeds of a rotation for the comparison with a real etcd. No two rotations share a seed."""
+    first = FIRST_ROTATING_SEED + rotation * ROTATING_ETCD_SEEDS
+    return range(first, first + ROTATING_ETCD_SEEDS)
+
+
 def scenario(rotation: int) -> str:
     """The name of the long Kubernetes scenario of a rotation."""
     return list(SCENARIOS)[rotation % len(SCENARIOS)]
@@ -92,6 +99,7 @@ def describe(rotation: int) -> str:
     chosen, name = seeds(rotation), scenario(rotation)
     return (
         f"rotation {rotation}: simulation seeds {chosen[0]} to {chosen[-1]}, "
+        f"etcd comparison seeds {etcd_seeds(rotation)[0]} to {etcd_seeds(rotation)[-1]}, "
         f'Kubernetes scenario "{name}" ({SCENARIOS[name][0]})'
     )
 

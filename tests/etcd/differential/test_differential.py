@@ -14,6 +14,7 @@ from tests.etcd.differential.comparison import Comparison
 from tests.etcd.real_etcd import running
 from tests.integration.support.shared_cluster import SharedCluster, shared_cluster
 from tests.support.etcd_client import EtcdClient
+from tools.ci import rotation
 
 STEPS = 400
 QUICK_SEEDS = range(4)
@@ -62,6 +63,11 @@ def compare(etcd: EtcdClient, cluster: SharedCluster, seed: int) -> set[tuple[st
 def test_random_requests_have_equal_results(etcd: EtcdClient, cluster: SharedCluster) -> None:
     outcomes = set().union(*(compare(etcd, cluster, seed) for seed in QUICK_SEEDS))
     assert EXPECTED_OUTCOMES - outcomes == set()
+
+
+@pytest.mark.parametrize("seed", rotation.etcd_seeds(rotation.number()))
+def test_rotating_random_requests_have_equal_results(etcd: EtcdClient, cluster: SharedCluster, seed: int) -> None:
+    compare(etcd, cluster, seed)
 
 
 @pytest.mark.long
