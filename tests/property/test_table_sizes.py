@@ -14,7 +14,7 @@ from tests.support.state_machine_driver import Driver
 from oarlock.api.http import header_cache
 from oarlock.api.kv.parameters import MAX_ETAGS
 from oarlock.codec.legacy.encoding import pack
-from oarlock.kv import KvMachine, apply_session
+from oarlock.kv import KvMachine
 from oarlock.kv.commands import DeleteKeys, Enter, GrantLease, PutKey, RevokeLease, Txn, encode
 from oarlock.machine import Command, Status, idempotency
 from oarlock.raft.types import EntryKind
@@ -28,7 +28,7 @@ from oarlock.typed.runtime_state import KEPT_RESULT_BYTES
 @pytest.mark.parametrize("seed", range(3))
 def test_the_number_of_leases_stays_at_its_limit(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
     """A grant, a key with a TTL and a lock each take one slot, and every way to end them frees it."""
-    monkeypatch.setattr(apply_session, "MAX_LEASES", 5)
+    monkeypatch.setattr("oarlock.kv.apply.leases.MAX_LEASES", 5)
     rng, living, rejected = random.Random(seed), {}, 0
     with closing(Driver(tmp_path / "state.mdb", KvMachine())) as driver:
         driver.version(2)

@@ -6,8 +6,7 @@ Invariants:
 * The encodings of Put, Delete and Compact must stay identical, byte for byte, because members on cluster version 1
   apply these commands. In addition, a retry with an Idempotency-Key is recognized only if its command has the same
   bytes.
-* Put, Delete and Compact work on every cluster version. RangeTxn and Begin require version 4, and all other commands
-  require version 2. A command returns INVALID on every member until the cluster version that it requires is active.
+* Every command in `Operation` has a row in the table of `apply/session.py`, with its first cluster version.
 * Random values, such as lease IDs, are generated before a command is proposed.
 
 This module does not validate commands.

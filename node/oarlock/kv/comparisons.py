@@ -14,7 +14,7 @@ from oarlock.kv.lease_ids import signed
 from oarlock.kv.query import KeyValue
 
 Field: TypeAlias = int | bytes
-AnyCompare = TypeVar("AnyCompare", Compare, RangeCompare)
+AnyCompare = TypeVar("AnyCompare", bound=Compare | RangeCompare)
 
 
 class Column(NamedTuple):

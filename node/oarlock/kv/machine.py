@@ -7,8 +7,7 @@ from functools import cached_property
 
 from oarlock.cluster_versions import RANGES_SINCE
 from oarlock.kv import compaction, query, restore, retention
-from oarlock.kv.apply_session import KvSession
-from oarlock.kv.apply_session_v4 import RangeSession
+from oarlock.kv.apply.session import KvSession
 from oarlock.kv.commands import encode_compact, pack_number
 from oarlock.kv.encoding import (
     DIGEST_BYTES,
@@ -44,7 +43,7 @@ class KvMachine(WithoutVersions):
         return HistoryMeter()
 
     def begin(self, trees: Trees) -> KvSession:
-        return RangeSession(trees)
+        return KvSession(trees)
 
     def head(self, trees: Trees) -> StateSummary:
         head = read_metadata(trees)

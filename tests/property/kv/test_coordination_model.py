@@ -20,7 +20,7 @@ from tests.property.kv.support import (
 from tests.support.models.kv_model import Model
 from tests.support.state_machine_driver import Driver, TickingClock
 
-from oarlock.kv import KeyValue, KvMachine, apply_session, get, list_page
+from oarlock.kv import KeyValue, KvMachine, get, list_page
 from oarlock.kv.commands import (
     Compare,
     GrantLease,
@@ -66,7 +66,9 @@ def check(environment: Environment, model: Model, states: list[dict[bytes, KeyVa
 def test_transactions_leases_and_locks_match_the_model(run: list[list[Any]], sliced: bool) -> None:
     with (
         tempfile.TemporaryDirectory() as directory,
-        patch.object(apply_session, "PART", 2),
+        patch("oarlock.kv.apply.store.CHUNK_KEYS", 2),
+        patch("oarlock.kv.apply.leases.CHUNK_KEYS", 2),
+        patch("oarlock.kv.apply.txn.CHUNK_KEYS", 2),
         closing(Driver(Path(directory) / "state.mdb", KvMachine())) as driver,
     ):
         model, states = Model(), [{}]

@@ -13,7 +13,7 @@ from tests.support.models.kv_model import Model, in_range
 from tests.support.models.range_commands import RangeCommands
 from tests.support.state_machine_driver import Driver, TickingClock, apply
 
-from oarlock.kv import MAX_KEY_BYTES, KeyValue, KvMachine, apply_session, query, range_page
+from oarlock.kv import MAX_KEY_BYTES, KeyValue, KvMachine, query, range_page
 from oarlock.kv.commands import (
     Begin,
     Compact,
@@ -42,7 +42,8 @@ COMMANDS = 250
 
 @pytest.fixture(autouse=True)
 def small_chunks(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(apply_session, "PART", 2)
+    for module in ("store", "leases", "txn"):
+        monkeypatch.setattr(f"oarlock.kv.apply.{module}.CHUNK_KEYS", 2)
     monkeypatch.setattr(query, "PAGE_STEPS", 3)
 
 

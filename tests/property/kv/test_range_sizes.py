@@ -12,7 +12,7 @@ from tests.support.models.kv_model import Model
 from tests.support.state_machine_driver import Driver, TickingClock, replay
 
 from oarlock.kv import KeyValue, KvMachine, history, list_page
-from oarlock.kv.apply_session import PART
+from oarlock.kv.apply.store import CHUNK_KEYS
 from oarlock.kv.commands import (
     CheckpointLeases,
     Compact,
@@ -38,7 +38,7 @@ from oarlock.machine.restore import restore
 from oarlock.machine.verify import inspect
 from oarlock.raft.types import Configuration
 
-SIZES = (PART - 1, PART, PART + 1, 2 * PART, 2 * PART + 1, 4 * PART + 3)
+SIZES = (CHUNK_KEYS - 1, CHUNK_KEYS, CHUNK_KEYS + 1, 2 * CHUNK_KEYS, 2 * CHUNK_KEYS + 1, 4 * CHUNK_KEYS + 3)
 NEIGHBOURS = (b"k", b"k.", b"k0", b"l")  # these sort directly before and after the prefix
 PREFIX = b"k/"
 ALL = 1_000_000
@@ -84,9 +84,9 @@ class Store:
     def _check_revision(self, before: dict[bytes, KeyValue]) -> None:
         revision = self.model.revision
         with self.driver.environment.reader() as trees:
-            changes, more = history.changes(trees, revision - 1, LAST_SUB, revision, PART)
+            changes, more = history.changes(trees, revision - 1, LAST_SUB, revision, CHUNK_KEYS)
             while more:
-                part, more = history.changes(trees, revision, changes[-1].sub, revision, PART)
+                part, more = history.changes(trees, revision, changes[-1].sub, revision, CHUNK_KEYS)
                 changes += part
             found = [(one.key, None if one.deleted else history.item_of(trees, one)) for one in changes]
             assert found == self.model.changes
@@ -120,7 +120,7 @@ def store(tmp_path: Path) -> Iterator[Store]:
 def test_a_comparison_over_a_prefix_sees_every_key(store: Store, size: int) -> None:
     """One key differs from the others, at each position next to the edge of a part."""
     store.put(*map(key, range(size)))
-    positions = {0, size - 1, *(edge + offset for edge in range(PART, size, PART) for offset in (-1, 0, 1))}
+    positions = {0, size - 1, *(edge + offset for edge in range(CHUNK_KEYS, size, CHUNK_KEYS) for offset in (-1, 0, 1))}
     for position in sorted(positions & set(range(size))):
         comparisons = (
             Compare(PREFIX, Target.VALUE, Operator.EQ, b"same", prefix=True),
@@ -134,11 +134,11 @@ def test_a_comparison_over_a_prefix_sees_every_key(store: Store, size: int) -> N
         store.put(key(position))
 
 
-@pytest.mark.parametrize(("size", "value_bytes"), [(2 * PART + 1, 1), (9, 100_000)])
+@pytest.mark.parametrize(("size", "value_bytes"), [(2 * CHUNK_KEYS + 1, 1), (9, 100_000)])
 def test_every_operator_finds_the_one_key_that_differs(store: Store, size: int, value_bytes: int) -> None:
     low, middle, high = (letter * value_bytes for letter in (b"a", b"m", b"z"))
     store.put(*map(key, range(size)), value=middle)
-    for position in range(0, size, 1 if size < PART else PART):
+    for position in range(0, size, 1 if size < CHUNK_KEYS else CHUNK_KEYS):
         for value in (low, high, middle):
             store.put(key(position), value=value)
             for operator, operand in (
@@ -205,7 +205,7 @@ def test_revoking_a_lease_deletes_all_its_keys_and_no_others(store: Store, size:
 
 
 def test_a_long_lock_queue_keeps_its_order(store: Store) -> None:
-    leases = random.Random(0).sample(range(1, 100_000), PART + 50)
+    leases = random.Random(0).sample(range(1, 100_000), CHUNK_KEYS + 50)
     for lease in leases:
         store.apply(Enter(b"lock", b"", lease, waits=True, ttl_ms=5000, place_ms=1000))
     for place in store.model.queue(b"lock")[::100]:

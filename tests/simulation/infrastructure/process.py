@@ -27,7 +27,6 @@ from oarlock.api.http.limits import Limits
 from oarlock.api.kv.app import KvApp
 from oarlock.api.machine_app import MachineApp
 from oarlock.kv import retention
-from oarlock.kv.apply_session_v4 import RangeSession
 from oarlock.kv.encoding import DIGEST_MODULUS
 from oarlock.kv.machine import KvMachine, KvSession
 from oarlock.machine import ApplyContext, Result, StateMachine, Trees
@@ -76,7 +75,7 @@ class NewerKv(ForgetfulKv):
         return NewerSession(trees, self.is_full)
 
 
-class ForgetfulSession(RangeSession):
+class ForgetfulSession(KvSession):
     __slots__ = ("_is_full",)
 
     def __init__(self, trees: Trees, is_full: Callable[[], bool]) -> None:
@@ -93,9 +92,9 @@ class NewerSession(ForgetfulSession):
     __slots__ = ()
 
     def apply(self, payload: bytes, context: ApplyContext) -> Result:
-        before = self._revision
+        before = self.revision
         result = super().apply(payload, context)
-        if context.cluster_version >= NewerKv.version and self._revision > before:
+        if context.cluster_version >= NewerKv.version and self.revision > before:
             self._digest = (self._digest + 1) % DIGEST_MODULUS
         return result
 

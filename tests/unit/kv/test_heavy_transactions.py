@@ -9,11 +9,13 @@ import pytest
 from tests.support.state_machine_driver import Driver, TickingClock
 
 from oarlock.kv import KvMachine, encode_delete, encode_put
-from oarlock.kv.apply_session import PART, PART_BYTES, KvSession
+from oarlock.kv.apply.branches import CHUNK_BYTES
+from oarlock.kv.apply.session import KvSession
+from oarlock.kv.apply.store import CHUNK_KEYS
 from oarlock.kv.commands import Compare, DeleteKeys, Operator, PutKey, Target, Txn, encode, numbers_of
 from oarlock.kv.leases import LeaseTable, list_leases
 
-KEYS = 3 * PART + 1
+KEYS = 3 * CHUNK_KEYS + 1
 
 
 @pytest.fixture
@@ -30,22 +32,22 @@ def holds(driver: Driver, *compares: Compare) -> bool:
 
 def test_comparisons_over_one_prefix_share_one_scan(driver: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
     driver.commands(*[encode_put(b"p/%04d" % number, b"v") for number in range(KEYS)])
-    scans, newest = [], KvSession._newest
+    scans, newest = [], KvSession.scan_range
 
     def counted(session: KvSession, key: bytes, end: bytes) -> Iterator[list[tuple[bytes, bytes]]]:
         scans.append(key)
         return newest(session, key, end)
 
-    monkeypatch.setattr(KvSession, "_newest", counted)
+    monkeypatch.setattr(KvSession, "scan_range", counted)
     versions = [Compare(b"p/", Target.VERSION, Operator.LT, 2 + number, True) for number in range(64)]
     values = [Compare(b"p/", Target.VALUE, Operator.NE, b"%d" % number, True) for number in range(64)]
     assert holds(driver, *versions, *values)
     assert scans == [b"p/"]
 
 
-@pytest.mark.parametrize("odd", [0, PART - 1, PART, KEYS - 1])
+@pytest.mark.parametrize("odd", [0, CHUNK_KEYS - 1, CHUNK_KEYS, KEYS - 1])
 def test_one_key_anywhere_in_a_large_prefix_decides_a_comparison(driver: Driver, odd: int) -> None:
-    value, key = b"v" * (PART_BYTES // 100), b"p/%04d" % odd
+    value, key = b"v" * (CHUNK_BYTES // 100), b"p/%04d" % odd
     driver.commands(*[encode_put(b"p/%04d" % number, value) for number in range(KEYS)])
     always = Compare(b"p/", Target.LEASE, Operator.EQ, 0, True)
     compares = [
@@ -75,6 +77,6 @@ def test_leases_of_a_deleted_prefix_are_revoked_in_slices(driver: Driver, monkey
     while not job.run(0.5, TickingClock()):
         ended.append(0)
     job.commit()
-    assert (sum(ended), max(ended)) == (KEYS, PART)
+    assert (sum(ended), max(ended)) == (KEYS, CHUNK_KEYS)
     with driver.environment.reader() as trees:
         assert list_leases(trees, 0, 1) == []

@@ -11,7 +11,7 @@ import pytest
 from tests.support.in_process_member import RunningMember, running_member, until
 
 from oarlock.kv import KvMachine, encode_put
-from oarlock.kv.apply_session import KvSession
+from oarlock.kv.apply.session import KvSession
 from oarlock.kv.commands import RevokeLease, encode
 from oarlock.kv.lessor import Lessor, Renew, encode_lease_request
 from oarlock.machine import ApplyContext, Result, Status, Trees, auth

@@ -11,7 +11,7 @@ from tests.support.state_machine_driver import WALL_MS, Driver, TickingClock
 from oarlock.api.http.errors import ApiError
 from oarlock.api.kv.parameters import parse_lease
 from oarlock.kv import MAX_KEY_BYTES, MAX_VALUE_BYTES, KvMachine, encode_put, get
-from oarlock.kv.apply_session import PART
+from oarlock.kv.apply.store import CHUNK_KEYS
 from oarlock.kv.commands import (
     MAX_TXN_DEPTH,
     Begin,
@@ -37,7 +37,7 @@ from oarlock.machine import ApplyContext, Result, Status
 from oarlock.machine.permissions import Permissions
 
 PUT = RangePut(b"new", b"v")
-KEYS = 3 * PART + 1
+KEYS = 3 * CHUNK_KEYS + 1
 
 
 @pytest.fixture
@@ -164,8 +164,8 @@ def test_every_phase_of_a_large_transaction_yields(active: Driver) -> None:
     assert slices(active, RangeTxn((), (RangeTxn(),) * KEYS)) >= KEYS
     idle = slices(active, RangeTxn((RangeCompare(b"q", b"r", Target.VERSION, Operator.EQ, 0),), (DeleteRange(b"q"),)))
     compare = RangeCompare(b"p", b"q", Target.VERSION, Operator.EQ, 1)
-    assert slices(active, RangeTxn((compare,), (DeleteRange(b"q"),))) >= idle + KEYS // PART
-    assert slices(active, RangeTxn((compare,), (DeleteRange(b"p", b"q"),))) >= idle + 2 * (KEYS // PART)
+    assert slices(active, RangeTxn((compare,), (DeleteRange(b"q"),))) >= idle + KEYS // CHUNK_KEYS
+    assert slices(active, RangeTxn((compare,), (DeleteRange(b"p", b"q"),))) >= idle + 2 * (KEYS // CHUNK_KEYS)
     with active.environment.reader() as trees:
         assert get(trees, puts[-1].key) is None
 

@@ -1,0 +1,80 @@
+"""Applies Put and Delete, which change one key, and Compact and Begin, which change only the store's revisions.
+
+Put and Delete have the same effect as a transaction with one step. They bypass `RevisionWriter` to save function calls.
+"""
+
+from __future__ import annotations
+
+from oarlock.kv.apply.store import WritableStore
+from oarlock.kv.commands import Begin, Compact, Delete, Put, pack_number
+from oarlock.kv.encoding import (
+    MAX_KEY_BYTES,
+    MAX_VALUE_BYTES,
+    META,
+    TOMBSTONE,
+    TOMBSTONE_META,
+    escape,
+    pack_record,
+    pack_revision,
+    version_digest,
+)
+from oarlock.machine import ApplyContext, Result, Status
+
+# Looking up an enum member is slow, and these three are on the hot path.
+_OK = int(Status.OK)
+_CREATED = int(Status.CREATED)
+_PRECONDITION = int(Status.PRECONDITION)
+
+
+def apply_put(store: WritableStore, put: Put, context: ApplyContext) -> Result:
+    key, value = put.key, put.value
+    if not 0 < len(key) <= MAX_KEY_BYTES or len(value) > MAX_VALUE_BYTES:
+        return Result(Status.INVALID, store.revision)
+    escaped = escape(key)
+    current, create_revision, version, digest, lease = store.current_version(escaped)
+    if (put.if_none_match and current) or (put.if_match is not None and not (current and current == put.if_match)):
+        return Result(_PRECONDITION, store.revision, pack_number(current))
+    if lease:
+        store.leases.detach(lease, escaped)
+        store.leases.delete_emptied()
+    revision = store.advance_revision(context.time_ms)
+    version += 1
+    if not current:
+        create_revision = revision
+    new = version_digest(revision, create_revision, version, key, value)
+    meta = META.pack(0, create_revision, version, new)
+    store.write_version(escaped, pack_revision(revision), meta, pack_record(0, key, value), new, digest)
+    return Result(_OK if current else _CREATED, revision, pack_number(version))
+
+
+def apply_delete(store: WritableStore, delete: Delete, context: ApplyContext) -> Result:
+    key = delete.key
+    if not 0 < len(key) <= MAX_KEY_BYTES:
+        return Result(Status.INVALID, store.revision)
+    escaped = escape(key)
+    current, _, _, digest, lease = store.current_version(escaped)
+    if delete.if_match is not None and not (current and current == delete.if_match):
+        return Result(_PRECONDITION, store.revision, pack_number(current))
+    if not current:
+        return Result(Status.NOT_FOUND, store.revision)
+    if lease:
+        store.leases.detach(lease, escaped)
+        store.leases.delete_emptied()
+    revision = store.advance_revision(context.time_ms)
+    store.write_version(escaped, pack_revision(revision), TOMBSTONE_META, pack_record(TOMBSTONE, key, b""), b"", digest)
+    return Result(_OK, revision)
+
+
+def apply_compact(store: WritableStore, compact: Compact, context: ApplyContext) -> Result:
+    if compact.revision > store.revision:
+        return Result(Status.FUTURE, store.revision)
+    if compact.revision <= store.floor:
+        return Result(Status.COMPACTED, store.revision)
+    store.floor = compact.revision
+    return Result(_OK, store.revision)
+
+
+def apply_begin(store: WritableStore, begin: Begin, context: ApplyContext) -> Result:
+    if not store.revision:
+        store.advance_revision(context.time_ms)
+    return store.result(Status.OK)

@@ -1,0 +1,62 @@
+"""Decodes the key-value store's commands, and passes each command to its handler.
+
+A command returns INVALID until its cluster version is active. An older member that cannot decode the command returns
+the same result, so the members' states stay identical (safety rule 34, mixed versions).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, Final, TypeAlias
+
+import msgspec
+
+from oarlock.cluster_versions import KEYS_SINCE, RANGES_SINCE, TRANSACTIONS_SINCE
+from oarlock.kv import commands
+from oarlock.kv.apply import keys, leases, locks, txn
+from oarlock.kv.apply.store import Work, WritableStore
+from oarlock.kv.commands import Operation, decode_operation
+from oarlock.machine import ApplyContext, Result, SessionWithoutVersions, Status
+
+
+class KvSession(WritableStore, SessionWithoutVersions):
+    """Implements `machine.interface.Session`."""
+
+    __slots__ = ()
+
+    def apply(self, payload: bytes, context: ApplyContext) -> Result | Work:
+        try:
+            operation = decode_operation(payload)
+        except (msgspec.DecodeError, RecursionError):
+            return self.result(Status.INVALID)
+        first_version, handler = COMMANDS[type(operation)]
+        if context.cluster_version < first_version:
+            return self.result(Status.INVALID)
+        return handler(self, operation, context)
+
+
+def _apply_fenced(session: KvSession, fenced: commands.Fenced, context: ApplyContext) -> Result | Work:
+    holder = session.leases.holder(fenced.name)
+    if holder is None or holder.token != fenced.token:
+        return session.result(Status.STALE_FENCE)
+    return session.apply(fenced.payload, context)
+
+
+Handler: TypeAlias = Callable[[KvSession, Any, ApplyContext], Result | Work]
+
+COMMANDS: Final[dict[type[Operation], tuple[int, Handler]]] = {
+    commands.Put: (KEYS_SINCE, keys.apply_put),
+    commands.Delete: (KEYS_SINCE, keys.apply_delete),
+    commands.Compact: (KEYS_SINCE, keys.apply_compact),
+    commands.Txn: (TRANSACTIONS_SINCE, txn.apply_txn),
+    commands.GrantLease: (TRANSACTIONS_SINCE, leases.apply_grant),
+    commands.RevokeLease: (TRANSACTIONS_SINCE, leases.apply_revoke),
+    commands.CheckpointLeases: (TRANSACTIONS_SINCE, leases.apply_checkpoint),
+    commands.Enter: (TRANSACTIONS_SINCE, locks.apply_enter),
+    commands.Hold: (TRANSACTIONS_SINCE, locks.apply_hold),
+    commands.Leave: (TRANSACTIONS_SINCE, locks.apply_leave),
+    commands.Fenced: (TRANSACTIONS_SINCE, _apply_fenced),
+    commands.RangeTxn: (RANGES_SINCE, txn.apply_range_txn),
+    commands.Begin: (RANGES_SINCE, keys.apply_begin),
+}
+"""The first cluster version and the handler of each command."""

@@ -1,0 +1,223 @@
+"""Reads and writes the versions of keys for the command handlers (safety rule 22, store layout).
+
+The revision advances by one for each command that changes keys. The only other command that advances it is Begin.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Generator, Iterator, Sequence
+from typing import Final, TypeAlias
+
+from oarlock.kv import retention
+from oarlock.kv.commands import DeleteKeys, DeleteRange
+from oarlock.kv.encoding import (
+    AFTER_KEY,
+    DIGEST_BYTES,
+    DIGEST_MODULUS,
+    INVERSE,
+    META,
+    REVISION_BYTES,
+    TOMBSTONE,
+    TOMBSTONE_META,
+    escape,
+    lease_of,
+    pack_meta,
+    pack_record,
+    pack_revision,
+    pack_revisions,
+    pack_tombstones,
+    revision_of,
+    unescape,
+    version_digest,
+)
+from oarlock.kv.key_ranges import ONE_KEY, escaped_bounds
+from oarlock.kv.leases import LeaseTable
+from oarlock.kv.metadata import KEYS, REVISIONS, StoreMetadata, read_metadata, write_metadata
+from oarlock.machine import Result, Status, Trees
+
+CHUNK_KEYS: Final = 256  # the number of keys that are processed between two yields
+
+_ABSENT = 0, 0, 0, bytes(DIGEST_BYTES), 0
+_number = int.from_bytes  # big-endian
+
+Work: TypeAlias = Generator[None, None, Result]
+"""A generator that applies a potentially slow command. It yields wherever it can pause for the event loop."""
+
+
+class WritableStore:
+    """The key-value store within one write transaction. Its metadata is kept in memory until `finish` writes it."""
+
+    __slots__ = (
+        "_changed_ms",
+        "_digest",
+        "_keys_cursor",
+        "_leases",
+        "_revisions_cursor",
+        "_sampled_ms",
+        "floor",
+        "revision",
+        "trees",
+    )
+
+    def __init__(self, trees: Trees) -> None:
+        self.trees = trees
+        self._keys_cursor = trees.txn.cursor(trees.named[KEYS])
+        self._revisions_cursor = trees.txn.cursor(trees.named[REVISIONS])
+        metadata = read_metadata(trees)
+        self.revision = metadata.revision
+        self.floor = metadata.floor
+        self._changed_ms = metadata.changed_ms
+        self._sampled_ms = metadata.sampled_ms
+        self._digest = _number(metadata.digest)  # `finish` reduces it modulo DIGEST_MODULUS.
+        self._leases: LeaseTable | None = None  # created on first use
+
+    @property
+    def leases(self) -> LeaseTable:
+        if self._leases is None:
+            self._leases = LeaseTable(self.trees)
+        return self._leases
+
+    def finish(self) -> None:
+        if self._leases is not None:
+            self._leases.finish()
+        digest = (self._digest % DIGEST_MODULUS).to_bytes(DIGEST_BYTES, "big")
+        write_metadata(self.trees, StoreMetadata(self.revision, self.floor, self._changed_ms, self._sampled_ms, digest))
+
+    def result(self, status: Status, body: bytes = b"") -> Result:
+        return Result(int(status), self.revision, body)
+
+    def current_version(self, escaped: bytes) -> tuple[int, int, int, bytes, int]:
+        """Returns the key's mod_revision, create_revision, version, digest and lease ID, or zeros if it is absent."""
+        if self._keys_cursor.set_range(escaped):
+            tree_key, meta = self._keys_cursor.item()
+            if tree_key[:-REVISION_BYTES] == escaped:
+                flags, create_revision, version, digest = META.unpack_from(meta)
+                if not flags & TOMBSTONE:
+                    lease = lease_of(meta) if flags else 0
+                    return revision_of(tree_key), create_revision, version, digest, lease
+        return _ABSENT
+
+    def scan_range(self, key: bytes, range_end: bytes) -> Iterator[list[tuple[bytes, bytes]]]:
+        """Yields the current version of each key in the range, as chunks of raw records from the `keys` tree.
+
+        Deleted keys are skipped, so a chunk can be empty.
+        """
+        (start, end), cursor = escaped_bounds(key, range_end), self._keys_cursor
+        if range_end == ONE_KEY:
+            tree_key, meta = cursor.item() if cursor.set_range(start) else (b"", b"")
+            yield [(tree_key, meta)] if tree_key[:-REVISION_BYTES] == start and not meta[0] & TOMBSTONE else []
+            return
+        while True:
+            chunk: list[tuple[bytes, bytes]] = []
+            valid = cursor.set_range(start)
+            for _ in range(CHUNK_KEYS):
+                if not valid:
+                    break
+                tree_key, meta = cursor.item()
+                if end is not None and tree_key >= end:
+                    valid = False
+                    break
+                escaped = tree_key[:-REVISION_BYTES]
+                if not meta[0] & TOMBSTONE:
+                    chunk.append((tree_key, meta))
+                start = escaped + AFTER_KEY
+                valid = cursor.next()
+                if valid and cursor.key().startswith(escaped):
+                    valid = cursor.set_range(start)
+            yield chunk
+            if not valid:
+                return
+
+    def existing_keys(self, keys: DeleteKeys | DeleteRange) -> Iterator[list[tuple[bytes, bytes, int]]]:
+        """Yields the existing keys that a deletion covers, in chunks of (escaped key, digest, lease ID) tuples.
+
+        The caller may delete the keys of one chunk before it requests the next.
+        """
+        for chunk in self.scan_range(keys.key, keys.end):
+            yield [
+                (tree_key[:-REVISION_BYTES], META.unpack_from(meta)[3], lease_of(meta) if meta[0] else 0)
+                for tree_key, meta in chunk
+            ]
+
+    def advance_revision(self, time_ms: int) -> int:
+        """Allocates and returns the next revision."""
+        if time_ms - self._sampled_ms >= retention.SAMPLE_MS:
+            retention.add_sample(self.trees, time_ms, self.revision)
+            self._sampled_ms = time_ms
+        self._changed_ms = time_ms
+        self.revision += 1
+        return self.revision
+
+    def write_version(
+        self, escaped: bytes, position: bytes, meta: bytes, record: bytes, new: bytes, old: bytes
+    ) -> None:
+        """Writes a version of a key at the packed revision `position`, and updates the store's digest.
+
+        `new` is the digest of this version, and `old` is the digest of the version that it supersedes.
+
+        The preceding call to `current_version` has already moved the cursor to the key's page, so LMDB does not search
+        the tree again. The flags (dupdata, overwrite and append) are passed by position because the binding parses
+        keyword arguments slowly.
+        """
+        self._keys_cursor.put(escaped + position.translate(INVERSE), meta)
+        self._revisions_cursor.put(position, record, True, True, True)
+        self._digest += _number(new) - _number(old)
+
+
+class RevisionWriter:
+    """Writes the changes of one command at a single revision, which is allocated at the first write."""
+
+    def __init__(self, store: WritableStore, time_ms: int) -> None:
+        self._store, self._time_ms = store, time_ms
+        self._revision = self._sub = 0
+
+    def put(self, key: bytes, value: bytes, lease: int) -> int:
+        """Writes a key and returns its new version number."""
+        store, escaped = self._store, escape(key)
+        current, create_revision, version, digest, old_lease = store.current_version(escaped)
+        if old_lease and old_lease != lease:
+            store.leases.detach(old_lease, escaped)
+        revision, sub = self._allocate_positions()
+        version += 1
+        if not current:
+            create_revision = revision
+        new = version_digest(revision, create_revision, version, key, value, sub, lease)
+        meta = pack_meta(create_revision, version, new, lease)
+        store.write_version(escaped, pack_revision(revision, sub), meta, pack_record(0, key, value), new, digest)
+        if lease:
+            store.leases.attach(lease, escaped, key, new, revision)
+        return version
+
+    def delete(self, keys: DeleteKeys | DeleteRange) -> Generator[None, None, int]:
+        """Deletes the matching keys and returns how many were deleted."""
+        count = 0
+        for chunk in self._store.existing_keys(keys):
+            deleted = []
+            for escaped, digest, lease in chunk:
+                if lease:
+                    self._store.leases.detach(lease, escaped)
+                deleted.append((escaped, digest))
+            self.write_tombstones(deleted)
+            count += len(chunk)
+            yield
+        return count
+
+    def write_tombstones(self, keys: Sequence[tuple[bytes, bytes]]) -> None:
+        """Writes a tombstone for each (escaped key, current digest) pair. The pairs must be in key order."""
+        if not keys:
+            return
+        store = self._store
+        positions, inverted = pack_revisions(*self._allocate_positions(len(keys)), len(keys))
+        tombstones = [
+            (escaped + position, TOMBSTONE_META) for (escaped, _), position in zip(keys, inverted, strict=True)
+        ]
+        records = pack_tombstones([unescape(escaped) for escaped, _ in keys])
+        store._keys_cursor.putmulti(tombstones)
+        store._revisions_cursor.putmulti(list(zip(positions, records, strict=True)), append=True)
+        store._digest -= sum([int.from_bytes(digest, "big") for _, digest in keys])
+
+    def _allocate_positions(self, count: int = 1) -> tuple[int, int]:
+        if not self._revision:
+            self._revision = self._store.advance_revision(self._time_ms)
+        sub, self._sub = self._sub, self._sub + count
+        return self._revision, sub

@@ -1,0 +1,183 @@
+"""Applies the two transaction commands: Txn, which the HTTP API uses, and RangeTxn, which etcd's API uses.
+
+A transaction runs in three phases: it chooses its steps, checks all of them, and only then writes. The commands differ
+in these ways, which are part of their released behavior:
+* Txn compares lease IDs as unsigned numbers, and RangeTxn as signed numbers.
+* Only Txn can create a lease (`ttl_ms`) and report a key's revision (`SeeKey`).
+* Only RangeTxn has a depth limit. It also yields between steps, because it can contain tens of thousands of them.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from oarlock.kv import query
+from oarlock.kv.apply.branches import SIGNED_READERS, UNSIGNED_READERS, ChosenStep, choose_steps
+from oarlock.kv.apply.leases import check_lease
+from oarlock.kv.apply.store import CHUNK_KEYS, RevisionWriter, Work, WritableStore
+from oarlock.kv.commands import (
+    MAX_TXN_DEPTH,
+    DeleteKeys,
+    DeleteRange,
+    PutKey,
+    RangePut,
+    RangeTxn,
+    Readable,
+    SeeKey,
+    Txn,
+    pack_numbers,
+)
+from oarlock.kv.comparisons import Column, holds_for_all
+from oarlock.kv.encoding import MAX_KEY_BYTES, MAX_VALUE_BYTES, end_of, escape
+from oarlock.kv.key_ranges import ONE_KEY
+from oarlock.kv.lease_ids import signed
+from oarlock.machine import ApplyContext, Result, Status
+
+_OK: Final = int(Status.OK)
+_FAILED: Final = pack_numbers((0,))
+
+
+def apply_txn(store: WritableStore, txn: Txn, context: ApplyContext) -> Work:
+    steps = yield from choose_steps(store, txn, UNSIGNED_READERS)
+    puts = [step for step in steps if isinstance(step, PutKey)]
+    for put in puts:
+        if not 0 < len(put.key) <= MAX_KEY_BYTES or len(put.value) > MAX_VALUE_BYTES:
+            return store.result(Status.INVALID)
+        if not put.lease:
+            continue
+        if (rejection := check_lease(store, put.lease, context.permissions, new=bool(put.ttl_ms))) is not None:
+            return rejection
+    writer = RevisionWriter(store, context.time_ms)
+    numbers: list[int] = []
+    for step in steps:
+        if isinstance(step, PutKey):
+            if step.ttl_ms:
+                store.leases.grant(step.lease, step.ttl_ms, single_key=True)
+            numbers.append(writer.put(step.key, step.value, step.lease))
+            if step.ttl_ms:
+                numbers.append(step.lease)
+        elif isinstance(step, DeleteKeys):
+            numbers.append((yield from writer.delete(step)))
+        elif isinstance(step, SeeKey):
+            numbers.append(store.current_version(escape(step.key))[0])
+        else:
+            assert type(step) is bool, "a kind of step has no implementation"
+            numbers.append(int(step))
+    # Delete the leases that have no keys left. Work in chunks, because each deleted key may have had its own lease.
+    while store.leases.delete_emptied(CHUNK_KEYS):
+        yield
+    return store.result(Status.OK, pack_numbers(numbers))
+
+
+def apply_range_txn(store: WritableStore, txn: RangeTxn, context: ApplyContext) -> Result | Work:
+    if _is_conditional_put(txn):
+        return _put_if(store, txn, context)
+    return _run_range_txn(store, txn, context)
+
+
+def _put_if(store: WritableStore, txn: RangeTxn, context: ApplyContext) -> Result:
+    """Applies a transaction whose only operation is a put. This is the most frequent kind of transaction.
+
+    The effect is the same as with `_run_range_txn`, but this function finishes in one step, without yielding.
+    """
+    for compare in txn.compares:
+        mod_revision, create_revision, version, _, lease = store.current_version(escape(compare.key))
+        fields = (version, create_revision, mod_revision, 0, lease and signed(lease))  # indexed by Target
+        number = fields[compare.target]
+        if not holds_for_all(compare, Column(frozenset((number,)), number, number)):
+            return Result(_OK, store.revision, _FAILED)
+    put = txn.then[0]
+    assert type(put) is RangePut
+    if (rejection := _check_step(store, put, context, {0})) is not None:
+        return rejection
+    version = _put_step(store, put, RevisionWriter(store, context.time_ms), store.revision)
+    store.leases.delete_emptied()
+    return Result(_OK, store.revision, pack_numbers((1, version)))
+
+
+def _run_range_txn(store: WritableStore, txn: RangeTxn, context: ApplyContext) -> Work:
+    if _is_too_deep(txn):
+        return store.result(Status.INVALID)
+    steps = yield from choose_steps(store, txn, SIGNED_READERS)
+    usable_leases = {0}
+    for step in steps:
+        if isinstance(step, bool):
+            continue
+        if (rejection := _check_step(store, step, context, usable_leases)) is not None:
+            return rejection
+        yield
+    writer, before = RevisionWriter(store, context.time_ms), store.revision
+    numbers: list[int] = []
+    for step in steps:
+        if isinstance(step, RangePut):
+            numbers.append(_put_step(store, step, writer, before))
+            yield
+        elif isinstance(step, DeleteRange):
+            numbers.append((yield from writer.delete(step)))
+        elif isinstance(step, bool):
+            numbers.append(int(step))
+    while store.leases.delete_emptied(CHUNK_KEYS):
+        yield
+    return store.result(Status.OK, pack_numbers(numbers))
+
+
+def _check_step(
+    store: WritableStore, step: ChosenStep, context: ApplyContext, usable_leases: set[int]
+) -> Result | None:
+    """Returns the transaction's error result if `step` fails its checks, or None if it passes.
+
+    The step's lease is added to `usable_leases`, so that later steps do not check the same lease again.
+    """
+    if isinstance(step, Readable):
+        if step.revision > store.revision:
+            return store.result(Status.FUTURE)
+        return store.result(Status.COMPACTED) if step.revision < store.floor else None
+    if not isinstance(step, RangePut):
+        return None
+    if not 0 < len(step.key) <= MAX_KEY_BYTES or len(step.value) > MAX_VALUE_BYTES or step.lease < 0:
+        return store.result(Status.INVALID)
+    if (step.keep_value or step.keep_lease) and not store.current_version(escape(step.key))[0]:
+        return store.result(Status.NOT_FOUND)
+    if step.keep_lease or step.lease in usable_leases:
+        return None
+    usable_leases.add(step.lease)
+    return check_lease(store, step.lease, context.permissions, new=False)
+
+
+def _put_step(store: WritableStore, put: RangePut, writer: RevisionWriter, before: int) -> int:
+    """Writes a key and returns its new version. `before` is the store's revision before the transaction."""
+    value, lease = put.value, put.lease
+    if put.keep_value or put.keep_lease:
+        old = query.version_from(store.trees, put.key, end_of(before))
+        assert old is not None, "the key must exist, because the transaction passed its checks"
+        value = old.value if put.keep_value else value
+        lease = old.lease if put.keep_lease else lease
+    return writer.put(put.key, value, lease)
+
+
+def _is_conditional_put(txn: RangeTxn) -> bool:
+    """Returns True if the transaction is a single put with at most one comparison.
+
+    The comparison must test a numeric field of a single key.
+    """
+    if txn.otherwise or len(txn.then) != 1 or type(txn.then[0]) is not RangePut:
+        return False
+    if len(txn.compares) != 1:
+        return not txn.compares
+    compare = txn.compares[0]
+    return compare.end == ONE_KEY and compare.target in SIGNED_READERS and len(compare.key) <= MAX_KEY_BYTES
+
+
+def _is_too_deep(txn: RangeTxn) -> bool:
+    """Returns True if any branch has more than MAX_TXN_DEPTH levels.
+
+    The nesting depth at which the decoder fails depends on the Python interpreter, so it can differ between members.
+    MAX_TXN_DEPTH is lower than that depth. Exceeding MAX_TXN_DEPTH gives the result INVALID, as a decoding error does.
+    Every member therefore returns the same result, whether its decoder fails or this check rejects the transaction.
+    """
+    level = [txn]
+    for _ in range(MAX_TXN_DEPTH):
+        level = [step for outer in level for step in outer.then + outer.otherwise if type(step) is RangeTxn]
+        if not level:
+            return False
+    return True
