@@ -30,7 +30,7 @@ from oarlock.service.errors import PERMISSIONS_CHANGED, UNKNOWN_TOKEN, ServiceEr
 
 CACHE_SECONDS: Final = 1.0
 MAX_CACHED: Final = 10_000
-_SHOWN_BYTES: Final = 64
+_PRINTED_KEY_BYTES: Final = 64
 CERTIFICATE_REQUIRED: Final = (
     "this member requires a client certificate; connect with TLS, and present a certificate from its client CA"
     " (with the oarlock command or the Python client, set OARLOCK_CERT_FILE and OARLOCK_KEY_FILE)"
@@ -116,8 +116,8 @@ class Authenticator:
 
     def __init__(self, node: Node, secret_of: Callable[[bytes], bytes | None]) -> None:
         self._node, self._secret_of = node, secret_of
-        self._auth, self._until = node.auth.state, 0.0
-        self._known: dict[tuple[bytes | None, str | None], Caller] = {}
+        self._auth, self._cache_expires_at = node.auth.state, 0.0
+        self._cached_callers: dict[tuple[bytes | None, str | None], Caller] = {}
 
     def find(self, credentials: bytes | None, certificate_name: str | None) -> Caller | None:
         """Returns the caller, or None for unknown credentials.
@@ -127,21 +127,23 @@ class Authenticator:
         Raises RequestError if this member cannot check credentials, or if a required certificate is missing.
         """
         now = self._node.loop.time()
-        if self._auth is not self._node.auth.state or now > self._until:
-            self._known.clear()
-            self._auth, self._until = self._node.auth.state, now + CACHE_SECONDS
-        given = credentials, certificate_name
-        if given not in self._known:
-            caller = self._look_up(credentials, certificate_name)
-            if caller is None or len(self._known) >= MAX_CACHED:
+        if self._auth is not self._node.auth.state or now > self._cache_expires_at:
+            self._cached_callers.clear()
+            self._auth, self._cache_expires_at = self._node.auth.state, now + CACHE_SECONDS
+        cache_key = credentials, certificate_name
+        if cache_key not in self._cached_callers:
+            caller = self._look_up_caller(credentials, certificate_name)
+            if caller is None or len(self._cached_callers) >= MAX_CACHED:
                 return caller
-            self._known[given] = caller
+            self._cached_callers[cache_key] = caller
             token = self._node.auth.state.numbers.get(caller.number)
             if token is not None and token.expires_ms:  # The cache must expire no later than any token in it.
-                self._until = min(self._until, now + (token.expires_ms - self._node.host.wall_ms()) / 1000)
-        return self._known[given]
+                self._cache_expires_at = min(
+                    self._cache_expires_at, now + (token.expires_ms - self._node.host.wall_ms()) / 1000
+                )
+        return self._cached_callers[cache_key]
 
-    def _look_up(self, credentials: bytes | None, certificate_name: str | None) -> Caller | None:
+    def _look_up_caller(self, credentials: bytes | None, certificate_name: str | None) -> Caller | None:
         node = self._node
         auth = node.auth.known_state()
         if not auth.on:
@@ -229,11 +231,11 @@ def invalidation_error(node: Node, caller: Caller) -> ServiceError:
     return ServiceError("unauthenticated", UNKNOWN_TOKEN)
 
 
-def audit(node: Node, caller: Caller, action: str, **what: object) -> None:
+def audit(node: Node, caller: Caller, action: str, **details: object) -> None:
     """Logs an administrative action as an audit event. Only the member that received the request logs it."""
     token = node.auth.state.numbers.get(caller.number)
-    by = token.name if token is not None else "the cluster's token" if caller is CLUSTER else "anybody"
-    log.info("administrative_action", action=action, by=by, **what)
+    actor = token.name if token is not None else "the cluster's token" if caller is CLUSTER else "anybody"
+    log.info("administrative_action", action=action, by=actor, **details)
 
 
 def _within_one_prefix(prefixes: tuple[bytes, ...], start: bytes, end: bytes) -> bool:
@@ -246,16 +248,16 @@ def _within_one_prefix(prefixes: tuple[bytes, ...], start: bytes, end: bytes) ->
 
 def _common_prefix(start: bytes, end: bytes) -> bytes:
     """Returns the longest prefix that all keys in the range share, truncated for use in an error message."""
-    prefix = start[:_SHOWN_BYTES]
+    prefix = start[:_PRINTED_KEY_BYTES]
     while not _within_one_prefix((prefix,), start, end):
         prefix = prefix[:-1]
     return prefix
 
 
 def _missing_permission(verb: str, key: bytes) -> ServiceError:
-    shown = key[:_SHOWN_BYTES].decode("utf-8", "backslashreplace")
+    printable_key = key[:_PRINTED_KEY_BYTES].decode("utf-8", "backslashreplace")
     return _forbidden(
-        f"this token may not {verb} {shown!r}; an administrator can grant the permission with --{verb} PREFIX"
+        f"this token may not {verb} {printable_key!r}; an administrator can grant the permission with --{verb} PREFIX"
     )
 
 

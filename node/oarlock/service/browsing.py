@@ -68,5 +68,5 @@ class Browsing:
         await self._consensus.wait_until_fresh(context, LINEARIZABLE)
         ranges = browsing.visible_lock_names(context.caller.permissions, prefix)
         with self._node.environment.reader() as trees:
-            found = browsing.list_locks(trees, ranges, start, limit + 1)
-        return found[:limit], found[limit].name if len(found) > limit else None
+            held_locks = browsing.list_locks(trees, ranges, start, limit + 1)
+        return held_locks[:limit], held_locks[limit].name if len(held_locks) > limit else None

@@ -60,8 +60,8 @@ class Consensus:
         node = self.node
         self.deadlines.watch(callback)
         if type(operation) is PreparedWrite:
-            by = operation.token_number if node.auth.state.on else ANYBODY
-            command = Command(operation.payload, operation.idempotency_key, operation.fingerprint, by)
+            token_number = operation.token_number if node.auth.state.on else ANYBODY
+            command = Command(operation.payload, operation.idempotency_key, operation.fingerprint, token_number)
             node.submit(command, callback, grows=True)
         elif type(operation) is PreparedKeepalive:
             node.ask_leader_for(operation.request, callback, operation.token_number)
@@ -168,9 +168,9 @@ class Consensus:
                 node.on_applied.remove(self._on_applied)
 
     def _on_applied(self) -> None:
-        reached = self.node.revision
+        applied_revision = self.node.revision
         for applied, revision in self._awaited_revisions.items():
-            if revision <= reached and not applied.done():
+            if revision <= applied_revision and not applied.done():
                 applied.set_result(None)
 
 

@@ -76,7 +76,7 @@ class Elections:
         interval = min(heartbeat_seconds or PROGRESS_SECONDS, PROGRESS_SECONDS)
         with WaitingClient(disconnect) as client:
             try:
-                await self._report(context, name, observer, client, interval, outlasts_outages=outlasts_outages)
+                await self._report_leader(context, name, observer, client, interval, outlasts_outages=outlasts_outages)
             except Disconnected:
                 return
             except DeadlineExceeded:
@@ -84,7 +84,7 @@ class Elections:
             except RequestError as error:
                 observer.fail(error)
 
-    async def _report(
+    async def _report_leader(
         self,
         context: RequestContext,
         name: bytes,

@@ -44,8 +44,8 @@ class PreconditionFailed(ServiceError):
     """A write's condition was not met. `current_revision` is the key's revision, or 0 if the key does not exist."""
 
     def __init__(self, current_revision: int, revision: int) -> None:
-        found = f"the key is at revision {current_revision}" if current_revision else "the key does not exist"
-        super().__init__("precondition_failed", f"the precondition failed because {found}", revision=revision)
+        key_state = f"the key is at revision {current_revision}" if current_revision else "the key does not exist"
+        super().__init__("precondition_failed", f"the precondition failed because {key_state}", revision=revision)
         self.current_revision = current_revision
 
 

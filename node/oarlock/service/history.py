@@ -47,7 +47,7 @@ class History:
             )
         check_ok(result)
         audit(self._node, context.caller, "compacted", revision=revision)
-        if self._floor() < revision:
+        if self._compact_revision() < revision:
             await self._consensus.read_barrier()
         return result.revision
 
@@ -72,7 +72,7 @@ class History:
         context.caller.check_admin()
         node = self._node
         node.apply_now()
-        floor, current = self._floor(), node.revision
+        floor, current = self._compact_revision(), node.revision
         hasher = RevisionHasher(revision if revision > 0 else current)
         check_revision(node, hasher.revision)
         with node.pins.hold(hasher.revision) as pin, WaitingClient(disconnect, self._queue) as client:
@@ -82,7 +82,7 @@ class History:
                         return RevisionHash(hasher.value, hasher.revision, floor, current)
                 await client.yield_to_others()
 
-    def _floor(self) -> int:
+    def _compact_revision(self) -> int:
         with self._node.environment.reader() as trees:
             return read_metadata(trees).floor
 

@@ -40,7 +40,9 @@ class Leases:
         because its state may be stale.
         """
         check_version(self._node)
-        return PreparedKeepalive(encode_lease_request(Renew(lease)), context.caller.number, partial(_renewed, lease))
+        return PreparedKeepalive(
+            encode_lease_request(Renew(lease)), context.caller.number, partial(_keepalive_result, lease)
+        )
 
     async def revoke(self, context: RequestContext, lease: int) -> int:
         """Deletes the lease and its keys. Returns the store's revision."""
@@ -77,8 +79,8 @@ class Leases:
         context.caller.check_admin()
         await self._consensus.wait_until_fresh(context, freshness)
         with self._node.environment.reader() as trees:
-            found = list_leases(trees, after, PAGE_SIZE + 1)
-        return [LeaseGrant(lease, record.ttl_ms) for lease, record in found[:PAGE_SIZE]], len(found) > PAGE_SIZE
+            records = list_leases(trees, after, PAGE_SIZE + 1)
+        return [LeaseGrant(lease, record.ttl_ms) for lease, record in records[:PAGE_SIZE]], len(records) > PAGE_SIZE
 
     async def page_by_grant(self, context: RequestContext, after: int, freshness: Freshness) -> list[tuple[int, int]]:
         """Returns a page of (position, lease ID) pairs, in the order in which the leases were granted.
@@ -92,6 +94,6 @@ class Leases:
             return leases_granted_after(trees, after, PAGE_SIZE)
 
 
-def _renewed(lease: int, result: Result) -> LeaseGrant:
+def _keepalive_result(lease: int, result: Result) -> LeaseGrant:
     (ttl_ms,) = numbers_of(check_ok(result).body)
     return LeaseGrant(lease, ttl_ms)

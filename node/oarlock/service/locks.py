@@ -81,22 +81,24 @@ class Locks:
         check_version(self._node)
         now = self._node.loop.time()
         deadline, return_at = now + request.wait_seconds, now + (return_after_seconds or inf)
-        entry, entered, first = (resume, 0, False) if resume else await self._enqueue(context, request)
+        entry, entry_revision, first = (resume, 0, False) if resume else await self._enqueue(context, request)
         may_come_back = resume is not None or bool(context.idempotency_key)
         with WaitingClient(disconnect) as client:
             try:
                 if first and not may_come_back:
                     await client.yield_to_others()
-                    return LockResult(True, entry.token, entry.lease, entered)
+                    return LockResult(True, entry.token, entry.lease, entry_revision)
                 if resume:
                     context.took_effect = True  # The queue entry of the earlier request may still get the lock.
                     await self._resume(request, entry)
-                held_at = await self._wait(request, entry, entered, client, deadline, return_at, context.caller)
+                held_at = await self._wait(request, entry, entry_revision, client, deadline, return_at, context.caller)
             except (Disconnected, RequestError, DeadlineExceeded) as error:
                 is_sent_away = isinstance(error, RequestError) and error.code == "stopping"
                 is_canceled = isinstance(error, Disconnected)
                 if not may_come_back and not is_sent_away:
-                    await self._abandon(request, entry, entered, persist=is_canceled and bool(request.lease))
+                    await self._abandon_entry(
+                        request, entry, entry_revision, persist=is_canceled and bool(request.lease)
+                    )
                 if isinstance(error, RequestError) and not isinstance(error, ServiceError):
                     # The command that created the queue entry has been applied.
                     raise error.with_unknown_outcome() from None
@@ -105,7 +107,7 @@ class Locks:
             context.took_effect = False
             raise LockHeld(self.holder(request.name))
         if held_at is _NotAcquired.STILL_QUEUED:
-            return LockResult(False, entry.token, entry.lease, entered)
+            return LockResult(False, entry.token, entry.lease, entry_revision)
         return LockResult(True, entry.token, entry.lease, held_at)
 
     async def _enqueue(self, context: RequestContext, request: LockRequest) -> tuple[QueueEntry, int, bool]:
@@ -130,19 +132,19 @@ class Locks:
         return QueueEntry(*numbers_of(result.body)), result.revision, result.status == Status.CREATED
 
     async def _resume(self, request: LockRequest, entry: QueueEntry) -> None:
-        result = await self._consensus.ask_leader(_keepalive(request, entry.lease))
+        result = await self._consensus.ask_leader(_keepalive_request(request, entry.lease))
         if result.status != Status.OK:
-            raise _entry_lost()
+            raise _entry_lost_error()
         await self._consensus.wait_for_revision(entry.token)
         with self._node.environment.reader() as trees:
             if queue_of(trees, request.name, 1, entry.token) != [entry]:
-                raise _entry_lost()
+                raise _entry_lost_error()
 
     async def _wait(
         self,
         request: LockRequest,
         entry: QueueEntry,
-        entered: int,
+        entry_revision: int,
         client: WaitingClient,
         deadline: float,
         return_at: float,
@@ -157,12 +159,12 @@ class Locks:
             with self._node.environment.reader() as trees:
                 predecessor = entry_before(trees, request.name, entry)
             if predecessor is None:  # The entry is the first one, or it no longer exists.
-                return await self._hold(request, entry, client, caller)
+                return await self._confirm_hold(request, entry, client, caller)
             with self._watches.next_change(queue_key(request.name, predecessor.lease)) as changed:
                 while not changed.done():
                     now = loop.time()
                     if now >= deadline:
-                        result = await self._propose(Leave(request.name, entry.token, entered, waits=True))
+                        result = await self._propose(Leave(request.name, entry.token, entry_revision, waits=True))
                         if result.status != Status.HELD:
                             return _NotAcquired.TIMED_OUT
                         # HELD means that the entry reached the front of the queue before it could be removed.
@@ -183,7 +185,9 @@ class Locks:
                             renew_at = now + RETRY_SECONDS
                     await client.wait(changed, min(deadline, renew_at, return_at))
 
-    async def _hold(self, request: LockRequest, entry: QueueEntry, client: WaitingClient, caller: Caller) -> int:
+    async def _confirm_hold(
+        self, request: LockRequest, entry: QueueEntry, client: WaitingClient, caller: Caller
+    ) -> int:
         while True:
             await client.yield_to_others()
             try:
@@ -198,35 +202,37 @@ class Locks:
         if result.status in (Status.UNAUTHORIZED, Status.REPLACED):
             raise error_for(result)
         if result.status == Status.STALE_FENCE:
-            raise _entry_lost()
+            raise _entry_lost_error()
         await client.yield_to_others()
         return result.revision
 
-    async def _propose(self, command: Hold | Leave, by: int = MEMBER) -> Result:
-        return await self._consensus.deadlines.wait(self._node.propose(encode(command), grows=False, by=by))
+    async def _propose(self, command: Hold | Leave, token_number: int = MEMBER) -> Result:
+        return await self._consensus.deadlines.wait(self._node.propose(encode(command), grows=False, by=token_number))
 
     async def _renew_entry(self, request: LockRequest, lease: int) -> Result | None:
         """Sends the keepalive for a queue entry to the leader. Returns None if the leader could not be reached."""
         try:
             async with asyncio.timeout(RENEW_SECONDS - RETRY_SECONDS):
-                return await self._consensus.ask_leader(_keepalive(request, lease))
+                return await self._consensus.ask_leader(_keepalive_request(request, lease))
         except (RequestError, DeadlineExceeded, TimeoutError) as error:
             log.debug("place_not_kept", why=repr(error))
             return None
 
-    async def _abandon(self, request: LockRequest, entry: QueueEntry, entered: int, *, persist: bool) -> None:
+    async def _abandon_entry(
+        self, request: LockRequest, entry: QueueEntry, entry_revision: int, *, persist: bool
+    ) -> None:
         """Tries to remove the queue entry of a request that ended without the lock.
 
         If that fails, the entry lasts as long as its lease, which a client may renew forever. With `persist`, this
         method therefore retries until the cluster responds or this member stops.
 
-        `entered` is the revision at which this request wrote the entry. The entry must stay if another request may have
-        acquired the lock with it, possibly on another member. The command checks both cases when it is applied:
-        * A later request has written the entry again, so the entry no longer has the revision `entered`.
+        `entry_revision` is the revision at which this request wrote the entry. The entry must stay if another
+        request may have acquired the lock with it, possibly on another member. The command checks both cases when it is applied:
+        * A later request has written the entry again, so the entry no longer has the revision `entry_revision`.
         * An earlier request created the entry, and the entry is first in the queue.
         """
-        is_repeat = entry.token != entered  # The token is the revision at which the entry was created.
-        leave = Leave(request.name, entry.token, entered, waits=is_repeat)
+        is_repeat = entry.token != entry_revision  # The token is the revision at which the entry was created.
+        leave = Leave(request.name, entry.token, entry_revision, waits=is_repeat)
         while True:
             try:
                 await asyncio.shield(self._propose(leave))
@@ -315,18 +321,18 @@ class Locks:
         return item
 
     def _contenders(self, name: bytes, limit: int) -> list[Contender]:
-        found, size = [], 0
+        contenders, size = [], 0
         with self._node.environment.reader() as trees:
             for entry in queue_of(trees, name, limit):
                 item = get(trees, queue_key(name, entry.lease))
-                found.append(Contender(entry.token, entry.lease, item.value if item else b""))
-                size += len(found[-1].value)
+                contenders.append(Contender(entry.token, entry.lease, item.value if item else b""))
+                size += len(contenders[-1].value)
                 if size > MAX_LISTED_BYTES:
                     break
-        return found
+        return contenders
 
 
-def _keepalive(request: LockRequest, lease: int) -> Renew | TimeLeft:
+def _keepalive_request(request: LockRequest, lease: int) -> Renew | TimeLeft:
     """Returns the lease message that this member sends to the leader while a client waits for a lock.
 
     The waiting client's queue entry is attached to a lease. If this member created that lease, the message renews it.
@@ -335,6 +341,8 @@ def _keepalive(request: LockRequest, lease: int) -> Renew | TimeLeft:
     return Renew(lease) if request.ttl_ms else TimeLeft(lease)
 
 
-def _entry_lost() -> ServiceError:
-    why = "the queue entry has expired or been removed; send a new request, with a new Idempotency-Key if you use one"
-    return ServiceError("place_lost", why, outcome="unknown")
+def _entry_lost_error() -> ServiceError:
+    message = (
+        "the queue entry has expired or been removed; send a new request, with a new Idempotency-Key if you use one"
+    )
+    return ServiceError("place_lost", message, outcome="unknown")

@@ -115,15 +115,15 @@ class MachineCalls:
         deadline, tickets = node.loop.time() + seconds, self._execution().tickets
         ticket, is_parked = tickets.open(), False
         try:
-            while (left := min(deadline - node.loop.time(), MAX_WAIT_SECONDS)) > 0:
-                woken, is_parked, until = tickets.renew(ticket), True, node.loop.time() + left
-                result = await attempt(Wait(node.node_id, ticket, int(left * 1000) + 1, order))
+            while (remaining_seconds := min(deadline - node.loop.time(), MAX_WAIT_SECONDS)) > 0:
+                wakeup, is_parked, wake_at = tickets.renew(ticket), True, node.loop.time() + remaining_seconds
+                result = await attempt(Wait(node.node_id, ticket, int(remaining_seconds * 1000) + 1, order))
                 if result.status != Status.NOT_YET:
                     is_parked = False
                     return result, order
                 order = decode_failure(result.body).index
                 self._check_may_wait()
-                if not await sleep(woken, until) and left < MAX_WAIT_SECONDS:
+                if not await sleep(wakeup, wake_at) and remaining_seconds < MAX_WAIT_SECONDS:
                     break
                 self._check_may_wait()
         finally:
@@ -158,11 +158,11 @@ class MachineCalls:
         return execution
 
     def _active_version(self, environment: Environment) -> ActiveVersion:
-        known = self._active
-        if known is None or known[0] is not environment or known[1] != environment.class_version:
+        cached = self._active
+        if cached is None or cached[0] is not environment or cached[1] != environment.class_version:
             with environment.reader() as trees:
-                known = self._active = (environment, environment.class_version, self.machine.active_version(trees))
-        return known[2]
+                cached = self._active = (environment, environment.class_version, self.machine.active_version(trees))
+        return cached[2]
 
 
 def _unchanged(result: Result) -> Result:

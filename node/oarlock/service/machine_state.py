@@ -34,8 +34,10 @@ class MachineState:
         """
         async with self._rows(context) as source:
             if (field := self._cls._fields.get(name)) is None:
-                known = ", ".join(self._cls._fields) or "none"
-                raise ServiceError("no_such_table", f"the state machine has no such table or value; available: {known}")
+                field_names = ", ".join(self._cls._fields) or "none"
+                raise ServiceError(
+                    "no_such_table", f"the state machine has no such table or value; available: {field_names}"
+                )
             try:
                 start = start if key is None else inspection.encoded_key(field, key)
             except ValueError as error:

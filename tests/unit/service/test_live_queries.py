@@ -61,7 +61,7 @@ async def test_equal_subscriptions_share_one_evaluation_and_one_result(board: Li
 async def test_new_subscriber_does_not_receive_an_outdated_shared_result(board: LiveBoard) -> None:
     first = board.watch("points", player=1)
     await board.settled()
-    first.subscription.query.rests_until = board.node.loop.time() + 3600
+    first.subscription.query.throttled_until = board.node.loop.time() + 3600
     await board.do("set", player=1, points=5)
     board.watch("players")  # This evaluation comes first, so the shared result stays outdated for a moment.
     second = board.watch("points", player=1)
@@ -138,7 +138,7 @@ async def test_subscriber_that_arrives_during_a_transaction_receives_its_changes
         job = begin(entries)
         if not arrived:
             arrived.append(board.watch("points", player=1))
-            board.hub._work()
+            board.hub._evaluate_and_send()
         return job
 
     with pytest.MonkeyPatch.context() as patch:
@@ -196,7 +196,7 @@ async def test_expensive_query_rests_without_delaying_others(board: LiveBoard, m
     expensive.progress.clear()
     await until(board.node, lambda: cheap.values[-1:] == [1] and expensive.progress)
     assert (expensive.values, expensive.progress[-1]) == ([0], before)
-    expensive.subscription.query.rests_until = 0
+    expensive.subscription.query.throttled_until = 0
     await until(board.node, lambda: expensive.values == [0, 1])
 
 

@@ -53,9 +53,9 @@ class Evaluator:
         self._queries: dict[tuple[str, bytes], SharedQuery] = {}
         self._index: SpanIndex[SharedQuery] = SpanIndex()
         self._due: dict[SharedQuery, None] = {}  # outdated queries, in the order in which they will be evaluated
-        self._resting: dict[SharedQuery, None] = {}  # outdated queries that must not be evaluated yet
-        self._timed: dict[SharedQuery, float] = {}  # when each query that read the time is due, earliest first
-        self._counted: dict[SharedQuery, None] = {}  # queries that read the number of the last command
+        self._throttled: dict[SharedQuery, None] = {}  # outdated queries that must not be evaluated yet
+        self._time_dependent: dict[SharedQuery, float] = {}  # when each query that read the time is due, earliest first
+        self._revision_dependent: dict[SharedQuery, None] = {}  # queries that read the number of the last command
         self._changes: list[ChangedKeys] = []
         self._environment: Environment | None = None  # the state that the results were computed from
         self._total_bytes = 0
@@ -78,13 +78,13 @@ class Evaluator:
             self._reserve(len(encoded))
             if not self._queries:
                 self._environment = environment
-                self._calls.machine.on_changes.append(self._collect)
+                self._calls.machine.on_changes.append(self._record_changes)
             query = self._queries[call.name, encoded] = SharedQuery(call, encoded)
             self._node.metrics.live_queries_distinct += 1
         if environment is not self._environment:
             self.applied(environment)
-        if query.latest is None or query in self._timed or self.is_outdated(query):
-            self._resting.pop(query, None)
+        if query.latest is None or query in self._time_dependent or self.is_outdated(query):
+            self._throttled.pop(query, None)
             self._due[query] = None
         elif query.latest.revision != environment.revision:
             query.latest = QueryResult(environment.revision, query.latest.data, query.latest.value)
@@ -95,30 +95,30 @@ class Evaluator:
         self._node.metrics.live_queries_distinct -= 1
         self._total_bytes -= query.size_bytes
         self._set_spans(query, [])
-        for queries in (self._due, self._resting, self._timed, self._counted):
+        for queries in (self._due, self._throttled, self._time_dependent, self._revision_dependent):
             queries.pop(query, None)
         if not self._queries:
-            self._calls.machine.on_changes.remove(self._collect)
+            self._calls.machine.on_changes.remove(self._record_changes)
             self._changes, self._environment = [], None
 
     def _reserve(self, size_bytes: int) -> None:
         if self._total_bytes + size_bytes > MAX_TOTAL_BYTES:
-            why = (
+            message = (
                 f"the live queries on this member have reached the limit of {MAX_TOTAL_BYTES >> 20} MiB for their"
                 " arguments and results; use another member, or watch queries with smaller results"
             )
-            raise ServiceError("overloaded", why, retryable=True, retry_after_seconds=RETRY_AFTER_SECONDS)
+            raise ServiceError("overloaded", message, retryable=True, retry_after_seconds=RETRY_AFTER_SECONDS)
         self._total_bytes += size_bytes
 
     # -- finding outdated queries -----------------------------------------------------------------------------------
 
     def is_outdated(self, query: SharedQuery) -> bool:
-        return query in self._due or query in self._resting
+        return query in self._due or query in self._throttled
 
     def next_due(self) -> SharedQuery | None:
         return next(iter(self._due), None)
 
-    def _collect(self, changed: ChangedKeys) -> None:
+    def _record_changes(self, changed: ChangedKeys) -> None:
         """Records which keys were changed by one write transaction on the state file.
 
         The state machine calls this method just before the commit.
@@ -133,38 +133,38 @@ class Evaluator:
         changes, self._changes = self._changes, []
         if environment is not self._environment or any(changed.everything for changed in changes):
             self._environment = environment
-            self._outdate(self._queries.values())
+            self._mark_outdated(self._queries.values())
             return
-        self._outdate(self._counted)
+        self._mark_outdated(self._revision_dependent)
         for changed in changes:
-            self._match(changed)
+            self._match_changes(changed)
 
-    def _match(self, changed: ChangedKeys) -> None:
+    def _match_changes(self, changed: ChangedKeys) -> None:
         keys, tables, clock = changed.keys, changed.tables, self._node.host.work_clock
         deadline = clock() + MATCH_SECONDS
         for start in range(0, len(keys), MATCH_KEYS):
             if start and clock() > deadline:
                 tables = tables.union(map(table_of, keys[start:]))
                 break
-            self._outdate(self._index.matching(keys[start : start + MATCH_KEYS]))
+            self._mark_outdated(self._index.matching(keys[start : start + MATCH_KEYS]))
         if tables:
-            self._outdate(query for query in self._queries.values() if not tables.isdisjoint(query.tables))
+            self._mark_outdated(query for query in self._queries.values() if not tables.isdisjoint(query.tables))
 
     def tick(self) -> None:
         """Marks the queries that must be evaluated again because time has passed."""
         now = self._node.loop.time()
-        while self._timed and self._timed[query := next(iter(self._timed))] <= now:
-            del self._timed[query]
-            self._outdate([query])
-        for query in [one for one in self._resting if one.rests_until <= now]:
-            del self._resting[query]
+        while self._time_dependent and self._time_dependent[query := next(iter(self._time_dependent))] <= now:
+            del self._time_dependent[query]
+            self._mark_outdated([query])
+        for query in [throttled for throttled in self._throttled if throttled.throttled_until <= now]:
+            del self._throttled[query]
             self._due[query] = None
 
-    def _outdate(self, queries: Iterable[SharedQuery]) -> None:
+    def _mark_outdated(self, queries: Iterable[SharedQuery]) -> None:
         now = self._node.loop.time()
         for query in queries:
-            if query not in self._due and query not in self._resting:
-                (self._resting if query.rests_until > now else self._due)[query] = None
+            if query not in self._due and query not in self._throttled:
+                (self._throttled if query.throttled_until > now else self._due)[query] = None
 
     # -- evaluating -------------------------------------------------------------------------------------------------
 
@@ -174,7 +174,7 @@ class Evaluator:
         After an error, the caller must remove the query.
         """
         node = self._node
-        began = node.host.work_clock()
+        work_started_at = node.host.work_clock()
         try:
             result = self._run(query)
         except BaseException as error:  # SystemExit would stop the event loop.
@@ -183,17 +183,17 @@ class Evaluator:
             log.error("query_failed", query=query.call.name, exc_info=error)
             raise QueryFailed(query.call.name, error) from error
         finally:
-            seconds = node.host.work_clock() - began
+            seconds = node.host.work_clock() - work_started_at
             node.metrics.live_query_evaluations += 1
             node.metrics.live_query_seconds += seconds
         if len(result.data) > MAX_RESULT_BYTES:
-            why = f"the result of a live query is limited to {MAX_RESULT_BYTES >> 20} MiB; return less from"
-            raise Rejected(f"{why} {query.call.name}, or run it as an ordinary query", code="result_too_large")
+            message = f"the result of a live query is limited to {MAX_RESULT_BYTES >> 20} MiB; return less from"
+            raise Rejected(f"{message} {query.call.name}, or run it as an ordinary query", code="result_too_large")
         self._reserve(len(query.arguments) + len(result.data) - query.size_bytes)
         del self._due[query]
         query.latest = result
         if seconds > EXPENSIVE_SECONDS:
-            query.rests_until = node.loop.time() + REST_FACTOR * seconds
+            query.throttled_until = node.loop.time() + REST_FACTOR * seconds
 
     def _run(self, query: SharedQuery) -> QueryResult:
         environment, signature = self._node.environment, query.call.signature
@@ -204,12 +204,12 @@ class Evaluator:
             value = signature.run(view, signature.decode(query.arguments))
             data = signature.value_json(value)
         self._set_spans(query, merged_spans(rows.reads()))
-        self._timed.pop(query, None)
-        self._counted.pop(query, None)
+        self._time_dependent.pop(query, None)
+        self._revision_dependent.pop(query, None)
         if view.context._was_timed:
-            self._timed[query] = self._node.loop.time() + TIMED_SECONDS
+            self._time_dependent[query] = self._node.loop.time() + TIMED_SECONDS
         if view.context._was_counted:
-            self._counted[query] = None
+            self._revision_dependent[query] = None
         if query.latest is not None and query.latest.data == data:
             data = query.latest.data  # The subscriptions refer to these bytes, and compare them by identity first.
         return QueryResult(environment.revision, data, value if self._keeps_values else None)

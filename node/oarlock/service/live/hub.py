@@ -82,8 +82,8 @@ class LiveQueryHub:
         caller.check_call(call.name)
         check_still_valid(node, caller)
         if len(self._subscriptions) >= MAX_SUBSCRIPTIONS:
-            why = f"this member has reached the limit of {MAX_SUBSCRIPTIONS:,} live queries; use another member"
-            raise ServiceError("overloaded", why, retryable=True, retry_after_seconds=RETRY_AFTER_SECONDS)
+            message = f"this member has reached the limit of {MAX_SUBSCRIPTIONS:,} live queries; use another member"
+            raise ServiceError("overloaded", message, retryable=True, retry_after_seconds=RETRY_AFTER_SECONDS)
         query = self._evaluator.join(call, arguments)
         subscription = Subscription(query, subscriber, caller, min(heartbeat_seconds or inf, PROGRESS_SECONDS))
         if not self._subscriptions:
@@ -92,7 +92,7 @@ class LiveQueryHub:
             self._tick = node.loop.call_later(TICK_SECONDS, self._on_tick)
         self._subscriptions[subscription] = query.subscriptions[subscription] = None
         node.metrics.live_queries += 1
-        self._note_expiry(subscription)
+        self._track_token_expiry(subscription)
         if not self._evaluator.is_outdated(query):
             self._sending[subscription] = None
         self._schedule()
@@ -140,16 +140,18 @@ class LiveQueryHub:
             loop = self._node.loop
             pause = self._pause_until - loop.time()
             is_short = pause < SHORTEST_PAUSE_SECONDS
-            self._scheduled = loop.call_soon(self._work) if is_short else loop.call_later(pause, self._work)
+            self._scheduled = (
+                loop.call_soon(self._evaluate_and_send) if is_short else loop.call_later(pause, self._evaluate_and_send)
+            )
 
-    def _work(self) -> None:
+    def _evaluate_and_send(self) -> None:
         """Spends up to about SLICE_SECONDS on evaluating outdated queries and on sending results.
 
         The two kinds of work alternate, so that neither can starve the other.
         """
         self._scheduled = None
         clock = self._node.host.work_clock
-        began, started_at = clock(), self._node.loop.time()
+        work_started_at, started_at = clock(), self._node.loop.time()
         while True:
             if (query := self._evaluator.next_due()) is not None:
                 self._evaluate(query)
@@ -157,9 +159,9 @@ class LiveQueryHub:
                 break
             if self._sending:
                 self._send(next(iter(self._sending)))
-            if clock() - began >= SLICE_SECONDS:
+            if clock() - work_started_at >= SLICE_SECONDS:
                 break
-        self._pause_until = max(self._pause_until, started_at) + (clock() - began) / LOOP_SHARE
+        self._pause_until = max(self._pause_until, started_at) + (clock() - work_started_at) / LOOP_SHARE
         self._schedule()
 
     def _evaluate(self, query: SharedQuery) -> None:
@@ -185,7 +187,7 @@ class LiveQueryHub:
             self._fail(subscription, invalidation_error(self._node, subscription.caller))
             return
         if subscriber.paused:
-            self._stall(subscription)
+            self._mark_stalled(subscription)
             return
         result = subscription.sending = subscription.sending or latest
         if subscriber.send(result):
@@ -196,7 +198,7 @@ class LiveQueryHub:
         if subscription.sending is not None or result is not latest:
             self._sending[subscription] = None
 
-    def _stall(self, subscription: Subscription) -> None:
+    def _mark_stalled(self, subscription: Subscription) -> None:
         self._stalled[subscription] = self._node.loop.time()
         subscription.subscriber.on_resume(partial(self._on_resume, subscription))
 
@@ -213,8 +215,10 @@ class LiveQueryHub:
         self._fail_unauthorized()
         while self._stalled and now - next(iter(self._stalled.values())) > SLOW_SECONDS:
             node.metrics.live_queries_cut_off += 1
-            why = f"the live query was closed because the client read nothing for {SLOW_SECONDS:g} s; start it again"
-            self._fail(next(iter(self._stalled)), ServiceError("too_slow", why, retryable=True))
+            message = (
+                f"the live query was closed because the client read nothing for {SLOW_SECONDS:g} s; start it again"
+            )
+            self._fail(next(iter(self._stalled)), ServiceError("too_slow", message, retryable=True))
         if node.leader:
             self._leader_seen_at = now
         try:
@@ -242,7 +246,7 @@ class LiveQueryHub:
             return
         if subscription.subscriber.paused:
             self._sending.pop(subscription, None)
-            self._stall(subscription)
+            self._mark_stalled(subscription)
             return
         if subscription not in self._sending and not self._evaluator.is_outdated(subscription.query):
             subscription.revision = max(subscription.revision, self._node.revision)
@@ -264,9 +268,9 @@ class LiveQueryHub:
             if is_invalidated(node, subscription.caller):
                 self._fail(subscription, invalidation_error(node, subscription.caller))
             else:
-                self._note_expiry(subscription)
+                self._track_token_expiry(subscription)
 
-    def _note_expiry(self, subscription: Subscription) -> None:
+    def _track_token_expiry(self, subscription: Subscription) -> None:
         token = self._node.auth.state.numbers.get(subscription.caller.number)
         if token is not None and token.expires_ms:
             self._expires_ms = min(self._expires_ms, token.expires_ms)

@@ -64,7 +64,7 @@ class SharedQuery:
     latest: QueryResult | None = None
     spans: list[Span] = field(default_factory=list)  # the keys that the latest evaluation read
     tables: frozenset[bytes] = frozenset()  # the tables of these keys
-    rests_until: float = 0.0  # An expensive query is not evaluated again before this time of the event loop.
+    throttled_until: float = 0.0  # An expensive query is not evaluated again before this time of the event loop.
 
     @property
     def size_bytes(self) -> int:

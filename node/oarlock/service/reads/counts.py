@@ -21,7 +21,9 @@ MAX_GAP_PAGES: Final = 8  # A known count is not used if its start is more than 
 
 class RangeCounts:
     def __init__(self) -> None:
-        self._known: dict[tuple[int, bytes], dict[bytes, int]] = {}  # the count by start key, by revision and end
+        self._cached_counts: dict[
+            tuple[int, bytes], dict[bytes, int]
+        ] = {}  # the count by start key, by revision and end
         self._state: object = None
 
     def use_state(self, state: object) -> None:
@@ -30,7 +32,7 @@ class RangeCounts:
         In the new state, the same revision number may refer to different keys.
         """
         if state is not self._state:
-            self._known, self._state = {}, state
+            self._cached_counts, self._state = {}, state
 
     async def count(self, view: View, key: bytes, end: bytes, after: bytes, counted: int) -> int:
         """Returns the number of keys in the range from `key` to `end`.
@@ -39,18 +41,18 @@ class RangeCounts:
         """
         if view.changes is not None or max(len(key), len(end)) > MAX_KEY_BYTES + 1:
             return counted + await view.count_keys(key, end, after)
-        starts = self._known.pop((view.revision, end), {})
-        _remember(self._known, (view.revision, end), starts, MAX_RANGES)
-        total = await _from_earlier_start(view, key, starts)
+        starts = self._cached_counts.pop((view.revision, end), {})
+        _cache_entry(self._cached_counts, (view.revision, end), starts, MAX_RANGES)
+        total = await _count_from_earlier_start(view, key, starts)
         if total is None:
             total = counted + await view.count_keys(key, end, after)
-        _remember(starts, key, total, MAX_STARTS)
+        _cache_entry(starts, key, total, MAX_STARTS)
         if after:
-            _remember(starts, after + b"\0", total - counted, MAX_STARTS)
+            _cache_entry(starts, after + b"\0", total - counted, MAX_STARTS)
         return total
 
 
-async def _from_earlier_start(view: View, key: bytes, starts: dict[bytes, int]) -> int | None:
+async def _count_from_earlier_start(view: View, key: bytes, starts: dict[bytes, int]) -> int | None:
     """Computes the number of keys from `key` to the end of the range without counting all of them.
 
     `starts` maps the start key of each earlier read to the cached number of keys from there to the end of the range.
@@ -72,7 +74,7 @@ async def _from_earlier_start(view: View, key: bytes, starts: dict[bytes, int]) 
     return None
 
 
-def _remember(entries: dict[Any, Any], key: object, value: object, limit: int) -> None:
+def _cache_entry(entries: dict[Any, Any], key: object, value: object, limit: int) -> None:
     """Adds or refreshes a cache entry. If the cache then has more than `limit` entries, evicts the oldest entry."""
     entries.pop(key, None)
     entries[key] = value

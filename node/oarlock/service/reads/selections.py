@@ -91,28 +91,28 @@ class Selection:
 
     async def _plain_pages(self) -> AsyncIterator[Sequence[KeyValue]]:
         view, query = self._view, self._query
-        taken, after, more = 0, b"", True
-        while more and not 0 < query.limit <= taken:
-            page = await self.page(after, query.limit - taken if query.limit else None)
-            taken, after, more = taken + page.count, page.after, page.more
+        key_count, after, more = 0, b"", True
+        while more and not 0 < query.limit <= key_count:
+            page = await self.page(after, query.limit - key_count if query.limit else None)
+            key_count, after, more = key_count + page.count, page.after, page.more
             if page.items:
                 yield page.items
             elif query.count_only:
                 break
-        self.count = await self._counts.count(view, query.key, query.end, after, taken) if more else taken
-        self.more = self.count > taken and not query.count_only
+        self.count = await self._counts.count(view, query.key, query.end, after, key_count) if more else key_count
+        self.more = self.count > key_count and not query.count_only
 
     async def _filtered_pages(self, bounds: RevisionFilter) -> AsyncIterator[Sequence[KeyValue]]:
         query = self._query
         count = matched = 0
         async for items in self._view.pages(query.key, query.end, keys_only=True):
             matching = bounds.matching(items)
-            wanted = matching[: max(query.limit - matched, 0)] if query.limit else matching
+            selected = matching[: max(query.limit - matched, 0)] if query.limit else matching
             count, matched = count + len(items), matched + len(matching)
-            if wanted and query.keys_only:
-                yield wanted
+            if selected and query.keys_only:
+                yield selected
             else:
-                async for page in self._view.with_values(wanted):
+                async for page in self._view.with_values(selected):
                     yield page
             if 0 < query.limit < matched:
                 count = await self._counts.count(self._view, query.key, query.end, items[-1].key, count)

@@ -25,7 +25,7 @@ from oarlock.service.errors import invalid_argument
 def check_single_writes(transaction: RangeTxn) -> None:
     """Raises a ServiceError with the code `duplicate_key` if any path through the transaction writes a key twice."""
     if contested := _contested_keys(transaction):
-        _masks((transaction,), contested)
+        _write_masks((transaction,), contested)
 
 
 def _contested_keys(transaction: RangeTxn) -> list[bytes]:
@@ -47,13 +47,13 @@ def _contested_keys(transaction: RangeTxn) -> list[bytes]:
     keys = sorted(put_counts)
     edges = [0] * (len(keys) + 1)  # The running sum of `edges` is the number of deletions that cover each key.
     for deletion in deletions:
-        first, after = _covered(keys, deletion)
+        first, after = _covered_positions(keys, deletion)
         edges[first] += 1
         edges[after] -= 1
     return [key for key, deleted in zip(keys, accumulate(edges), strict=False) if deleted or put_counts[key] > 1]
 
 
-def _masks(branch: Sequence[RangeStep], contested: list[bytes]) -> tuple[int, int]:
+def _write_masks(branch: Sequence[RangeStep], contested: list[bytes]) -> tuple[int, int]:
     """Returns one bit mask for the keys that the branch may put, and one for the keys that it may delete.
 
     Bit N stands for `contested[N]`. `contested` lists the keys that the transaction might write twice.
@@ -69,21 +69,21 @@ def _masks(branch: Sequence[RangeStep], contested: list[bytes]) -> tuple[int, in
                 continue
             more_puts = 1 << position
         elif isinstance(write, DeleteRange):
-            first, after = _covered(contested, write)
+            first, after = _covered_positions(contested, write)
             more_deletes = (1 << after) - (1 << first)
         elif isinstance(write, RangeTxn):
-            then, otherwise = _masks(write.then, contested), _masks(write.otherwise, contested)
+            then, otherwise = _write_masks(write.then, contested), _write_masks(write.otherwise, contested)
             more_puts, more_deletes = then[0] | otherwise[0], then[1] | otherwise[1]
-        if twice := more_puts & (puts | deletes) or more_deletes & puts:
-            lowest = (twice & -twice).bit_length() - 1
-            shown = contested[lowest][:100].decode("utf-8", "backslashreplace")
-            raise invalid_argument(f"the transaction writes the key {shown!r} more than once", "duplicate_key")
+        if conflicts := more_puts & (puts | deletes) or more_deletes & puts:
+            lowest = (conflicts & -conflicts).bit_length() - 1
+            printable_key = contested[lowest][:100].decode("utf-8", "backslashreplace")
+            raise invalid_argument(f"the transaction writes the key {printable_key!r} more than once", "duplicate_key")
         puts |= more_puts
         deletes |= more_deletes
     return puts, deletes
 
 
-def _covered(keys: list[bytes], deletion: DeleteRange) -> tuple[int, int]:
+def _covered_positions(keys: list[bytes], deletion: DeleteRange) -> tuple[int, int]:
     """Returns `(start, stop)` such that the deletion covers `keys[start:stop]`. `keys` must be sorted."""
     first, upper = bisect_left(keys, deletion.key), upper_bound(deletion.key, deletion.end)
     return first, len(keys) if upper is None else bisect_left(keys, upper, first)

@@ -152,15 +152,19 @@ class Transactions:
         Revisions that are already compacted are ignored, because a read of such a revision fails anyway.
         """
         revisions = [query.revision for query in plan.queries if query.revision is not None]
-        return min(max(min(revisions), self._floor()), self._node.revision) if revisions else self._node.revision
+        return (
+            min(max(min(revisions), self._compact_revision()), self._node.revision)
+            if revisions
+            else self._node.revision
+        )
 
-    def _floor(self) -> int:
+    def _compact_revision(self) -> int:
         with self._node.environment.reader() as trees:
             return read_metadata(trees).floor
 
     async def _propose(self, context: RequestContext, plan: TxnPlan) -> TxnResult:
         only_deletes = plan.deletions and not plan.puts
-        applied = _checked(await self._consensus.propose(context, plan.payload, grows=not only_deletes))
+        applied = _check_status(await self._consensus.propose(context, plan.payload, grows=not only_deletes))
         result = await self._decode(plan, numbers_of(applied.body), applied.revision)
         context.took_effect = result.changed
         return result
@@ -172,9 +176,9 @@ class Transactions:
 
     async def _evaluate(self, plan: TxnPlan, reader: PinnedReader) -> TxnResult:
         """Evaluates a transaction without writes at the current revision."""
-        revision, floor = self._node.revision, self._floor()
+        revision, floor = self._node.revision, self._compact_revision()
         outcomes: list[int] = []
-        await _choose(View(reader, revision), plan.request, plan.log_format, outcomes)
+        await _choose_branches(View(reader, revision), plan.request, plan.log_format, outcomes)
         result = await self._decode(plan, outcomes, revision)
         for read in result.reads:
             if read.revision > revision:
@@ -184,24 +188,24 @@ class Transactions:
         return result
 
 
-async def _choose(view: View, request: TxnRequest, log_format: LogFormat, outcomes: list[int]) -> None:
+async def _choose_branches(view: View, request: TxnRequest, log_format: LogFormat, outcomes: list[int]) -> None:
     """Evaluates the comparisons of a transaction, and of the nested transactions in the branch that is taken.
 
     The results are appended to `outcomes` in the same order in which a RangeTxn command reports them.
     """
     succeeded = True
     for compares in grouped(request.compares):
-        succeeded = succeeded and await _holds(view, compares, log_format)
+        succeeded = succeeded and await _comparisons_hold(view, compares, log_format)
     outcomes.append(succeeded)
     branch = request.then if succeeded else request.otherwise
     view.reader.add_work(1 + len(branch) // 16)
     await view.reader.pause()
     for step in branch:
         if isinstance(step, TxnRequest):
-            await _choose(view, step, log_format, outcomes)
+            await _choose_branches(view, step, log_format, outcomes)
 
 
-async def _holds(view: View, compares: list[RangeCompare], log_format: LogFormat) -> bool:
+async def _comparisons_hold(view: View, compares: list[RangeCompare], log_format: LogFormat) -> bool:
     """Returns True if all comparisons hold. They must all refer to the same range."""
     exists = False
     keys_only = all(compare.target != Target.VALUE for compare in compares)
@@ -222,10 +226,10 @@ def _finish_put(respond: Callable[[int], T], result: Result) -> T:
 
 
 def _finish_txn(respond: Callable[[Sequence[int], int], T], result: Result) -> T:
-    return respond(numbers_of(_checked(result).body), result.revision)
+    return respond(numbers_of(_check_status(result).body), result.revision)
 
 
-def _checked(result: Result) -> Result:
+def _check_status(result: Result) -> Result:
     if result.status == Status.OK:
         return result
     if result.status == Status.COMPACTED:

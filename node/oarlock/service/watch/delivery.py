@@ -85,7 +85,7 @@ class Delivery:
         """Starts the delivery to a new watcher."""
         if not self.live.watchers:
             self.live.position = self._node.revision
-        self._rejoin(watcher)
+        self._reattach_watcher(watcher)
 
     def detach(self, watcher: Watcher) -> None:
         """Removes the watcher from its feed or queue, and sets its state to CLOSED.
@@ -106,7 +106,7 @@ class Delivery:
             self._node.metrics.watchers_stalled -= 1
             self.stalled_since.pop(watcher, None)
 
-    def _rejoin(self, watcher: Watcher) -> None:
+    def _reattach_watcher(self, watcher: Watcher) -> None:
         self.detach(watcher)
         if watcher.cursor is not None:
             watcher.state = WatcherState.SENDING_PIECES
@@ -124,7 +124,7 @@ class Delivery:
 
     def _start_pieces(self, watcher: Watcher, revision: int, first: int, last: int) -> None:
         watcher.position, watcher.cursor = revision - 1, RevisionCursor(revision, first, last)
-        self._rejoin(watcher)
+        self._reattach_watcher(watcher)
 
     def stall(self, watcher: Watcher, position: int) -> None:
         self.detach(watcher)
@@ -136,14 +136,14 @@ class Delivery:
 
     def _on_resume(self, watcher: Watcher) -> None:
         if watcher.state is WatcherState.STALLED:
-            self._rejoin(watcher)
+            self._reattach_watcher(watcher)
             self._schedule()  # The live feed does not advance while it is empty, so it may be behind.
 
     # -- delivery ---------------------------------------------------------------------------------------------------
 
     def on_applied(self) -> None:
         if self.live.watchers and self._scheduled is None:
-            self._work()
+            self._deliver_events()
 
     def resume(self) -> None:
         """Continues the delivery after `check` has returned None."""
@@ -151,9 +151,9 @@ class Delivery:
 
     def _schedule(self) -> None:
         if self._scheduled is None:
-            self._scheduled = self._node.loop.call_soon(self._work)
+            self._scheduled = self._node.loop.call_soon(self._deliver_events)
 
-    def _work(self) -> None:
+    def _deliver_events(self) -> None:
         """Does the delivery work of one event loop iteration.
 
         It first sends the next pieces to the watchers that have received only part of a revision's events. It then
@@ -199,7 +199,7 @@ class Delivery:
         if feed.position >= self.live.position and feed.large is None:
             for watcher in list(feed.watchers):
                 watcher.position = max(watcher.position, feed.position)
-                self._rejoin(watcher)
+                self._reattach_watcher(watcher)
             self._catch_up = None
 
     def _send_part(self, feed: Feed, end: int) -> None:
@@ -213,16 +213,16 @@ class Delivery:
         if broadcast and broadcast.revision == feed.position + 1 and not self._send_broadcast(feed, broadcast):
             return
         start = (feed.position, LAST_SUB) if feed.large is None else (feed.position + 1, feed.large_sub)
-        found, more = history.changes(self._reader.trees, *start, end, PART_CHANGES)
-        if feed.large is not None or (more and found[0].revision == found[-1].revision):
-            self._scan_large_revision(feed, found, more)
+        key_changes, more = history.changes(self._reader.trees, *start, end, PART_CHANGES)
+        if feed.large is not None or (more and key_changes[0].revision == key_changes[-1].revision):
+            self._scan_large_revision(feed, key_changes, more)
             return
         if more:
-            last = found[-1].revision
-            found = [change for change in found if change.revision < last]
+            last = key_changes[-1].revision
+            key_changes = [change for change in key_changes if change.revision < last]
             end = last - 1
-        for revision, changes in groupby(found, lambda change: change.revision):
-            if not self._send_broadcast(feed, self._prepare_broadcast(feed, revision, list(changes), found)):
+        for revision, changes in groupby(key_changes, lambda change: change.revision):
+            if not self._send_broadcast(feed, self._prepare_broadcast(feed, revision, list(changes), key_changes)):
                 end = revision - 1
                 break
         feed.position = end
@@ -236,13 +236,13 @@ class Delivery:
         trees = self._reader.trees
         oldest = history.oldest_complete_revision(trees)
         for watcher in list(feed.watchers):
-            needed = max(watcher.position, feed.position) + 1
-            if needed < oldest or (watcher.needs_previous and needed < _oldest_revision(trees, watcher)):
-                self._fail(watcher, compacted_error(trees, needed))
+            next_revision = max(watcher.position, feed.position) + 1
+            if next_revision < oldest or (watcher.needs_previous and next_revision < _oldest_revision(trees, watcher)):
+                self._fail(watcher, compacted_error(trees, next_revision))
         if feed.position + 1 < oldest:
             feed.large, feed.position = None, oldest - 1
 
-    def _scan_large_revision(self, feed: Feed, found: Sequence[KeyChange], more: bool) -> None:
+    def _scan_large_revision(self, feed: Feed, key_changes: Sequence[KeyChange], more: bool) -> None:
         """Finds the matching watchers when a revision has too many changes to read at once.
 
         Each call examines one chunk of the changes, so the search takes several event loop iterations.
@@ -250,16 +250,16 @@ class Delivery:
         Each matching watcher then receives the revision in pieces.
         """
         if feed.large is None:
-            feed.large, feed.position = {}, found[0].revision - 1
+            feed.large, feed.position = {}, key_changes[0].revision - 1
         revision = feed.position + 1
-        changes = [change for change in found if change.revision == revision]
+        changes = [change for change in key_changes if change.revision == revision]
         for change in changes:
             for watcher in feed.interested_in(change):
                 if watcher in feed.large:
                     feed.large[watcher][1] = change.sub
                 else:
                     feed.large[watcher] = [change.sub, change.sub]
-        if more and len(changes) == len(found):
+        if more and len(changes) == len(key_changes):
             feed.large_sub = changes[-1].sub
             return
         interested, feed.large = feed.large, None
@@ -275,14 +275,14 @@ class Delivery:
         `chunk` holds all changes that were read together. It contains every change of `revision`, and every change of
         any other revision that appears in it.
         """
-        wanted: dict[Watcher, list[Event]] = {}
+        events_by_watcher: dict[Watcher, list[Event]] = {}
         for change in changes:
             event = None
             for watcher in feed.interested_in(change):
                 event = event or Event(change, self._reader)
-                wanted.setdefault(watcher, []).append(event)
-        later = self._mergeable(revision, chunk) if len(wanted) >= MIN_WATCHERS_TO_MERGE else None
-        return Broadcast(revision, deque(wanted.items()), later)
+                events_by_watcher.setdefault(watcher, []).append(event)
+        later = self._mergeable_events(revision, chunk) if len(events_by_watcher) >= MIN_WATCHERS_TO_MERGE else None
+        return Broadcast(revision, deque(events_by_watcher.items()), later)
 
     def _send_broadcast(self, feed: Feed, broadcast: Broadcast) -> bool:
         """Sends the events of one revision to the matching watchers. Returns True if no watcher remains to be served.
@@ -314,7 +314,7 @@ class Delivery:
         feed.broadcast = broadcast if remaining and feed.watchers else None
         return not remaining
 
-    def _mergeable(self, revision: int, chunk: Sequence[KeyChange]) -> list[Event]:
+    def _mergeable_events(self, revision: int, chunk: Sequence[KeyChange]) -> list[Event]:
         """Returns the events of later revisions in `chunk` that may be sent in the same message as `revision`."""
         last = revision + -revision % MERGED_REVISIONS
         return [Event(change, self._reader) for change in chunk if revision < change.revision <= last]
@@ -351,7 +351,7 @@ class Delivery:
                 watcher.cursor = RevisionCursor(cursor.revision, cursor.first, cursor.last)
             else:
                 watcher.cursor, watcher.position = None, cursor.revision
-        self._rejoin(watcher)
+        self._reattach_watcher(watcher)
 
 
 def _shared_batch(events: tuple[Event, ...], batches: dict[tuple[Event, ...], EventBatch]) -> EventBatch:

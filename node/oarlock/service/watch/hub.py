@@ -64,14 +64,14 @@ class WatchHub:
         if len(self._watchers) >= MAX_WATCHERS:
             node.metrics.watchers_rejected += 1
             raise overloaded(f"this member has reached its limit of {MAX_WATCHERS:,} watches; use another member")
-        present = node.environment.revision
+        current_revision = node.environment.revision
         heartbeat = request.heartbeat_seconds
         ticks = min(WHEEL_SLOTS, round(heartbeat / TICK_SECONDS)) if heartbeat else WHEEL_SLOTS
-        watcher = Watcher(request, subscriber, context.caller, present if start is None else start - 1, ticks)
-        if start is not None and start <= present:
+        watcher = Watcher(request, subscriber, context.caller, current_revision if start is None else start - 1, ticks)
+        if start is not None and start <= current_revision:
             self._check_start(watcher, start)
         subscriber.start()
-        self._open(watcher)
+        self._add_watcher(watcher)
         if watcher.heartbeats:
             self._send_progress(watcher)
         return watcher
@@ -94,15 +94,17 @@ class WatchHub:
         if (error := self._node.clients.rejection(Kind.STREAM)) is not None:
             raise error
         changed: asyncio.Future[None] = self._node.loop.create_future()
-        present = self._node.environment.revision
-        watcher = Watcher(WatchRequest(key, prefix, heartbeats=False), ChangeSignal(changed), CLUSTER, present, 0)
-        self._open(watcher)
+        current_revision = self._node.environment.revision
+        watcher = Watcher(
+            WatchRequest(key, prefix, heartbeats=False), ChangeSignal(changed), CLUSTER, current_revision, 0
+        )
+        self._add_watcher(watcher)
         try:
             yield changed
         finally:
             self.close(watcher)
 
-    def _open(self, watcher: Watcher) -> None:
+    def _add_watcher(self, watcher: Watcher) -> None:
         node = self._node
         if not self._watchers:
             node.on_applied.append(self._delivery.on_applied)
@@ -110,7 +112,7 @@ class WatchHub:
         node.metrics.watchers += 1
         if watcher.heartbeats:
             self._schedule_progress(watcher)
-        self._note_expiry(watcher)
+        self._track_token_expiry(watcher)
         self._delivery.attach(watcher)
         if self._tick is None:
             self._leader_seen_at = node.loop.time()
@@ -157,9 +159,11 @@ class WatchHub:
         """
         if self.token_recheck.is_pending():
             return None
-        reached = self._live.position
-        if watchers and all(one.state is WatcherState.LIVE and one.position <= reached for one in watchers):
-            return reached
+        delivered_revision = self._live.position
+        if watchers and all(
+            watcher.state is WatcherState.LIVE and watcher.position <= delivered_revision for watcher in watchers
+        ):
+            return delivered_revision
         return None
 
     async def wait_for_live_feed(self) -> None:
@@ -220,8 +224,8 @@ class WatchHub:
         If the watch starts at a future revision, the message is marked as not resumable. Without that mark, a client
         could resume from the message's revision, and would then receive events that precede the watch's start revision.
         """
-        reached = self._live.position if watcher.state is WatcherState.LIVE else watcher.position
-        watcher.subscriber.send_progress(reached, resumable=watcher.position <= reached)
+        delivered_revision = self._live.position if watcher.state is WatcherState.LIVE else watcher.position
+        watcher.subscriber.send_progress(delivered_revision, resumable=watcher.position <= delivered_revision)
 
     # -- tokens -----------------------------------------------------------------------------------------------------
 
@@ -239,9 +243,9 @@ class WatchHub:
             if is_invalidated(node, watcher.caller):
                 self._fail(watcher, invalidation_error(node, watcher.caller))
             else:
-                self._note_expiry(watcher)
+                self._track_token_expiry(watcher)
 
-    def _note_expiry(self, watcher: Watcher) -> None:
+    def _track_token_expiry(self, watcher: Watcher) -> None:
         token = self._node.auth.state.numbers.get(watcher.caller.number)
         if token is not None and token.expires_ms:
             self._expires_ms = min(self._expires_ms, token.expires_ms)

@@ -54,19 +54,19 @@ class IntervalIndex(Generic[T]):
 
     def containing(self, key: bytes) -> list[dict[T, None]]:
         """Returns one group of items for each range that contains `key`. The groups are sorted by range."""
-        found: list[dict[T, None]] = []
-        _collect(self.root, key, found)
-        return found
+        matches: list[dict[T, None]] = []
+        _collect_matches(self.root, key, matches)
+        return matches
 
 
-def _collect(node: _Node[T] | None, key: bytes, found: list[dict[T, None]]) -> None:
+def _collect_matches(node: _Node[T] | None, key: bytes, matches: list[dict[T, None]]) -> None:
     while node is not None and key < node.highest_end:
-        _collect(node.left, key, found)
+        _collect_matches(node.left, key, matches)
         start, end = node.bounds
         if key < start:
             return
         if key < end:
-            found.append(node.items)
+            matches.append(node.items)
         node = node.right
 
 
