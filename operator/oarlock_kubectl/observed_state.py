@@ -15,6 +15,7 @@ from typing import Any
 from oarlock.wire.admin_models import ConfigurationModel, Role, State, StatusResponse
 from oarlock_operator import names
 from oarlock_operator.api.status import Condition, Status
+from oarlock_operator.state.pod_status import find_container_obstacle, find_scheduling_obstacle
 from oarlock_operator.state.timing import Timing, slowest_timing, timing_of_pod
 
 Manifest = Mapping[str, Any]
@@ -174,12 +175,8 @@ def why_absent(pod: Manifest | None) -> str:
         return "the Pod is being deleted"
     if status.get("phase") == "Failed":
         return ": ".join(filter(None, (status.get("reason", "Failed"), status.get("message", ""))))
-    for one in status.get("conditions", ()):
-        if one["type"] == "PodScheduled" and one["status"] == "False":
-            return f"{one.get('reason', 'Unschedulable')}: {one.get('message', '')}"
-    for one in status.get("containerStatuses", ()):
-        if waiting := one.get("state", {}).get("waiting"):
-            ended = one.get("lastState", {}).get("terminated") or {}
-            before = f"; last exit code: {ended['exitCode']} {ended.get('reason', '')}".rstrip() if ended else ""
-            return f"{waiting.get('reason', 'Waiting')}: {waiting.get('message', 'no message')}{before}"
+    if obstacle := find_scheduling_obstacle(status) or find_container_obstacle(status):
+        last = obstacle.last_exit
+        suffix = f"; last exit code: {last['exitCode']} {last.get('reason', '')}".rstrip() if last else ""
+        return f"{obstacle.reason}: {obstacle.message}{suffix}"
     return "" if status.get("phase") == "Running" else str(status.get("phase", "Unknown"))

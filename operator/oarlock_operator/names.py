@@ -284,6 +284,11 @@ def selector(cluster: str) -> dict[str, str]:
     return {"app.kubernetes.io/name": "oarlock", CLUSTER_LABEL: cluster}
 
 
+def parse_declared_lost(annotations: Mapping[str, str]) -> frozenset[str]:
+    """Returns the node IDs in the annotation `oarlock.dev/replace`."""
+    return frozenset(filter(None, map(str.strip, annotations.get(REPLACE_ANNOTATION, "").split(","))))
+
+
 def is_paused(annotations: Mapping[str, str] | None) -> bool:
     """Returns whether the annotations of a RaftCluster pause the operator for that cluster."""
     return (annotations or {}).get(PAUSED_ANNOTATION, "").strip().lower() in ("true", "yes", "on", "1")

@@ -11,10 +11,16 @@ from oarlock_kubectl.doctor.finding import Finding, on, raft
 from oarlock_kubectl.member_commands import TOKEN_FILE, own_url
 from oarlock_kubectl.observed_state import EXEC, ObservedCluster, is_ready, why_absent
 from oarlock_operator import names
+from oarlock_operator.state.disk_evidence import (
+    RESTORED_VOLUME,
+    DiskEvidence,
+    DiskLoss,
+    is_quorum_lost,
+    prove_disk_loss,
+)
 
 CONTACT_SECONDS = 10.0  # A shorter silence is not reported, however short the election timeout is.
 SOON = timedelta(days=14)
-_USELESS = (State.IDLE, State.STALE, State.CORRUPT, State.REMOVED)
 
 
 def quorum(seen: ObservedCluster) -> Iterator[Finding]:
@@ -36,14 +42,15 @@ def quorum(seen: ObservedCluster) -> Iterator[Finding]:
         yield Finding("NotAsked", what, why, (on(seen, ask),), "docs/guides/kubectl-plugin.md#permissions")
     if not voters or (not seen.statuses and ready):
         return
-    lost = {one: why for one in voters if (why := lost_disk(seen, one))}
+    losses = {one: loss for one in voters if (loss := find_disk_loss(seen, one))}
+    lost = {one: loss.why for one, loss in losses.items()}
     away = {one: why for one in voters if one not in lost and (why := _absence(seen, one))}
     needed = len(voters) // 2 + 1
     evidence = (
         ". ".join(f"{one}: {why}" for one, why in {**lost, **away}.items())
         or "all voters respond, so an election is in progress"
     )
-    if len(lost) == len(voters):
+    if len(lost) == len(voters) and RESTORED_VOLUME not in losses.values():  # A recovery can use a restored volume.
         yield Finding(
             "DataLost",
             f"All data is lost, because every voter ({len(voters)} in total) has lost its disk.",
@@ -52,7 +59,7 @@ def quorum(seen: ObservedCluster) -> Iterator[Finding]:
             "docs/guides/backup-and-restore.md#restore-a-backup",
         )
         return
-    if len(voters) - len(lost) < needed:
+    if is_quorum_lost(voters, lost):
         yield Finding(
             "QuorumLost",
             f"The quorum is lost, because {len(lost)} of {len(voters)} voters have lost their disks.",
@@ -72,17 +79,27 @@ def quorum(seen: ObservedCluster) -> Iterator[Finding]:
     )
 
 
-def lost_disk(seen: ObservedCluster, node_id: str) -> str:
-    """Returns the evidence that the member's disk is lost, or an empty string. A lack of response is not evidence."""
+def find_disk_loss(seen: ObservedCluster, node_id: str) -> DiskLoss | None:
+    """Returns the proof that the member's disk is lost. Returns None if the member may still be able to vote.
+
+    Only the operator reads PersistentVolumes. Its verdict on an unreachable member is accepted while it is active.
+    """
     pod = names.member_name(node_id)
-    said, claim = seen.statuses.get(pod), seen.claim(pod)
-    if said is not None and said.node_id != node_id and said.state in _USELESS:
-        return f"its Pod runs a different member, {said.node_id}, which is {said.state.value}"
-    if said is not None and said.state in (State.CORRUPT, State.STALE):
-        return f"it is {said.state.value}. {said.reason}".rstrip(". ")
-    if said is None and claim is None and "persistentvolumeclaims" not in seen.denied:
-        return f"its PVC data-{pod} does not exist"
-    return ""
+    claim = (seen.claim(pod) or {}).get("metadata", {})
+    reported = seen.managed and any(one.node_id == node_id and one.state == "Lost" for one in seen.status.members)
+    evidence = DiskEvidence(
+        node_id=node_id,
+        status=seen.statuses.get(pod),
+        pod_missing=seen.pod(pod) is None and "pods" not in seen.denied,
+        claim_name=f"data-{pod}",
+        claim_uid=claim.get("uid"),
+        claim_missing=not claim and "persistentvolumeclaims" not in seen.denied,
+        claim_terminating="deletionTimestamp" in claim,
+        declared_lost=node_id in names.parse_declared_lost(seen.annotations),
+        why_stranded="the operator reports that its disk is lost" if reported else "",
+    )
+    loss = prove_disk_loss(evidence)
+    return None if loss is None or loss.given_up else loss
 
 
 def _absence(seen: ObservedCluster, node_id: str) -> str:
@@ -121,8 +138,9 @@ def contact(seen: ObservedCluster) -> Iterator[Finding]:
         pod = names.member_name(one)
         said, peer = seen.statuses.get(pod), seen.leader.peers.get(one)
         age = peer.contact_age_seconds if peer is not None else None
-        if why := lost_disk(seen, one):
-            pass
+        loss = find_disk_loss(seen, one)
+        if loss is not None and loss is not RESTORED_VOLUME:  # A member on a restored volume keeps voting.
+            why = loss.why
         elif "pods" not in seen.denied and why_absent(seen.pod(pod)):
             continue  # The Pod check reports this member.
         elif why := _absence(seen, one):

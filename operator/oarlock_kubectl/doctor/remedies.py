@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from oarlock_kubectl.doctor.finding import on, raft
 from oarlock_kubectl.observed_state import ObservedCluster
 from oarlock_operator import names
-from oarlock_operator.api.status import Condition
+from oarlock_operator.api.status import NO_LASTING_EFFECT, Condition
 
 
 def remedies(seen: ObservedCluster, condition: Condition) -> tuple[str, ...]:
@@ -27,11 +27,11 @@ def _about(condition: Condition, *reasons: str) -> bool:
 
 
 def _looks(seen: ObservedCluster, condition: Condition) -> Iterator[str]:
-    if condition.reason == "ReconcileError" or "no lasting effect" in condition.message:
+    if condition.reason == "ReconcileError" or NO_LASTING_EFFECT in condition.message:
         found = [one["metadata"] for one in seen.around.operators if one["kind"] == "Deployment"]
         meta = found[0] if found else {"namespace": "oarlock-system", "name": "oarlock-operator"}
         yield f"kubectl -n {meta['namespace']} logs deployment/{meta['name']} --since=10m"
-    if "no lasting effect" in condition.message:
+    if NO_LASTING_EFFECT in condition.message:
         yield "kubectl get mutatingwebhookconfigurations"
     if _about(condition, "PodsRefused", "JobStalled"):
         yield on(seen, "describe resourcequota,limitrange")

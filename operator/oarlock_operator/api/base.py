@@ -5,10 +5,14 @@ Unknown fields are ignored instead of rejected, because a newer operator may hav
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Annotated, Any
 
 from pydantic import BaseModel, ConfigDict, WithJsonSchema
 from pydantic.alias_generators import to_camel
+
+Manifest = dict[str, Any]  # a Kubernetes object, or a part of one, as JSON
+ReadOnlyManifest = Mapping[str, Any]
 
 QUANTITY = (
     r"^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))"

@@ -18,6 +18,9 @@ from pydantic import Field
 from .base import Model
 from .spec import Resources
 
+# `kubectl raft doctor` recognizes a repeated step by this phrase in a message, also from older operators.
+NO_LASTING_EFFECT = "no lasting effect"
+
 
 class CatchUp(StrEnum):
     CAUGHT_UP = "CaughtUp"

@@ -14,6 +14,7 @@ from datetime import UTC, datetime, timedelta
 from pydantic import ValidationError
 
 from ..controller import observe
+from ..state.pod_status import explain_not_running
 from .job_manifest import CONTAINER
 from .job_protocol import JobOutcome, JobProgress
 from .observed_state import Job, Manifest, moment
@@ -135,7 +136,7 @@ def _why(pod: Manifest, events: Sequence[Manifest]) -> str:
             f"it is terminating on Node {node}, and the Job starts a new Pod only after this Pod is gone. If the Node "
             f"is permanently lost, run: kubectl delete node {node}"
         )
-    why = observe.why(pod.get("status", {}))
+    why = explain_not_running(pod.get("status", {}))
     detail = _state(pod).get("waiting", {}).get("message") or _newest(events, _POD_EVENTS, _NEVER)
     return f"{why}: {detail}" if why and detail and detail not in why else why
 

@@ -40,6 +40,7 @@ from ..state.observed import (
     Surroundings,
     Volume,
 )
+from ..state.pod_status import explain_not_running, find_container_error
 from ..state.timing import timing_of_pod
 from ..state.tls_stage import of_template
 
@@ -346,9 +347,9 @@ def pod(cluster_name: str, raw: Manifest) -> Pod | None:
         ready=ready is not None,
         terminating="deletionTimestamp" in meta,
         revision=meta.get("labels", {}).get("controller-revision-hash", ""),
-        why=why(status),
+        why=explain_not_running(status),
         node=raw.get("spec", {}).get("nodeName", ""),
-        waiting=_waiting(status),
+        waiting=find_container_error(status),
         created=_seconds(meta.get("creationTimestamp")),
         resource_version=meta.get("resourceVersion", ""),
         labels=meta.get("labels", {}),
@@ -404,23 +405,3 @@ def exit_of(ended: dict[str, Any]) -> str:
     """Describes how a container terminated, such as "exit code 137 (OOMKilled)"."""
     reason = f" ({ended['reason']})" if ended.get("reason") not in (None, "Error", "Completed") else ""
     return f"exit code {ended.get('exitCode')}{reason}"
-
-
-def _waiting(status: dict[str, Any]) -> str:
-    """Returns the error that keeps a container from starting, such as ImagePullBackOff, or an empty string."""
-    for container in status.get("containerStatuses", []):
-        waiting = container.get("state", {}).get("waiting")
-        if waiting and waiting.get("reason") not in (None, "ContainerCreating", "PodInitializing"):
-            # Kubernetes alternates between these two reasons. Reporting only one keeps the status from flapping.
-            return "ImagePullBackOff" if waiting["reason"] == "ErrImagePull" else str(waiting["reason"])
-    return ""
-
-
-def why(status: dict[str, Any]) -> str:
-    """Returns a clause that explains why a Pod is not running, or an empty string if it is running."""
-    if reason := _waiting(status):
-        return f"its container is waiting: {reason}"
-    for condition in status.get("conditions", []):
-        if condition["type"] == "PodScheduled" and condition["status"] != "True":
-            return f"its Pod is not scheduled: {condition.get('message', 'no reason given')}"
-    return "" if status.get("phase") == "Running" else f"its Pod is {status.get('phase', 'Unknown')}"

@@ -5,7 +5,7 @@
   number of replicas only if the configuration is confirmed.
 * A voter of this cluster is **participating** if it reports the state Participating, follows the current leader, and
   has a healthy disk. Safety checks count only participating voters.
-* A member is **lost** if there is proof that its disk is lost. `disk_loss.py` lists what counts as proof. Being
+* A member is **lost** if there is proof that its disk is lost. `disk_evidence.py` lists what counts as proof. Being
   unreachable is never proof. A member also counts as lost if it is *given up*, which means that it is marked for
   replacement. Such a member can be lost and participating at the same time.
 """
@@ -18,9 +18,10 @@ from enum import StrEnum
 
 from oarlock.wire.admin_models import ConfigurationModel, MemberModel, Role, State, StatusResponse
 
-from ..state.observed import MemberObservation, ObservedState, quorum, voters_of
+from ..state.disk_evidence import DiskLoss, is_quorum_lost
+from ..state.observed import MemberObservation, ObservedState, voters_of
 from .copies import copied_from, restored
-from .disk_loss import DiskLoss, loss
+from .disk_loss import loss
 from .hibernation import hibernates, replicas_before
 from .storage_class import changing
 from .tls_migration import place
@@ -247,7 +248,7 @@ def _verdict(
     voters = voters_of(configuration)
     if leader is not None:
         return ClusterHealth.HEALTHY if participating == voters else ClusterHealth.DEGRADED
-    if len(voters - lost) < quorum(len(voters)):
+    if is_quorum_lost(voters, lost):
         return ClusterHealth.QUORUM_LOST
     if not founded and foreign(world):
         return ClusterHealth.FOREIGN_VOLUMES

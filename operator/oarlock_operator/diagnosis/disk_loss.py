@@ -1,50 +1,22 @@
 """Determines which members have lost their disks, and on what evidence. This module is pure.
 
-An unreachable member is never considered lost for that reason alone, because its Node may come back. A member's disk is
-proven lost only in these cases:
-
-* The member's Pod responds with a different node ID, and has empty or unusable data.
-* The member reports that its data is damaged (Corrupt) or belongs to another cluster (Stale).
-* The member runs on a different PVC than the one that it joined with. That PVC may be an old copy of the volume, which
-  lacks the member's latest Raft vote.
-* The member's PVC is being deleted or does not exist.
-* Only one Node can use the member's volume, and that Node is deleted or out of service. In contrast, a network disk is
-  not lost when its zone has no Nodes left, because the disk becomes usable again as soon as the zone gets a Node.
-* A user has put the member's node ID in the annotation `oarlock.dev/replace`.
+`state/disk_evidence.py` defines what counts as proof.
 
 A quorum recovery needs stronger proof (see `permanently_gone`). Even after its PVC was deleted, a member may still be
 running on an unreachable Node.
-
-A member in the state Outdated is not lost. Its disk is intact, and it only needs a newer version of Oarlock.
 """
 
 from __future__ import annotations
 
 from collections.abc import Collection
-from dataclasses import dataclass
-
-from oarlock.wire.admin_models import State, StatusResponse
 
 from .. import names
+from ..state.disk_evidence import DiskEvidence, DiskLoss, prove_disk_loss
 from ..state.observed import Manifest, ObservedState, Pod, Volume
 from .storage_class import outlived
 
 NODE_NAME = "metadata.name"
 _OF_ONE_NODE = ("kubernetes.io/hostname", NODE_NAME)
-_GONE = (State.IDLE, State.STALE, State.CORRUPT, State.REMOVED, State.COPIED)
-
-
-@dataclass(frozen=True, slots=True)
-class DiskLoss:
-    """The evidence that a member's disk is lost.
-
-    `why` is a clause that follows "its disk is lost: ". `given_up` is True if the member may still be running and
-    participating. This can happen if its PVC is being deleted, or if a user has listed the member in the annotation
-    `oarlock.dev/replace`.
-    """
-
-    why: str
-    given_up: bool = False
 
 
 def loss(world: ObservedState, node_id: str) -> DiskLoss | None:
@@ -53,22 +25,18 @@ def loss(world: ObservedState, node_id: str) -> DiskLoss | None:
     if ordinal is None:
         return None
     seen, volume = world.at(ordinal), world.volume(ordinal)
-    status = seen.status if seen is not None else None
-    if status is not None and status.node_id != node_id:
-        gone = status.state in _GONE
-        return DiskLoss(f"its Pod runs a different member, {status.node_id}, in state {status.state}") if gone else None
-    if status is not None and (own := _own_word(status, volume)) is not None:
-        return own
-    if volume is not None and volume.terminating:
-        return DiskLoss(f"its PVC {volume.name} is being deleted", given_up=seen is not None)
-    if node_id in world.cluster.given_up:
-        return DiskLoss(f"it is listed in the annotation {names.REPLACE_ANNOTATION}", given_up=status is not None)
-    if status is not None:
-        return None
-    if volume is None:
-        return DiskLoss(f"its PVC {names.claim(world.cluster.name, ordinal)} does not exist")
-    stranded_ = stranded(world, seen.pod if seen is not None else None, volume)
-    return DiskLoss(stranded_) if stranded_ else None
+    evidence = DiskEvidence(
+        node_id=node_id,
+        status=seen.status if seen is not None else None,
+        pod_missing=seen is None,
+        claim_name=names.claim(world.cluster.name, ordinal),
+        claim_uid=volume.uid if volume is not None else None,
+        claim_missing=volume is None,
+        claim_terminating=volume is not None and volume.terminating,
+        declared_lost=node_id in world.cluster.given_up,
+        why_stranded=stranded(world, seen.pod if seen is not None else None, volume) if volume is not None else "",
+    )
+    return prove_disk_loss(evidence)
 
 
 def permanently_gone(world: ObservedState, node_id: str) -> bool:
@@ -85,15 +53,6 @@ def permanently_gone(world: ObservedState, node_id: str) -> bool:
         return True
     volume = world.volume(ordinal) if ordinal is not None else None
     return volume is not None and bool(stranded(world, seen.pod if seen is not None else None, volume))
-
-
-def _own_word(status: StatusResponse, volume: Volume | None) -> DiskLoss | None:
-    if status.state in (State.CORRUPT, State.STALE):
-        return DiskLoss(f"it is {status.state}: {status.reason}" if status.reason else f"it is {status.state}")
-    moved = volume is not None and status.volume_uid is not None and status.volume_uid != volume.uid
-    if moved and status.state is not State.OUTDATED:
-        return DiskLoss("it runs on a different PVC than the one that it joined with")
-    return None
 
 
 def condemned(world: ObservedState, ordinal: int) -> str:

@@ -51,7 +51,7 @@ class Cluster:
     @property
     def given_up(self) -> frozenset[str]:
         """The node IDs that a user has listed in the `oarlock.dev/replace` annotation to declare their disks lost."""
-        return frozenset(filter(None, map(str.strip, self.annotations.get(names.REPLACE_ANNOTATION, "").split(","))))
+        return names.parse_declared_lost(self.annotations)
 
     @property
     def paused(self) -> bool:

@@ -15,6 +15,7 @@ from dataclasses import dataclass, replace
 from oarlock.wire.admin_models import State
 
 from .. import names
+from ..api.status import NO_LASTING_EFFECT
 from ..backoff import LONGEST_SECONDS
 from ..diagnosis.diagnose import Diagnosis, answers
 from ..planner import action_descriptions
@@ -109,7 +110,7 @@ def judged(found: ConditionValue, world: ObservedState, diagnosis: Diagnosis, st
         return found
     if stall.repeated:
         message = (
-            f"The operator keeps repeating a step that has no lasting effect: {stall.repeated}. Check whether an "
+            f"The operator keeps repeating a step that has {NO_LASTING_EFFECT}: {stall.repeated}. Check whether an "
             "admission webhook or another controller undoes it, and check the members' logs."
         )
         return replace(found, status=False, reason=STUCK, message=message)

@@ -211,6 +211,38 @@ def test_doctor_finds_each_fault_and_suggests_a_remedy(case: str) -> None:
     assert any(remedy in command for command in found[code].commands), found[code].commands
 
 
+DECLARED_LOST = changed(metadata={"annotations": {names.REPLACE_ANNOTATION: f"{node_id(1)}, {node_id(2)}"}})
+REPORTED_LOST = changed(status={"members": EMPTIED[1:]})
+ALL_ISOLATED = away(leader=None, state=State.ISOLATED)
+TERMINATING = tuple(claim(n, deletionTimestamp=stamp()) for n in range(3))
+
+
+@pytest.mark.parametrize(
+    ("observed", "verdict"),
+    [
+        (replace(DECLARED_LOST, **NO_LEADER, **STALE), "QuorumLost"),
+        (replace(DECLARED_LOST, statuses=ALL_ISOLATED), "QuorumUncertain"),
+        (replace(REPORTED_LOST, **NO_LEADER), "QuorumLost"),
+        (replace(REPORTED_LOST, **NO_LEADER, **STALE), "QuorumUncertain"),
+        (replace(REPORTED_LOST, statuses=ALL_ISOLATED), "QuorumUncertain"),
+        (replace(HEALTHY, **NO_LEADER, claims=TERMINATING), "QuorumUncertain"),
+        (replace(HEALTHY, **NO_LEADER, claims=TERMINATING, pods=HEALTHY.pods[:1]), "QuorumLost"),
+        (replace(HEALTHY, **NO_LEADER, claims=(), denied={"persistentvolumeclaims": "no"}), "QuorumUncertain"),
+        (replace(HEALTHY, statuses=ALL_ISOLATED, claims=tuple(claim(n, uid="new") for n in range(3))), "QuorumLost"),
+    ],
+)
+def test_doctor_accepts_the_same_proofs_of_disk_loss_as_the_operator(observed: ObservedCluster, verdict: str) -> None:
+    assert {finding.code for finding in examine(observed)} & {"QuorumLost", "QuorumUncertain", "DataLost"} == {verdict}
+
+
+@pytest.mark.parametrize(("timeout", "codes"), [("1000", ["MemberAway"]), ("10000", [])])
+def test_doctor_allows_for_the_election_timeout(timeout: str, codes: list[str]) -> None:
+    container = {"env": [{"name": "OARLOCK_ELECTION_TIMEOUT_MS", "value": timeout}]}
+    pods = tuple({**one, "spec": {**one["spec"], "containers": [container]}} for one in HEALTHY.pods)
+    peers = {node_id(2): PeerModel(match_index=1, contact_age_seconds=15, progress="")}
+    assert [finding.code for finding in examine(replace(HEALTHY, pods=pods, statuses=away(peers=peers)))] == codes
+
+
 def test_doctor_finds_nothing_on_a_healthy_cluster() -> None:
     assert examine(HEALTHY) == []
     assert examine(paused(60)) == [], "a pause is no fault"
