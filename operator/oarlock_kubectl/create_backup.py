@@ -10,7 +10,7 @@ import typer
 
 from oarlock.cli.options import OutputOption
 from oarlock.cli.output import UNKNOWN, USAGE, CommandError, Output, print_change, print_note
-from oarlock_kubectl.kubectl import BACKUPS, Kubectl, Manifest, missing_permission
+from oarlock_kubectl.kubectl import BACKUPS, Kubectl, missing_permission
 from oarlock_kubectl.observe import find
 from oarlock_kubectl.options import (
     ContextOption,
@@ -21,6 +21,7 @@ from oarlock_kubectl.options import (
     optional_name,
 )
 from oarlock_operator import names
+from oarlock_operator.api.base import ReadOnlyManifest
 
 SCHEDULES = f"{names.SCHEDULE_PLURAL}.{names.GROUP}"
 LOOK_SECONDS = 2.0
@@ -80,12 +81,12 @@ def _like_schedule(kubectl: Kubectl, cluster: str, schedule: str) -> dict[str, A
     return asked
 
 
-def taking(spec: Manifest) -> dict[str, Any]:
+def taking(spec: ReadOnlyManifest) -> dict[str, Any]:
     """Takes the spec of a RaftBackup or a schedule, and returns the fields that a Job needs to reach the store."""
     return {field: spec[field] for field in ("destination", "serviceAccountName", "job") if spec.get(field)}
 
 
-def destination(schedules: Sequence[Manifest], cluster: str) -> Manifest:
+def destination(schedules: Sequence[ReadOnlyManifest], cluster: str) -> ReadOnlyManifest:
     """Returns the destination of the cluster's schedules.
 
     Raises CommandError if the cluster has no schedule, or if its schedules have different destinations.
@@ -108,7 +109,7 @@ def destination(schedules: Sequence[Manifest], cluster: str) -> Manifest:
     return dict(places[0])
 
 
-def order(cluster: str, place: Manifest) -> dict[str, Any]:
+def order(cluster: str, place: ReadOnlyManifest) -> dict[str, Any]:
     return {
         "apiVersion": names.API_VERSION,
         "kind": names.BACKUP_KIND,
@@ -118,7 +119,7 @@ def order(cluster: str, place: Manifest) -> dict[str, Any]:
 
 
 def wait(
-    look: Callable[[], Sequence[Manifest]],
+    look: Callable[[], Sequence[ReadOnlyManifest]],
     name: str,
     seconds: float,
     monotonic: Callable[[], float] = time.monotonic,
@@ -155,7 +156,7 @@ def wait(
         sleep(LOOK_SECONDS)
 
 
-def _status(look: Callable[[], Sequence[Manifest]], name: str) -> Manifest:
+def _status(look: Callable[[], Sequence[ReadOnlyManifest]], name: str) -> ReadOnlyManifest:
     """Returns the RaftBackup's status, which is empty if the API server is unavailable.
 
     Raises CommandError if the RaftBackup was deleted.

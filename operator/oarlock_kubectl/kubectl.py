@@ -24,8 +24,7 @@ from typing import Any
 
 from oarlock.cli.output import FAILED, UNKNOWN, USAGE, CommandError
 from oarlock_operator import names
-
-Manifest = Mapping[str, Any]
+from oarlock_operator.api.base import ReadOnlyManifest
 
 GET_SECONDS, EXEC_SECONDS = 15.0, 15.0
 CLUSTERS, BACKUPS = (f"{plural}.{names.GROUP}" for plural in (names.PLURAL, names.BACKUP_PLURAL))
@@ -50,7 +49,7 @@ class KubectlResult:
 class FoundObjects:
     """The objects that were read. `denied` maps each unreadable kind (such as `pods`) to the missing permission."""
 
-    items: tuple[Manifest, ...]
+    items: tuple[ReadOnlyManifest, ...]
     denied: Mapping[str, str] = field(default_factory=dict)
 
 
@@ -149,12 +148,12 @@ class Kubectl:
         if done.code:
             raise kubectl_error(done)
 
-    def create(self, manifest: Manifest, *options: str) -> Manifest:
+    def create(self, manifest: ReadOnlyManifest, *options: str) -> ReadOnlyManifest:
         """Creates an object, and returns it as the API server stored it. Raises CommandError."""
         done = self.run("create", "-f", "-", "-o", "json", *options, given=json.dumps(manifest))
         if done.code:
             raise kubectl_error(done, FAILED if "--dry-run=server" in options else UNKNOWN)
-        made: Manifest = _printed(done, UNKNOWN)
+        made: ReadOnlyManifest = _printed(done, UNKNOWN)
         return made
 
     def forward_port(self, pod: str, port: int) -> PortForward:

@@ -16,8 +16,9 @@ from typing import Any
 from pydantic import ValidationError
 
 from oarlock.cli.output import USAGE, CommandError, print_note
-from oarlock_kubectl.kubectl import Kubectl, Manifest, kubectl_error, missing_permission
+from oarlock_kubectl.kubectl import Kubectl, kubectl_error, missing_permission
 from oarlock_kubectl.observe import OPERATOR
+from oarlock_operator.api.base import ReadOnlyManifest
 from oarlock_operator.api.destination import Destination
 from oarlock_operator.backups import listing_format, store_mounts
 from oarlock_operator.backups.job_protocol import ORDER_VARIABLE, JobOrder, JobOutcome
@@ -76,17 +77,17 @@ class ListingPod:
         )
         raise CommandError(text, reason="not_installed")
 
-    def _overridden(self, wanted: Manifest) -> Manifest:
+    def _overridden(self, wanted: ReadOnlyManifest) -> ReadOnlyManifest:
         if not self.overrides:
             return wanted
         patch = ("patch", "--local", "-f", "-", "-o", "json", f"--patch={self.overrides}")
         done = self.kubectl.run(*patch, given=json.dumps(wanted))
         if done.code:
             raise CommandError(f"--overrides is not a valid patch for a Pod: {kubectl_error(done)}", USAGE)
-        patched: Manifest = json.loads(done.output)
+        patched: ReadOnlyManifest = json.loads(done.output)
         return patched
 
-    def _wait(self, name: str) -> Manifest:
+    def _wait(self, name: str) -> ReadOnlyManifest:
         """Waits until the listing container exits, and returns its terminated state.
 
         It does not wait for the Pod to finish, because a sidecar may keep the Pod running.
@@ -158,13 +159,13 @@ def pod(place: Mapping[str, Any], image: str, seconds: float) -> dict[str, Any]:
     return {"apiVersion": "v1", "kind": "Pod", "metadata": meta, "spec": spec}
 
 
-def progress(found: Manifest) -> tuple[Manifest | None, str]:
+def progress(found: ReadOnlyManifest) -> tuple[ReadOnlyManifest | None, str]:
     """Returns the container's terminated state if it has exited, or else a description of what the Pod is doing.
 
     Raises CommandError if the Pod will never run.
     """
     status = found.get("status", {})
-    state: Manifest = next(
+    state: ReadOnlyManifest = next(
         (one["state"] for one in status.get("containerStatuses", ()) if one["name"] == CONTAINER), {}
     )
     if "terminated" in state:
@@ -180,7 +181,7 @@ def progress(found: Manifest) -> tuple[Manifest | None, str]:
     return None, why
 
 
-def _check(ended: Manifest) -> None:
+def _check(ended: ReadOnlyManifest) -> None:
     """Raises CommandError if the container failed, with the program's own error message if there is one."""
     if ended.get("exitCode") == 0:
         return

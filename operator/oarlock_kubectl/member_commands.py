@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from oarlock_kubectl.kubectl import Manifest
 from oarlock_operator import names
+from oarlock_operator.api.base import ReadOnlyManifest
 from oarlock_operator.state.tls_stage import of_template
 
 TOKEN_FILE = "--token-file=/etc/oarlock/token/token"
 
 
-def own_url(pod: Manifest) -> str:
+def own_url(pod: ReadOnlyManifest) -> str:
     """Returns the member's peer URL for use inside its own Pod.
 
     The URL does not use 127.0.0.1, because the member's certificate might not be valid for that address.

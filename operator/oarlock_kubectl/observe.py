@@ -16,10 +16,11 @@ from pydantic import ValidationError
 from oarlock.cli.output import USAGE, CommandError
 from oarlock.wire.admin_models import StatusResponse
 from oarlock_kubectl.doctor.backup_and_user_checks import without_cluster
-from oarlock_kubectl.kubectl import CLUSTERS, FoundObjects, Kubectl, Manifest, missing_permission
+from oarlock_kubectl.kubectl import CLUSTERS, FoundObjects, Kubectl, missing_permission
 from oarlock_kubectl.member_commands import TOKEN_FILE, own_url
 from oarlock_kubectl.observed_state import EXEC, ObservedCluster, OutsideNamespace, is_ready, why_absent
 from oarlock_operator import names
+from oarlock_operator.api.base import ReadOnlyManifest
 from oarlock_operator.state.timing import timing_of_pod
 
 Told = TypeVar("Told")
@@ -94,12 +95,12 @@ def _joined(found: Sequence[FoundObjects]) -> FoundObjects:
     return FoundObjects(tuple(item for one in found for item in one.items), denied)
 
 
-def find(kubectl: Kubectl, name: str | None) -> Manifest:
+def find(kubectl: Kubectl, name: str | None) -> ReadOnlyManifest:
     """Returns the named RaftCluster, or the only one in the namespace, without related objects. Raises CommandError."""
     return chosen(kubectl.get(CLUSTERS, *([name] if name else [])), name)
 
 
-def chosen(found: FoundObjects, name: str | None, orphans: Sequence[str] = ()) -> Manifest:
+def chosen(found: FoundObjects, name: str | None, orphans: Sequence[str] = ()) -> ReadOnlyManifest:
     """Returns the only RaftCluster that was found, or raises CommandError.
 
     `orphans` are objects that refer to a missing RaftCluster. The error lists them if no RaftCluster was found.
@@ -150,7 +151,9 @@ def read_around(kubectl: Kubectl) -> tuple[OutsideNamespace, dict[str, str]]:
     return OutsideNamespace(operators.items, definition, nodes.items, heartbeats.items), denied
 
 
-def ask(kubectl: Kubectl, pods: Iterable[Manifest]) -> tuple[dict[str, StatusResponse], dict[str, CommandError]]:
+def ask(
+    kubectl: Kubectl, pods: Iterable[ReadOnlyManifest]
+) -> tuple[dict[str, StatusResponse], dict[str, CommandError]]:
     """Returns the status of each member, and an error for each running Pod that returned no status.
 
     Both results are keyed by Pod name.
@@ -172,7 +175,7 @@ def ask(kubectl: Kubectl, pods: Iterable[Manifest]) -> tuple[dict[str, StatusRes
     return answers, {name: why for name, why in silent.items() if name not in answers}
 
 
-def _question(kubectl: Kubectl, pod: Manifest) -> Callable[[], dict[str, StatusResponse] | CommandError]:
+def _question(kubectl: Kubectl, pod: ReadOnlyManifest) -> Callable[[], dict[str, StatusResponse] | CommandError]:
     def question() -> dict[str, StatusResponse] | CommandError:
         name = pod["metadata"]["name"]
         timeout = f"--timeout={timing_of_pod(pod).read_seconds - 1:g}"  # for each member that does not respond
@@ -204,7 +207,7 @@ def together(questions: Sequence[Callable[[], Told]]) -> list[Told]:
         return [one.result() for one in [threads.submit(question) for question in questions]]
 
 
-def _of(found: Iterable[Mapping[str, Any]], kind: str, cluster: str) -> tuple[Manifest, ...]:
+def _of(found: Iterable[Mapping[str, Any]], kind: str, cluster: str) -> tuple[ReadOnlyManifest, ...]:
     ours = [one for one in found if one["kind"] == kind]
     mine = [one for one in ours if (one["metadata"].get("labels") or {}).get(names.CLUSTER_LABEL) == cluster]
     return tuple(sorted(mine, key=lambda one: str(one["metadata"]["name"])))

@@ -10,15 +10,14 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from datetime import datetime
 from functools import cached_property
-from typing import Any
 
 from oarlock.wire.admin_models import ConfigurationModel, Role, State, StatusResponse
 from oarlock_operator import names
+from oarlock_operator.api.base import ReadOnlyManifest
 from oarlock_operator.api.status import Condition, Status
 from oarlock_operator.state.pod_status import find_container_obstacle, find_scheduling_obstacle
 from oarlock_operator.state.timing import Timing, slowest_timing, timing_of_pod
 
-Manifest = Mapping[str, Any]
 EXEC = "pods/exec"  # If this key is in `denied`, no member was queried.
 # The operator renews its Lease every few seconds, and releases the Lease when it exits.
 LEASE_SECONDS, RELEASED_SECONDS = 60.0, 15.0
@@ -28,10 +27,10 @@ LEASE_SECONDS, RELEASED_SECONDS = 60.0, 15.0
 class OutsideNamespace:
     """The relevant objects outside the cluster's namespace. Only `doctor` reads them."""
 
-    operators: tuple[Manifest, ...] = ()  # Deployments and Pods
-    definition: Manifest | None = None  # the RaftCluster CRD
-    nodes: tuple[Manifest, ...] = ()
-    heartbeats: tuple[Manifest, ...] = ()  # the Nodes' Leases
+    operators: tuple[ReadOnlyManifest, ...] = ()  # Deployments and Pods
+    definition: ReadOnlyManifest | None = None  # the RaftCluster CRD
+    nodes: tuple[ReadOnlyManifest, ...] = ()
+    heartbeats: tuple[ReadOnlyManifest, ...] = ()  # the Nodes' Leases
 
 
 @dataclass(frozen=True)
@@ -42,17 +41,19 @@ class ObservedCluster:
     reason.
     """
 
-    cluster: Manifest
+    cluster: ReadOnlyManifest
     now: datetime
-    pods: tuple[Manifest, ...] = ()
-    claims: tuple[Manifest, ...] = ()
-    budgets: tuple[Manifest, ...] = ()  # all PodDisruptionBudgets in the namespace
-    lease: Manifest | None = None
+    pods: tuple[ReadOnlyManifest, ...] = ()
+    claims: tuple[ReadOnlyManifest, ...] = ()
+    budgets: tuple[ReadOnlyManifest, ...] = ()  # all PodDisruptionBudgets in the namespace
+    lease: ReadOnlyManifest | None = None
     statuses: Mapping[str, StatusResponse] = field(default_factory=dict)
     silent: Mapping[str, str] = field(default_factory=dict)
     denied: Mapping[str, str] = field(default_factory=dict)  # missing permissions by kind, such as `pods`
     around: OutsideNamespace = field(default_factory=OutsideNamespace)
-    dependents: tuple[Manifest, ...] = ()  # RaftBackups, schedules and RaftUsers of any cluster; only for `doctor`
+    dependents: tuple[
+        ReadOnlyManifest, ...
+    ] = ()  # RaftBackups, schedules and RaftUsers of any cluster; only for `doctor`
 
     @property
     def name(self) -> str:
@@ -124,10 +125,10 @@ class ObservedCluster:
         best = self.leader or max(told, key=lambda one: (one.last_term, one.last_index), default=None)
         return best.configuration if best is not None else None
 
-    def pod(self, name: str) -> Manifest | None:
+    def pod(self, name: str) -> ReadOnlyManifest | None:
         return next((one for one in self.pods if one["metadata"]["name"] == name), None)
 
-    def claim(self, pod: str) -> Manifest | None:
+    def claim(self, pod: str) -> ReadOnlyManifest | None:
         return next((one for one in self.claims if one["metadata"]["name"] == f"data-{pod}"), None)
 
     def voters(self) -> tuple[str, ...]:
@@ -154,7 +155,7 @@ class ObservedCluster:
         return (name for _, name in sorted((n, name) for n, name in ours if n is not None))
 
 
-def is_ready(thing: Manifest | None) -> bool:
+def is_ready(thing: ReadOnlyManifest | None) -> bool:
     """Returns True if the Pod or Node is Ready."""
     conditions = (thing or {}).get("status", {}).get("conditions", ())
     return any(one["type"] == "Ready" and one["status"] == "True" for one in conditions)
@@ -166,7 +167,7 @@ def lag(seen: ObservedCluster, said: StatusResponse) -> int:
     return max(0, committed - said.applied_index)
 
 
-def why_absent(pod: Manifest | None) -> str:
+def why_absent(pod: ReadOnlyManifest | None) -> str:
     """Returns why the Pod is not running according to Kubernetes, or an empty string if it is running."""
     if pod is None:
         return "the Pod does not exist"

@@ -22,10 +22,11 @@ from oarlock.cli.output import UNKNOWN, USAGE, CommandError, Output, print_chang
 from oarlock.cli.revision_options import BumpRevisionOption, MinRevisionOption
 from oarlock.revision_jump import DEFAULT_JUMP, RevisionJump
 from oarlock.stdio import printable
-from oarlock_kubectl.kubectl import CLUSTERS, Kubectl, Manifest
+from oarlock_kubectl.kubectl import CLUSTERS, Kubectl
 from oarlock_kubectl.observe import find
 from oarlock_kubectl.options import ContextOption, KubeconfigOption, NameArgument, NamespaceOption, connect
 from oarlock_operator import names
+from oarlock_operator.api.base import ReadOnlyManifest
 from oarlock_operator.api.status import RecoveryStatus, Status
 
 PAUSE_SECONDS = 2.0
@@ -112,8 +113,8 @@ def detach(
 
 def _request(
     follow: RecoveryTracker,
-    cluster: Manifest,
-    refusal: Callable[[Manifest], str],
+    cluster: ReadOnlyManifest,
+    refusal: Callable[[ReadOnlyManifest], str],
     output: Output,
     jump: RevisionJump,
     *,
@@ -182,7 +183,7 @@ class RecoveryTracker:
             time.sleep(PAUSE_SECONDS)
 
 
-def _cancel(follow: RecoveryTracker, cluster: Manifest, output: Output) -> None:
+def _cancel(follow: RecoveryTracker, cluster: ReadOnlyManifest, output: Output) -> None:
     before = _status(cluster)
     follow.annotate(None)
     after = follow.until(lambda status: status.recovery is None)
@@ -195,7 +196,7 @@ def _cancel(follow: RecoveryTracker, cluster: Manifest, output: Output) -> None:
     print_change("", {"name": follow.name, "cluster_id": after.cluster_id}, output)
 
 
-def _confirm(cluster: Manifest, *, ask: bool) -> None:
+def _confirm(cluster: ReadOnlyManifest, *, ask: bool) -> None:
     """Prints the cluster's state and what may be lost. With `ask`, raises CommandError unless the user confirms."""
     name, status = cluster["metadata"]["name"], _status(cluster)
     if _reason(status, "Degraded") in (COPIED, RESTORED):
@@ -218,7 +219,7 @@ def _confirm(cluster: Manifest, *, ask: bool) -> None:
         raise CommandError("the recovery was not confirmed, so nothing was changed", reason="declined")
 
 
-def _unneeded(cluster: Manifest) -> str:
+def _unneeded(cluster: ReadOnlyManifest) -> str:
     """Returns why a recovery is impossible or unnecessary, or an empty string if a recovery may help."""
     name, available = cluster["metadata"]["name"], _condition(_status(cluster), "Available")
     if _reason(_status(cluster), "Degraded") in (COPIED, RESTORED):
@@ -230,7 +231,7 @@ def _unneeded(cluster: Manifest) -> str:
     return ""
 
 
-def _not_a_copy(cluster: Manifest) -> str:
+def _not_a_copy(cluster: ReadOnlyManifest) -> str:
     name, status = cluster["metadata"]["name"], _status(cluster)
     if _reason(status, "Degraded") == COPIED:
         return ""
@@ -238,7 +239,7 @@ def _not_a_copy(cluster: Manifest) -> str:
     return f"{name} is not reported as a copy of another cluster, so nothing was detached. {said}"
 
 
-def _paused(cluster: Manifest) -> str:
+def _paused(cluster: ReadOnlyManifest) -> str:
     meta = cluster["metadata"]
     if not names.is_paused(meta.get("annotations")):
         return ""
@@ -265,7 +266,7 @@ def _condition(status: Status, kind: str) -> str:
     return f"{found.reason}: {found.message}" if found is not None else "The operator has not reported a status yet."
 
 
-def _status(cluster: Manifest) -> Status:
+def _status(cluster: ReadOnlyManifest) -> Status:
     return Status.model_validate(cluster.get("status") or {})
 
 

@@ -11,8 +11,9 @@ from rich.tree import Tree
 
 from oarlock.stdio import printable
 from oarlock.wire.admin_models import Role
-from oarlock_kubectl.observed_state import EXEC, Manifest, ObservedCluster, lag, why_absent
+from oarlock_kubectl.observed_state import EXEC, ObservedCluster, lag, why_absent
 from oarlock_operator import names
+from oarlock_operator.api.base import ReadOnlyManifest
 
 COLOURS = {"Available": {"True": "green", "False": "bold red"}, "Degraded": {"True": "yellow"}}
 
@@ -84,7 +85,7 @@ def kind(seen: ObservedCluster, pod: str) -> str | None:
     return None
 
 
-def volume(claim: Manifest | None) -> str | None:
+def volume(claim: ReadOnlyManifest | None) -> str | None:
     """Returns the size of the volume, or the state of the PVC if it is unbound or being deleted."""
     if claim is None:
         return None

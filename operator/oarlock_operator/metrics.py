@@ -6,7 +6,6 @@ The number of series is bounded by the number of clusters and backup schedules.
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from typing import get_args
 
 from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram
 from prometheus_client.core import CounterMetricFamily, Metric
@@ -14,9 +13,30 @@ from prometheus_client.registry import Collector
 
 from oarlock import stdio
 
-from .planner.actions import Decision, Wait
+from .planner import actions
 
-ACTIONS = tuple(kind.__name__ for kind in get_args(Decision) if kind is not Wait)
+# The values of the label `action`. They are released, so they stay the same if a class is renamed.
+ACTION_LABELS: dict[type, str] = {
+    actions.WriteLatch: "WriteLatch",
+    actions.Bootstrap: "Bootstrap",
+    actions.Note: "Note",
+    actions.Reset: "Reset",
+    actions.Configure: "Configure",
+    actions.StartDrain: "StartDrain",
+    actions.EndDrain: "EndDrain",
+    actions.Transfer: "Transfer",
+    actions.DeleteVolume: "DeleteVolume",
+    actions.TakeVolume: "TakeVolume",
+    actions.RemovePod: "RemovePod",
+    actions.WriteOperation: "WriteOperation",
+    actions.WriteRollout: "WriteRollout",
+    actions.WriteTokens: "WriteTokens",
+    actions.WriteRecovery: "WriteRecovery",
+    actions.Recover: "Recover",
+    actions.Wake: "Wake",
+    actions.TakeSnapshot: "TakeSnapshot",
+    actions.KeepRights: "KeepRights",
+}
 
 
 class MetricsOutput(Collector):
@@ -116,7 +136,7 @@ class Metrics:
             self.reconciles.labels(namespace, cluster, result)
         for kind in ("added", "promoted", "demoted", "removed"):
             self.membership.labels(namespace, cluster, kind)
-        for action in ACTIONS:
+        for action in ACTION_LABELS.values():
             self.actions.labels(namespace, cluster, action)
 
     def note_served(self, namespace: str, cluster: str, served: bool | None) -> None:

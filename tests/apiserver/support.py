@@ -15,10 +15,11 @@ from tests.operator.builders import NAME
 from tests.support.waiting import async_wait_until
 
 from oarlock_operator import names
+from oarlock_operator.api.base import Manifest
 from oarlock_operator.backups.job_protocol import JobOutcome
 from oarlock_operator.controller import observe
 from oarlock_operator.controller.namespace_limits import new_defaults
-from oarlock_operator.k8s.client import KubeError, Manifest
+from oarlock_operator.k8s.client import KubeError
 from oarlock_operator.planner import pod_templates
 from oarlock_operator.resources.statefulset import sample_pod
 from oarlock_operator.state.observed import ObservedState

@@ -11,11 +11,11 @@ from tests.apiserver.server import ApiServer
 from tests.apiserver.support import S3, SPEC, TAKEN, available, backup, cluster, ends, manifest, refused
 
 from oarlock_operator import names
+from oarlock_operator.api.base import Manifest
 from oarlock_operator.backups.job_manifest import RESOURCES
 from oarlock_operator.backups.job_protocol import BackupManifest, JobOutcome
 from oarlock_operator.backups.observed_state import BackupRecord
 from oarlock_operator.backups.reconcile import BackupReconciler
-from oarlock_operator.k8s.client import Manifest
 from oarlock_operator.metrics import Metrics
 
 DIRECTORY = "demo/20260101T000000Z-1a2b3c4d"

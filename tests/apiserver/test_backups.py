@@ -10,9 +10,9 @@ from tests.apiserver.conftest import Port
 from tests.apiserver.support import S3, SPEC, TAKEN, Passes, available, backup, cluster, ends, manifest, refused, until
 
 from oarlock_operator import names
+from oarlock_operator.api.base import Manifest
 from oarlock_operator.backups.job_protocol import BackupManifest, JobOutcome, JobProgress
 from oarlock_operator.backups.reconcile import BackupReconciler
-from oarlock_operator.k8s.client import Manifest
 from oarlock_operator.manager import watches
 from oarlock_operator.manager.loops import Loops
 from oarlock_operator.metrics import Metrics

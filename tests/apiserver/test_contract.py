@@ -12,7 +12,7 @@ from tests.apiserver.conftest import Port
 from tests.apiserver.support import becomes, cluster, live, manifest, pod, reference, refused
 
 from oarlock_operator import names
-from oarlock_operator.k8s.client import Manifest
+from oarlock_operator.api.base import Manifest
 
 CLAIM_SPEC = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
 ANOTHER = "0a0a0a0a-0000-0000-0000-000000000000"  # uid of no object

@@ -10,9 +10,10 @@ from tests.apiserver.server import ApiServer
 from tests.apiserver.support import DEFAULT, MERGE, asking, assert_accepted, first_pod, requests
 from tests.charts.rendering import CLUSTER, OPERATOR, manifests
 
+from oarlock_operator.api.base import Manifest
 from oarlock_operator.controller import observe
 from oarlock_operator.controller.namespace_limits import new_defaults
-from oarlock_operator.k8s.client import KubeError, Manifest
+from oarlock_operator.k8s.client import KubeError
 from oarlock_operator.state.observed import ObservedState
 
 

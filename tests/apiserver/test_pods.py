@@ -14,9 +14,9 @@ from tests.apiserver.support import asking, cluster, refused
 from tests.support.releases import RELEASED, extract
 
 from oarlock_operator import crd, names
+from oarlock_operator.api.base import Manifest
 from oarlock_operator.controller import observe
 from oarlock_operator.controller.pod_admission_check import template_rejection
-from oarlock_operator.k8s.client import Manifest
 from oarlock_operator.resources import statefulset
 from oarlock_operator.resources.common import covers
 from oarlock_operator.state.observed import ObservedState, Pod

@@ -26,12 +26,13 @@ from tests.charts.rendering import CLUSTER, OPERATOR, template
 from tests.e2e.cluster import until
 
 from oarlock_operator import crd, names
+from oarlock_operator.api.base import Manifest
 from oarlock_operator.backups import job_manifest, observed_state
 from oarlock_operator.backups.job_protocol import JobOrder
 from oarlock_operator.controller import act, observe
 from oarlock_operator.controller.namespace_limits import new_defaults
 from oarlock_operator.diagnosis.diagnose import diagnose
-from oarlock_operator.k8s.client import Kube, Manifest
+from oarlock_operator.k8s.client import Kube
 from oarlock_operator.planner import children
 from oarlock_operator.resources import client_secrets, pdb
 from oarlock_operator.state.observed import Cluster, ObservedState

@@ -10,9 +10,10 @@ from tests.apiserver.server import ApiServer
 from tests.e2e.velero_imitation import without_identity
 
 from oarlock_operator import names
+from oarlock_operator.api.base import Manifest
 from oarlock_operator.controller import act, observe
 from oarlock_operator.diagnosis.diagnose import diagnose
-from oarlock_operator.k8s.client import Kube, Manifest
+from oarlock_operator.k8s.client import Kube
 from oarlock_operator.planner import children
 
 KINDS = {"StatefulSet": "apps/v1", "Service": "v1", "NetworkPolicy": "networking.k8s.io/v1"}

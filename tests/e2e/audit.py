@@ -12,9 +12,9 @@ import json
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
 
-Manifest = dict[str, Any]
+from oarlock_operator.api.base import Manifest
+
 INSTALLED = "system:serviceaccount:oarlock-system:oarlock-operator"
 """Of manifests/install.yaml."""
 

@@ -8,7 +8,7 @@ precondition of the API server or the Raft log stands before it.
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from tests.operator.fake import tls
 from tests.operator.fake.controllers import OUT_OF_SERVICE, PROTECTION, host_of, ready, refusal
@@ -17,6 +17,7 @@ from tests.operator.fake.raft import Disk, Group, Oracle
 from oarlock.wire import admin_models as admin
 from oarlock.wire.admin_models import Drain, State
 from oarlock_operator import names
+from oarlock_operator.api.base import Manifest
 from oarlock_operator.resources.admin_secret import TOKEN, tokens_in
 from oarlock_operator.resources.services import POD_NAME
 from oarlock_operator.state.observed import quorum
@@ -24,7 +25,6 @@ from oarlock_operator.state.observed import quorum
 if TYPE_CHECKING:
     from tests.operator.fake.cluster import Sim
 
-Manifest = dict[str, Any]
 NAME = "demo"
 CLAIM = "PersistentVolumeClaim"
 DRAIN_SECONDS = 30.0  # An operator must give a drain at least this much time.

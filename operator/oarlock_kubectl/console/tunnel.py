@@ -14,9 +14,10 @@ from pathlib import Path
 from typing import NamedTuple
 
 from oarlock.cli.output import USAGE, CommandError, print_note
-from oarlock_kubectl.kubectl import Kubectl, Manifest, PortForward, missing_permission
+from oarlock_kubectl.kubectl import Kubectl, PortForward, missing_permission
 from oarlock_kubectl.observed_state import is_ready, why_absent
 from oarlock_operator import names
+from oarlock_operator.api.base import ReadOnlyManifest
 from oarlock_operator.state.tls_stage import of_template
 
 CONNECT_SECONDS = 15.0
@@ -42,7 +43,7 @@ class Connection(NamedTuple):
     route: Route
 
 
-def check_cluster(cluster: Manifest, *, has_certificate: bool) -> None:
+def check_cluster(cluster: ReadOnlyManifest, *, has_certificate: bool) -> None:
     """Raises CommandError if the cluster's spec shows that the console cannot be opened."""
     name, spec = cluster["metadata"]["name"], cluster["spec"]
     if spec.get("console") is False:
@@ -51,7 +52,7 @@ def check_cluster(cluster: Manifest, *, has_certificate: bool) -> None:
         raise CommandError(f"--cert-file requires TLS, but {name} does not use TLS", USAGE)
 
 
-def choose_pod(pods: Sequence[Manifest], failed: Sequence[str]) -> Manifest | None:
+def choose_pod(pods: Sequence[ReadOnlyManifest], failed: Sequence[str]) -> ReadOnlyManifest | None:
     """Returns a running Pod to connect to, or None.
 
     `failed` lists the Pods whose connections have failed, from the oldest failure to the newest.
@@ -59,7 +60,7 @@ def choose_pod(pods: Sequence[Manifest], failed: Sequence[str]) -> Manifest | No
     A Pod that is not ready also qualifies, because the console is most useful while the cluster has no quorum.
     """
 
-    def rank(pod: Manifest) -> tuple[int, bool, str]:
+    def rank(pod: ReadOnlyManifest) -> tuple[int, bool, str]:
         name = pod["metadata"]["name"]
         return failed.index(name) if name in failed else -1, not is_ready(pod), name
 
@@ -67,7 +68,7 @@ def choose_pod(pods: Sequence[Manifest], failed: Sequence[str]) -> Manifest | No
 
 
 class Tunnel:
-    def __init__(self, kubectl: Kubectl, cluster: Manifest, certificate: ClientCertificate | None) -> None:
+    def __init__(self, kubectl: Kubectl, cluster: ReadOnlyManifest, certificate: ClientCertificate | None) -> None:
         self._kubectl, self._certificate = kubectl, certificate
         self._name, self._namespace = cluster["metadata"]["name"], cluster["metadata"]["namespace"]
         self._route: Route | None = None
@@ -154,7 +155,7 @@ class Tunnel:
                 raise CommandError(f"cannot load --cert-file and --key-file: {e}", reason="file_error") from None
         return context
 
-    def _get(self, *arguments: str) -> Sequence[Manifest]:
+    def _get(self, *arguments: str) -> Sequence[ReadOnlyManifest]:
         found = self._kubectl.get(*arguments)
         if found.denied:
             raise missing_permission(found.denied)

@@ -6,8 +6,9 @@ from collections.abc import Iterable, Iterator
 from datetime import datetime, timedelta
 
 from oarlock_kubectl.doctor.finding import Finding, on, raft
-from oarlock_kubectl.observed_state import Manifest, ObservedCluster
+from oarlock_kubectl.observed_state import ObservedCluster
 from oarlock_operator import names
+from oarlock_operator.api.base import ReadOnlyManifest
 
 GRACE = timedelta(minutes=1)  # A new or changed object is normally pending for a few seconds.
 RUNNING = ("Starting", "Running", "LookingUp")
@@ -70,18 +71,18 @@ def users(seen: ObservedCluster) -> Iterator[Finding]:
         yield Finding("UserNotReady", what, _why(ready), (remedy,), "docs/reference/conditions.md#raftuser")
 
 
-def without_cluster(found: Iterable[Manifest]) -> list[str]:
+def without_cluster(found: Iterable[ReadOnlyManifest]) -> list[str]:
     """Returns "Kind name" for each object whose conditions report that its RaftCluster does not exist."""
     return [f"{one['kind']} {one['metadata']['name']}" for one in found if _is_orphan(one)]
 
 
-def _of(seen: ObservedCluster, kind: str) -> list[Manifest]:
+def _of(seen: ObservedCluster, kind: str) -> list[ReadOnlyManifest]:
     """Returns the objects of the given kind that refer to this cluster.
 
     The result also includes orphans in the cluster's namespace, which are objects whose RaftCluster does not exist.
     """
 
-    def belongs(one: Manifest) -> bool:
+    def belongs(one: ReadOnlyManifest) -> bool:
         named, namespace = one["spec"]["cluster"], one["metadata"]["namespace"]
         ours = (named.get("namespace") or namespace, named["name"]) == (seen.namespace, seen.name)
         return ours or (namespace == seen.namespace and _is_orphan(one))
@@ -89,28 +90,28 @@ def _of(seen: ObservedCluster, kind: str) -> list[Manifest]:
     return [one for one in seen.dependents if one["kind"] == kind and belongs(one)]
 
 
-def _is_orphan(one: Manifest) -> bool:
+def _is_orphan(one: ReadOnlyManifest) -> bool:
     return any(_condition(one, type_)["reason"] == "ClusterNotFound" for type_ in ("Ready", "Succeeded"))
 
 
-def _condition(one: Manifest, type_: str) -> Manifest:
+def _condition(one: ReadOnlyManifest, type_: str) -> ReadOnlyManifest:
     return next((found for found in (one.get("status") or {}).get("conditions", ()) if found["type"] == type_), _UNSEEN)
 
 
-def _why(condition: Manifest) -> str:
+def _why(condition: ReadOnlyManifest) -> str:
     return f"{condition['reason']}: {condition['message']}"
 
 
-def _lasts(seen: ObservedCluster, one: Manifest, condition: Manifest) -> bool:
+def _lasts(seen: ObservedCluster, one: ReadOnlyManifest, condition: ReadOnlyManifest) -> bool:
     since = condition.get("lastTransitionTime") or one["metadata"]["creationTimestamp"]
     return seen.now - datetime.fromisoformat(since) > GRACE
 
 
-def _superseded(failed: Manifest, others: Iterable[Manifest]) -> bool:
-    def schedule(one: Manifest) -> str | None:
+def _superseded(failed: ReadOnlyManifest, others: Iterable[ReadOnlyManifest]) -> bool:
+    def schedule(one: ReadOnlyManifest) -> str | None:
         return (one["metadata"].get("labels") or {}).get(names.SCHEDULE_LABEL)
 
-    def due(one: Manifest) -> datetime:
+    def due(one: ReadOnlyManifest) -> datetime:
         """Returns the time that the backup was scheduled for, or else its creation time.
 
         The scheduled time is preferred, because the creation time is reset when a backup tool restores the objects.

@@ -8,8 +8,9 @@ from collections.abc import Iterator
 from datetime import datetime
 
 from oarlock_kubectl.doctor.finding import Finding, on
-from oarlock_kubectl.observed_state import Manifest, ObservedCluster, is_ready, why_absent
+from oarlock_kubectl.observed_state import ObservedCluster, is_ready, why_absent
 from oarlock_operator import names
+from oarlock_operator.api.base import ReadOnlyManifest
 from oarlock_operator.label_selectors import selects
 
 SKEW_SECONDS = 30.0  # A Node renews its Lease every 10 s.
@@ -125,7 +126,7 @@ def drains(seen: ObservedCluster) -> Iterator[Finding]:
             )
 
 
-def _covers(budget: Manifest, pod: Manifest) -> bool:
+def _covers(budget: ReadOnlyManifest, pod: ReadOnlyManifest) -> bool:
     return selects(budget["spec"].get("selector"), pod["metadata"].get("labels") or {})
 
 

@@ -6,8 +6,9 @@ from collections.abc import Iterator
 from datetime import datetime, timedelta
 
 from oarlock_kubectl.doctor.finding import Finding, raft
-from oarlock_kubectl.observed_state import Manifest, ObservedCluster, why_absent
+from oarlock_kubectl.observed_state import ObservedCluster, why_absent
 from oarlock_operator import names
+from oarlock_operator.api.base import ReadOnlyManifest
 
 VERSION_LABEL = "app.kubernetes.io/version"
 ONLY = "OARLOCK_OPERATOR_WATCH_NAMESPACE"
@@ -58,7 +59,7 @@ def absent(seen: ObservedCluster) -> Iterator[Finding]:
         yield Finding("NoOperator", what, why, (mend,), _RUNBOOK)
 
 
-def _watches(deployment: Manifest) -> str:
+def _watches(deployment: ReadOnlyManifest) -> str:
     """Returns the only namespace that this operator watches, or an empty string if it watches all namespaces."""
     for container in deployment["spec"]["template"]["spec"]["containers"]:
         for one in container.get("env") or ():
@@ -84,13 +85,13 @@ def definition(seen: ObservedCluster) -> Iterator[Finding]:
         )
 
 
-def _upgrade(deployment: Manifest) -> str:
+def _upgrade(deployment: ReadOnlyManifest) -> str:
     meta = deployment["metadata"]
     release = (meta.get("labels") or {}).get("app.kubernetes.io/instance", "oarlock")
     return f"helm upgrade {release} charts/oarlock-operator -n {meta['namespace']} --reset-then-reuse-values"
 
 
-def _version(one: Manifest | None) -> tuple[int, ...]:
+def _version(one: ReadOnlyManifest | None) -> tuple[int, ...]:
     """Returns the version in the object's label, or an empty tuple if the label is missing or invalid."""
     told = ((one or {}).get("metadata", {}).get("labels") or {}).get(VERSION_LABEL, "")
     parts = told.split("-")[0].split(".")
@@ -113,7 +114,7 @@ def paused(seen: ObservedCluster) -> Iterator[Finding]:
         )
 
 
-def _since(cluster: Manifest) -> datetime | None:
+def _since(cluster: ReadOnlyManifest) -> datetime | None:
     """Estimates when the cluster was paused.
 
     Kubernetes records the time of each field manager's last write. This function returns that time for the field

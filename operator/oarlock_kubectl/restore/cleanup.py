@@ -13,7 +13,8 @@ import json
 from typing import Any
 
 from oarlock.cli.output import CommandError, print_note
-from oarlock_kubectl.kubectl import CLUSTERS, Kubectl, Manifest
+from oarlock_kubectl.kubectl import CLUSTERS, Kubectl
+from oarlock_operator.api.base import ReadOnlyManifest
 
 CREATOR = "kubectl-create"
 ATTEMPTS = 5
@@ -36,7 +37,7 @@ def by_hand(name: str) -> str:
     return f"""kubectl patch raft/{name} --type=merge -p '{{"spec": {{"bootstrap": null}}}}'"""
 
 
-def patch(cluster: Manifest, uid: str) -> list[dict[str, Any]]:
+def patch(cluster: ReadOnlyManifest, uid: str) -> list[dict[str, Any]]:
     steps: list[dict[str, Any]] = [{"op": "test", "path": "/metadata/uid", "value": uid}]
     if "bootstrap" in cluster["spec"]:
         steps.append({"op": "remove", "path": "/spec/bootstrap"})

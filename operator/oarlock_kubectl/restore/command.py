@@ -29,7 +29,7 @@ from oarlock.revision_jump import DEFAULT_JUMP, RevisionJump
 from oarlock.stdio import printable
 from oarlock_kubectl import store_options
 from oarlock_kubectl.create_backup import order, wait
-from oarlock_kubectl.kubectl import BACKUPS, CLUSTERS, Kubectl, Manifest, missing_permission
+from oarlock_kubectl.kubectl import BACKUPS, CLUSTERS, Kubectl, missing_permission
 from oarlock_kubectl.listing_pod import ListingPod
 from oarlock_kubectl.options import ContextOption, KubeconfigOption, NamespaceOption, connect, object_name
 from oarlock_kubectl.recover import RecoveryTracker
@@ -38,6 +38,7 @@ from oarlock_kubectl.restore.source import VerifiedBackup, from_location, from_r
 from oarlock_kubectl.restore.spec import manifest
 from oarlock_kubectl.store_options import located
 from oarlock_operator import names
+from oarlock_operator.api.base import ReadOnlyManifest
 from oarlock_operator.api.status import Condition, RestoreStatus, Status
 
 PAUSE_SECONDS = 2.0
@@ -155,7 +156,7 @@ def restore(
         _follow(kubectl, _make(kubectl, made, old, backup=backup, yes=yes, end=end), end, output)
 
 
-def _follow(kubectl: Kubectl, cluster: Manifest, end: float, output: Output) -> None:
+def _follow(kubectl: Kubectl, cluster: ReadOnlyManifest, end: float, output: Output) -> None:
     """Waits until the cluster is available, cleans up its spec, and prints the result. Raises CommandError."""
     name, uid = cluster["metadata"]["name"], cluster["metadata"]["uid"]
     before = Status.model_validate(cluster.get("status") or {}).restore
@@ -190,7 +191,7 @@ def _follow(kubectl: Kubectl, cluster: Manifest, end: float, output: Output) -> 
 # -- inspecting the RaftCluster (pure) ---------------------------------------------------------------------------------
 
 
-def begins(cluster: Manifest, wanted: Mapping[str, Any], jump: RevisionJump = DEFAULT_JUMP) -> bool:
+def begins(cluster: ReadOnlyManifest, wanted: Mapping[str, Any], jump: RevisionJump = DEFAULT_JUMP) -> bool:
     """Returns True if the cluster is still waiting to bootstrap from this backup.
 
     This is the case if an earlier `kubectl raft restore` created the RaftCluster and was then interrupted.
@@ -223,12 +224,12 @@ def _ended(status: Status, before: RestoreStatus | None) -> bool:
     return failed or any(one.type == "Available" and one.status == "True" for one in status.conditions)
 
 
-def _available(cluster: Manifest) -> Condition | None:
+def _available(cluster: ReadOnlyManifest) -> Condition | None:
     conditions = Status.model_validate(cluster.get("status") or {}).conditions
     return next((one for one in conditions if one.type == "Available"), None)
 
 
-def _serves(cluster: Manifest) -> bool:
+def _serves(cluster: ReadOnlyManifest) -> bool:
     told = _available(cluster)
     return told is not None and told.status == "True"
 
@@ -236,7 +237,7 @@ def _serves(cluster: Manifest) -> bool:
 # -- changing objects --------------------------------------------------------------------------------------------------
 
 
-def _read(kubectl: Kubectl, *what: str) -> tuple[Manifest, ...]:
+def _read(kubectl: Kubectl, *what: str) -> tuple[ReadOnlyManifest, ...]:
     """Returns the objects that `kubectl get` finds. Raises CommandError for any failure or missing permission."""
     found = kubectl.get(*what)
     if found.denied:
@@ -245,8 +246,14 @@ def _read(kubectl: Kubectl, *what: str) -> tuple[Manifest, ...]:
 
 
 def _make(
-    kubectl: Kubectl, made: Manifest, old: tuple[Manifest, ...], *, backup: VerifiedBackup | None, yes: bool, end: float
-) -> Manifest:
+    kubectl: Kubectl,
+    made: ReadOnlyManifest,
+    old: tuple[ReadOnlyManifest, ...],
+    *,
+    backup: VerifiedBackup | None,
+    yes: bool,
+    end: float,
+) -> ReadOnlyManifest:
     """Creates the RaftCluster, after deleting any cluster and volumes with the same name.
 
     `backup` is None if there is no evidence that the backup is complete. Raises CommandError on failure. Before it
@@ -301,7 +308,7 @@ def _check_spec(name: str) -> None:
         raise CommandError(text, reason="broken_off")
 
 
-def _save(kubectl: Kubectl, old: Manifest, backup: VerifiedBackup, end: float) -> None:
+def _save(kubectl: Kubectl, old: ReadOnlyManifest, backup: VerifiedBackup, end: float) -> None:
     """Backs up an available cluster before it is deleted. The new backup goes to the same destination as `backup`.
 
     An unavailable cluster cannot be backed up. This function turns off `spec.finalBackup` for such a cluster, because
@@ -322,7 +329,7 @@ def _save(kubectl: Kubectl, old: Manifest, backup: VerifiedBackup, end: float) -
         kubectl.change("patch", f"{CLUSTERS}/{name}", "--type=merge", "-p", patch)
 
 
-def _keep_ca(kubectl: Kubectl, old: Manifest) -> None:
+def _keep_ca(kubectl: Kubectl, old: ReadOnlyManifest) -> None:
     """Sets `whenDeleted` to Retain, so that the Secret with the cluster's CA is not deleted with the RaftCluster.
 
     Without that Secret, the restored cluster would get a new CA, which the existing clients do not trust.
@@ -344,7 +351,7 @@ def _keep_ca(kubectl: Kubectl, old: Manifest) -> None:
     )
 
 
-def _confirm(name: str, old: tuple[Manifest, ...], claims: list[str], *, ask: bool) -> None:
+def _confirm(name: str, old: tuple[ReadOnlyManifest, ...], claims: list[str], *, ask: bool) -> None:
     """Lists what will be deleted. With `ask`, raises CommandError unless the user confirms."""
     for one in old:
         told = _available(one)

@@ -5,18 +5,20 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from oarlock.revision_jump import MARGIN, RevisionJump
-from oarlock_kubectl.kubectl import Manifest
 from oarlock_kubectl.restore.source import VerifiedBackup
+from oarlock_operator.api.base import ReadOnlyManifest
 from oarlock_operator.api.status import Status
 
 
-def requested(cluster: Manifest) -> RevisionJump:
+def requested(cluster: ReadOnlyManifest) -> RevisionJump:
     """Returns the options in the RaftCluster's `spec.bootstrap.restore`."""
     restore = (cluster["spec"].get("bootstrap") or {}).get("restore") or {}
     return RevisionJump(restore.get("bumpRevision", 0), restore.get("minRevision", 0))
 
 
-def fields(jump: RevisionJump, name: str, old: Sequence[Manifest], backup: VerifiedBackup | None) -> dict[str, int]:
+def fields(
+    jump: RevisionJump, name: str, old: Sequence[ReadOnlyManifest], backup: VerifiedBackup | None
+) -> dict[str, int]:
     """Returns the fields of `spec.bootstrap.restore` that make the cluster `name` exceed all its known revisions.
 
     `old` holds the RaftCluster that is replaced, if there is one. The operator adds the revisions of the RaftBackups.

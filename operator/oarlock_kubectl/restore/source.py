@@ -9,9 +9,10 @@ from typing import Any
 from oarlock.cli.output import CommandError, print_note
 from oarlock_kubectl import store_options
 from oarlock_kubectl.create_backup import taking
-from oarlock_kubectl.kubectl import BACKUPS, Kubectl, Manifest, missing_permission
+from oarlock_kubectl.kubectl import BACKUPS, Kubectl, missing_permission
 from oarlock_kubectl.listing_pod import ListingPod
 from oarlock_kubectl.restore.latest_backup import latest, origin
+from oarlock_operator.api.base import ReadOnlyManifest
 from oarlock_operator.backups.job_protocol import BackupManifest
 
 NO_POD = ("forbidden", "not_installed", "kubectl_failed", "listing_failed")
@@ -25,7 +26,7 @@ class VerifiedBackup:
 
     about: str
     cluster: str  # the name of the cluster that was backed up
-    taking: Manifest  # the RaftBackup spec fields for storing a new backup in the same destination
+    taking: ReadOnlyManifest  # the RaftBackup spec fields for storing a new backup in the same destination
     check: Callable[[], None]  # raises CommandError if the backup has since been deleted or replaced
     taken: BackupManifest | None = None  # the manifest, if it was read
     revision: int = 0
@@ -63,7 +64,7 @@ def from_record(lister: ListingPod, name: str) -> tuple[dict[str, Any], Verified
     )
 
 
-def from_location(lister: ListingPod, location: str, place: Manifest) -> VerifiedBackup | None:
+def from_location(lister: ListingPod, location: str, place: ReadOnlyManifest) -> VerifiedBackup | None:
     """Reads the backup's manifest in a temporary Pod, and returns the backup. Returns None if the Pod cannot run.
 
     Raises CommandError if the location has no complete backup.
@@ -73,7 +74,7 @@ def from_location(lister: ListingPod, location: str, place: Manifest) -> Verifie
 
 
 def from_store(
-    lister: ListingPod, location: str, store: Manifest, wanted: str, cluster_id: str
+    lister: ListingPod, location: str, store: ReadOnlyManifest, wanted: str, cluster_id: str
 ) -> tuple[dict[str, Any], VerifiedBackup]:
     """Finds the latest backup of the cluster `wanted` in the store.
 
@@ -91,7 +92,7 @@ def from_store(
     return place, replace(_verified(lister, location, place, choice.taken), known_revision=known)
 
 
-def try_manifest(lister: ListingPod, place: Manifest) -> BackupManifest | None:
+def try_manifest(lister: ListingPod, place: ReadOnlyManifest) -> BackupManifest | None:
     try:
         return _manifest(lister, place)
     except CommandError as e:
@@ -101,7 +102,7 @@ def try_manifest(lister: ListingPod, place: Manifest) -> BackupManifest | None:
         return None
 
 
-def stored(backup: Manifest) -> dict[str, Any]:
+def stored(backup: ReadOnlyManifest) -> dict[str, Any]:
     """Returns a RaftBackup's location as fields of `spec.bootstrap.restore`.
 
     Raises CommandError if the RaftBackup has not succeeded or is being deleted.
@@ -118,7 +119,7 @@ def stored(backup: Manifest) -> dict[str, Any]:
     return {**place, **({"serviceAccountName": account} if account else {})}
 
 
-def _record(kubectl: Kubectl, name: str) -> Manifest:
+def _record(kubectl: Kubectl, name: str) -> ReadOnlyManifest:
     found = kubectl.get(BACKUPS, name)
     if found.denied:
         raise missing_permission(found.denied)
@@ -131,7 +132,7 @@ def _record(kubectl: Kubectl, name: str) -> Manifest:
     return found.items[0]
 
 
-def _manifest(lister: ListingPod, place: Manifest) -> BackupManifest:
+def _manifest(lister: ListingPod, place: ReadOnlyManifest) -> BackupManifest:
     entries = lister.list(place).entries
     entry = next((one for one in entries if not one.directory), None)
     if entry is None:

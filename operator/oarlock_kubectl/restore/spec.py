@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from oarlock_kubectl.kubectl import Manifest
 from oarlock_operator import names
+from oarlock_operator.api.base import ReadOnlyManifest
 from oarlock_operator.api.spec import RECORDED_FIELDS
 from oarlock_operator.backups.job_protocol import BackupManifest
 from oarlock_operator.backups.recorded_spec import recall
@@ -17,7 +17,7 @@ they name its certificate, its host names and the namespaces of its RaftUsers.""
 
 
 def manifest(
-    name: str, wanted: Mapping[str, Any], like: Manifest | None, taken: BackupManifest | None
+    name: str, wanted: Mapping[str, Any], like: ReadOnlyManifest | None, taken: BackupManifest | None
 ) -> tuple[dict[str, Any], list[str]]:
     """Returns the manifest for the new RaftCluster, together with a list of notes for the user.
 

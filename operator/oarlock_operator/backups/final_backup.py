@@ -17,11 +17,12 @@ from datetime import datetime, timedelta
 
 from .. import names
 from ..api.backup import BackupSpec, ClusterName
+from ..api.base import Manifest
 from ..api.destination import Destination
 from ..api.status import FinalBackupStatus
 from ..resources import pvc
 from ..resources.common import owned
-from ..state.observed import Cluster, Manifest
+from ..state.observed import Cluster
 from .observed_state import Backup, DeletingCluster, ObservedBackups, beginning, moment
 from .plan import BackupStep, Create
 

@@ -9,9 +9,9 @@ from __future__ import annotations
 import copy
 from collections.abc import Iterator
 
+from ..api.base import Manifest
 from ..k8s.client import Kube, KubeError
 from .job_manifest import IDS, RESOURCES, SECURITY
-from .observed_state import Manifest
 
 REJECTED = (400, 403, 422)
 

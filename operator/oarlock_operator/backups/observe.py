@@ -14,6 +14,7 @@ import structlog
 from pydantic import ValidationError
 
 from .. import names
+from ..api.base import Manifest
 from ..controller import observe
 from ..k8s.client import Kube, KubeError
 from ..resources.common import owned
@@ -21,7 +22,7 @@ from ..state.observed import Cluster
 from ..state.tls_stage import of_template
 from . import final_backup, job_states, observed_state, restore_plan
 from .job_protocol import JobProgress
-from .observed_state import DeletingCluster, Job, Manifest, ObservedBackups
+from .observed_state import DeletingCluster, Job, ObservedBackups
 
 log = structlog.get_logger(__name__)
 

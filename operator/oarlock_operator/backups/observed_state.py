@@ -5,12 +5,13 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
-from typing import Annotated, Any, TypeVar
+from typing import Annotated, TypeVar
 
 from pydantic import BaseModel, ConfigDict, Field, ValidationError
 
 from .. import names
 from ..api.backup import BackupSpec, BackupStatus, ScheduleSpec, ScheduleStatus
+from ..api.base import Manifest
 from ..api.job import JobSettings
 from ..api.spec import Restore
 from ..state.observed import Cluster, Volume
@@ -18,7 +19,6 @@ from ..state.tls_stage import TlsStage
 from .job_protocol import JobOutcome, JobProgress
 from .schedules import expression
 
-Manifest = dict[str, Any]
 VELERO_LABEL = "velero.io/restore-name"  # Velero sets it on every object that it restores.
 _Model = TypeVar("_Model", bound=BaseModel)
 

@@ -20,22 +20,12 @@ from typing import Any, Literal, TypeAlias
 
 from .. import names
 from ..api.backup import BackupOptions, BackupSpec
+from ..api.base import Manifest
 from ..state.tls_stage import TlsStage
 from . import ownership, recorded_spec
 from .job_manifest import KEPT_SECONDS, job
 from .job_protocol import NOT_OWNER, BackupOwner, JobOrder, MemberAddress, location
-from .observed_state import (
-    Backup,
-    Job,
-    Manifest,
-    ObservedBackups,
-    Schedule,
-    beginning,
-    job_of,
-    moment,
-    stamp,
-    unavailable,
-)
+from .observed_state import Backup, Job, ObservedBackups, Schedule, beginning, job_of, moment, stamp, unavailable
 from .schedules import ScheduledBackup, expired, missed, schedule_error
 
 CONCURRENT_JOBS = 3

@@ -20,6 +20,7 @@ import structlog
 from pydantic import BaseModel
 
 from .. import names
+from ..api.base import Manifest
 from ..api.status import FinalBackupStatus, RestoreStatus
 from ..backoff import Backoff
 from ..controller import events
@@ -32,7 +33,7 @@ from . import final_backup, observed_state, plan, restore_plan
 from . import status as statuses
 from .job_admission import REJECTED, admitted
 from .observe import Ask, observe_backups
-from .observed_state import Backup, Manifest, ObservedBackups, Schedule
+from .observed_state import Backup, ObservedBackups, Schedule
 from .plan import Annotate, Create, EndJob, EndPod, Expire, Hold, Release
 from .retries import Retries
 

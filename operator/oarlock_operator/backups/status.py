@@ -10,6 +10,7 @@ from pydantic import BaseModel
 
 from .. import names
 from ..api.backup import BackupCondition, BackupStatus, ScheduleCondition, ScheduleStatus
+from ..api.base import Manifest
 from ..api.status import LastBackupStatus
 from ..state.observed import Cluster
 from ..status.cluster_status import condition
@@ -17,7 +18,7 @@ from ..status.conditions import ConditionValue
 from . import ownership
 from .job_protocol import BackupManifest
 from .job_stalls import stall
-from .observed_state import Backup, Job, Manifest, ObservedBackups, Schedule, job_of, moment, stamp, unavailable
+from .observed_state import Backup, Job, ObservedBackups, Schedule, job_of, moment, stamp, unavailable
 from .plan import Create, interrupted, kept_until, made_by, possible, removes, silent, taken_by
 from .plan import plan_schedule as next_step
 from .schedules import expression, following

@@ -35,7 +35,7 @@ from oarlock.wire.admin_models import (
 
 from .. import names
 from ..admin_client import MemberClient, MemberError
-from ..api.base import Model
+from ..api.base import Manifest, Model
 from ..diagnosis.copies import our_secret
 from ..k8s.client import Kube, KubeError
 from ..planner import drain
@@ -66,7 +66,7 @@ from ..planner.restored_field_ownership import TakeFields
 from ..planner.secret_lifecycle import ReplaceSecret, ReplaceToken
 from ..resources import certificates
 from ..resources.admin_secret import TOKEN, copy_of, secret, with_tokens
-from ..state.observed import Cluster, Manifest, ObservedState, SnapshotAttempt
+from ..state.observed import Cluster, ObservedState, SnapshotAttempt
 from . import quorum_recovery
 from .eviction import remove
 

@@ -23,8 +23,9 @@ from oarlock.wire.token import generate_client_token
 
 from .. import names
 from ..admin_client import MemberClient, MemberError
+from ..api.base import Manifest
 from ..diagnosis.diagnose import Diagnosis
-from ..k8s.client import Kube, KubeError, Manifest
+from ..k8s.client import Kube, KubeError
 from ..planner.actions import KeepRights
 from ..planner.rules.auth import accepted, may_ask, same_permissions
 from ..resources.client_secrets import secret, token_name

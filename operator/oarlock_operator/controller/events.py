@@ -8,7 +8,8 @@ from datetime import datetime
 import structlog
 
 from .. import names
-from ..k8s.client import Kube, KubeError, Manifest
+from ..api.base import Manifest
+from ..k8s.client import Kube, KubeError
 from ..planner import action_descriptions
 from ..planner.actions import (
     Action,

@@ -7,7 +7,8 @@ back to a deletion. The operator waits, and reports the budgets in the status.
 from __future__ import annotations
 
 from .. import names
-from ..k8s.client import Kube, KubeError, Manifest
+from ..api.base import Manifest
+from ..k8s.client import Kube, KubeError
 from ..label_selectors import selects
 from ..planner.actions import Wait
 from ..state.observed import ObservedState, Pod

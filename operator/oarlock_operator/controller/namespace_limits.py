@@ -11,13 +11,14 @@ from __future__ import annotations
 
 import re
 
+from ..api.base import Manifest
 from ..diagnosis.tls_migration import stage
 from ..k8s.client import Kube, KubeError
 from ..resources import recorded_defaults
 from ..resources.pod_settings import IDS, without_ids
 from ..resources.recorded_defaults import NONE, REQUESTS, Defaults
 from ..resources.statefulset import CONTAINER, sample_pod, template
-from ..state.observed import Manifest, ObservedState
+from ..state.observed import ObservedState
 
 REJECTED = (400, 403, 422, 500)  # The status is 500 if an admission webhook is down.
 NOT_READY = re.compile(

@@ -18,13 +18,14 @@ from oarlock.wire.admin_models import Role
 
 from .. import names
 from ..admin_client import MemberClient, MemberError
+from ..api.base import Manifest
 from ..api.spec import Spec
 from ..api.status import Status
 from ..diagnosis import copies, disk_loss
 from ..diagnosis.hibernation import places
 from ..diagnosis.storage_class import outlived
 from ..diagnosis.tls_migration import needed
-from ..k8s.client import Kube, KubeError, Manifest
+from ..k8s.client import Kube, KubeError
 from ..planner import pod_templates
 from ..resources.admin_secret import TOKEN, is_copy, tokens_in
 from ..resources.common import orphaned, owned

@@ -15,12 +15,13 @@ from __future__ import annotations
 import re
 from decimal import Decimal
 
+from ..api.base import Manifest
 from ..k8s.client import Kube, KubeError
 from ..planner import pod_templates
 from ..planner.children import this
 from ..quantities import quantity
 from ..resources.statefulset import Template, sample_pod, statefulset
-from ..state.observed import Manifest, ObservedState
+from ..state.observed import ObservedState
 
 
 async def template_rejection(kube: Kube, world: ObservedState) -> str:

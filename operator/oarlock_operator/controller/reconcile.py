@@ -23,7 +23,7 @@ from ..diagnosis.diagnose import Diagnosis, diagnose
 from ..diagnosis.tls_migration import needed
 from ..k8s.client import Kube, KubeError
 from ..k8s.cluster_lease import ClusterLease
-from ..metrics import Metrics
+from ..metrics import ACTION_LABELS, Metrics
 from ..planner import action_descriptions, children, operation_record, plan
 from ..planner.actions import Decision, KeepRights, TakeSnapshot, Wait, WriteOperation
 from ..planner.drain import DrainTimer
@@ -229,7 +229,7 @@ class Reconciler:
                 else:
                     done.append(await act.act(decision, world, self._kube, self._members))
                 acted = True
-                self._metrics.actions.labels(self._namespace, self._name, type(decision).__name__).inc()
+                self._metrics.actions.labels(self._namespace, self._name, ACTION_LABELS[type(decision)]).inc()
                 log.info("action_done", cluster=self._name, what=done[-1])
                 await events.post(self._kube, world.cluster, events.of(decision), self._wall())
         except ActionDeferred as later:

@@ -12,7 +12,8 @@ from datetime import datetime
 import structlog
 
 from .. import names
-from ..k8s.client import Kube, KubeError, Manifest
+from ..api.base import Manifest
+from ..k8s.client import Kube, KubeError
 
 log = structlog.get_logger(__name__)
 

@@ -22,7 +22,8 @@ from pydantic import ValidationError
 from oarlock.wire.token import generate_client_token
 
 from .. import names
-from ..k8s.client import Kube, KubeError, Manifest
+from ..api.base import Manifest
+from ..k8s.client import Kube, KubeError
 from ..resources.client_secrets import detached, is_copy, token_name
 from ..state.users import Key, User, user
 from ..status import user_status

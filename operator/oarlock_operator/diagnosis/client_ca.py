@@ -17,8 +17,9 @@ from cryptography.exceptions import UnsupportedAlgorithm
 from oarlock.tls import pem
 from oarlock.tls.checks import overlaps
 
+from ..api.base import Manifest
 from ..api.spec import ClientCa
-from ..state.observed import Manifest, ObservedState
+from ..state.observed import ObservedState
 
 UNUSABLE: Final = "ClientCAUnusable"
 NOT_ENFORCED: Final = "ClientCANotEnforced"

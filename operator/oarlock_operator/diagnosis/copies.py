@@ -18,8 +18,9 @@ from oarlock.wire.admin_models import ConfigurationModel, StatusResponse
 from oarlock.wire.recovery_decision import members_of
 
 from .. import names
+from ..api.base import Manifest
 from ..resources.common import orphaned, owned
-from ..state.observed import Manifest, ObservedState, Pod, pair_of, quorum, voters_of
+from ..state.observed import ObservedState, Pod, pair_of, quorum, voters_of
 
 
 def scope_of_pod(pod: Manifest, name: str) -> str:

@@ -11,8 +11,9 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from .. import names
+from ..api.base import Manifest
 from ..state.disk_evidence import DiskEvidence, DiskLoss, prove_disk_loss
-from ..state.observed import Manifest, ObservedState, Pod, Volume
+from ..state.observed import ObservedState, Pod, Volume
 from .storage_class import outlived
 
 NODE_NAME = "metadata.name"

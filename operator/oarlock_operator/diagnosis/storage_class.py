@@ -12,7 +12,8 @@ previous one stopped. For the same reason, a change back to the old class needs 
 
 from __future__ import annotations
 
-from ..state.observed import Manifest, ObservedState, Volume
+from ..api.base import Manifest
+from ..state.observed import ObservedState, Volume
 
 
 def differs(world: ObservedState, volume: Volume) -> bool:

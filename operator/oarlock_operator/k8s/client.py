@@ -28,9 +28,8 @@ from kubernetes.aio.config import ConfigException
 from kubernetes.aio.dynamic import DynamicClient
 
 from .. import names
+from ..api.base import Manifest
 from . import kubeconfig
-
-Manifest = dict[str, Any]
 
 REQUEST_TIMEOUT_SECONDS = 10.0
 ALL = "All"  # the only value that Kubernetes accepts for `dryRun`

@@ -19,7 +19,8 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 
 from .. import names
-from .client import Kube, KubeError, Manifest
+from ..api.base import Manifest
+from .client import Kube, KubeError
 
 DURATION_SECONDS = 15.0
 RENEW_SECONDS = 5.0

@@ -17,12 +17,13 @@ import structlog
 
 from .. import names
 from ..admin_client import MemberClient
+from ..api.base import Manifest
 from ..backups.observe import ask_over_http
 from ..backups.reconcile import BackupReconciler
 from ..controller.reconcile import Reconciler
 from ..controller.rollout_limiter import RolloutLimiter
 from ..controller.unserved_users import UnservedUsersReconciler
-from ..k8s.client import Kube, KubeClient, KubeError, Manifest
+from ..k8s.client import Kube, KubeClient, KubeError
 from ..k8s.cluster_lease import ClusterLease
 from ..metrics import Metrics
 from ..planner.rules.rolling_update import ROLLING

@@ -1,5 +1,8 @@
 """Watches Kubernetes objects with kopf, and wakes a reconcile loop for each event. No other module imports kopf.
 
+A status update does not wake a loop, because the operator writes the status itself. To recognize status updates, the
+handlers remember the generation and the deletionTimestamp of each existing object.
+
 These features of kopf are deliberately not used:
 
 * Daemons, because kopf does not wait for their cleanup to finish. In addition, after an operator restart, kopf does not
@@ -17,17 +20,17 @@ import logging
 import math
 import random
 import time
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator, Mapping
 from typing import Any
 
 import kopf
 
 from .. import names
+from ..backups.restore_plan import OPEN
 from ..k8s import kubeconfig
-from .backup_watch import BackupEvents
+from ..state.users import Key
 from .liveness import WatchHealth
 from .loops import Loops
-from .user_watch import UserEvents
 
 CHILDREN = (("apps", "v1", "statefulsets"), ("", "v1", "pods"), ("", "v1", "persistentvolumeclaims"))
 REQUIRED = (names.PLURAL, *(plural for _, _, plural in CHILDREN))  # the watches that readiness depends on
@@ -38,6 +41,63 @@ class Backoffs:
 
     def __iter__(self) -> Iterator[float]:
         return (random.uniform(0.5, 1.0) * min(30.0, 2.0**n) for n in itertools.count())
+
+
+class BackupEvents:
+    """Wakes the backup loop of a namespace when a RaftBackup or a RaftBackupSchedule in that namespace changes."""
+
+    def __init__(self, loops: Loops):
+        """`loops` holds the backup loops. A namespace gets its loop when it first needs a backup or a restore."""
+        self._loops = loops
+        self._known: dict[str, Any] = {}  # by uid
+        self._counter = itertools.count()
+
+    def hear(self, raw: Mapping[str, Any], *, gone: bool) -> None:
+        """Handles one watch event. `gone` is True if the object was deleted."""
+        meta = raw["metadata"]
+        now = meta.get("generation"), meta.get("deletionTimestamp")
+        before = self._known.pop(meta["uid"], None) if gone else self._known.get(meta["uid"])
+        if not gone:
+            self._known[meta["uid"]] = now
+        if gone or now != before:
+            self._wake(meta["namespace"])
+
+    def cluster(self, raw: Mapping[str, Any], *, gone: bool = False) -> None:
+        """Handles a watch event of a RaftCluster. The backup loop also runs each cluster's restore and final backup."""
+        if gone:
+            self._known.pop(raw["metadata"]["uid"], None)
+            return
+        if (raw.get("spec") or {}).get("finalBackup") == "Required" or raw["metadata"].get("finalizers"):
+            self.hear(raw, gone=False)
+        begins = ((raw.get("spec") or {}).get("bootstrap") or {}).get("restore")
+        status = raw.get("status") or {}
+        unsettled = (status.get("restore") or {}).get("reason") in OPEN
+        if unsettled or (begins and not (status.get("bootstrap") or {}).get("clusterID")):
+            self._wake(raw["metadata"]["namespace"])
+
+    def _wake(self, namespace: str) -> None:
+        self._loops.cluster_seen(namespace, "backups", "", next(self._counter))
+
+
+class UserEvents:
+    """Calls `wake` with the namespace and name of a changed RaftUser's current and previous RaftCluster."""
+
+    def __init__(self, wake: Callable[[str, str], None]):
+        self._wake = wake
+        self._known: dict[str, tuple[Key, Any]] = {}  # by uid
+
+    def hear(self, raw: Mapping[str, Any], *, gone: bool) -> None:
+        """Handles one watch event. The RaftUser in `raw` may lack fields that the current schema requires."""
+        meta, named = raw["metadata"], (raw.get("spec") or {}).get("cluster") or {}
+        cluster = (named.get("namespace") or meta["namespace"], named.get("name", ""))
+        now = cluster, (meta.get("generation"), meta.get("deletionTimestamp"))
+        before = self._known.pop(meta["uid"], None) if gone else self._known.get(meta["uid"])
+        if not gone:
+            self._known[meta["uid"]] = now
+            if now == before:
+                return
+        for one in sorted({cluster, before[0] if before is not None else cluster}):
+            self._wake(*one)
 
 
 def watch_registry(

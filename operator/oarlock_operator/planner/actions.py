@@ -8,8 +8,9 @@ from typing import TypeAlias
 
 from oarlock.wire.admin_models import MemberModel
 
+from ..api.base import Manifest
 from ..api.status import BootstrapStatus, OperationStatus, RecoveryStatus, RolloutStatus
-from ..state.observed import Manifest, Pod, Volume
+from ..state.observed import Pod, Volume
 from ..state.users import AuthStep
 
 

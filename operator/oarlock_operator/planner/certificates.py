@@ -24,8 +24,9 @@ from oarlock.tls.ca import KeyPair, chain_expiry
 from oarlock.tls.checks import chain_rejection, missing_usages
 
 from .. import names
+from ..api.base import Manifest
 from ..diagnosis.tls_migration import needed, wanted
-from ..state.observed import Cluster, Manifest, ObservedState, pair_of
+from ..state.observed import Cluster, ObservedState, pair_of
 from ..state.tls_stage import TlsStage
 
 CA_DAYS, AUTHORITY_ENDS = 3 * 365, timedelta(days=365)

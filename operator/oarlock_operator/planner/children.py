@@ -22,6 +22,7 @@ from typing import TypeAlias
 from oarlock.wire.admin_models import State
 
 from .. import names
+from ..api.base import Manifest
 from ..diagnosis import copies
 from ..diagnosis.diagnose import ClusterHealth, Diagnosis, blocked_claims, everybody
 from ..diagnosis.hibernation import places, replicas_before, resumes
@@ -29,7 +30,7 @@ from ..diagnosis.storage_class import differs
 from ..resources import admin_secret, network_policy, pdb, pvc, recorded_defaults, services, statefulset
 from ..resources.certificates import published
 from ..resources.common import covers, orphaned, owned
-from ..state.observed import Manifest, ObservedState, Pod, Volume
+from ..state.observed import ObservedState, Pod, Volume
 from . import pod_templates, secret_lifecycle
 from .certificates import MakeCa, WriteCertificate, next_step
 from .restored_field_ownership import TakeFields, take_over

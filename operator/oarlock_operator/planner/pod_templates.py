@@ -15,13 +15,14 @@ Invariants:
 from __future__ import annotations
 
 from .. import names
+from ..api.base import Manifest
 from ..diagnosis import client_ca
 from ..diagnosis.copies import has_foreign_template
 from ..diagnosis.hibernation import START_SECONDS, resumes
 from ..diagnosis.tls_migration import follows, stage
 from ..resources import recorded_defaults
 from ..resources.statefulset import Template, template
-from ..state.observed import Manifest, ObservedState, Pod
+from ..state.observed import ObservedState, Pod
 from ..state.timing import describe_conflict, timing_of_pod, timing_of_spec
 from ..state.tls_stage import of_template
 

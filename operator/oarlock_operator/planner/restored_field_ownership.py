@@ -10,7 +10,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from .. import names
-from ..state.observed import Manifest
+from ..api.base import Manifest
 
 SPEC = "f:spec"
 

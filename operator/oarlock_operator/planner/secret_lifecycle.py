@@ -9,10 +9,11 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 
 from .. import names
+from ..api.base import Manifest
 from ..diagnosis import copies
 from ..diagnosis.diagnose import Diagnosis
 from ..resources.common import deletes_volumes, owned
-from ..state.observed import Manifest, ObservedState
+from ..state.observed import ObservedState
 from .certificates import MakeCa, WriteCertificate, next_step
 
 

@@ -14,7 +14,8 @@ from collections.abc import Mapping
 from oarlock.wire.token import decode_token
 
 from .. import names
-from ..state.observed import Cluster, Manifest, ObservedState
+from ..api.base import Manifest
+from ..state.observed import Cluster, ObservedState
 from .common import child, covers
 
 TOKEN, NEXT, PREVIOUS = "token", "next", "previous"

@@ -17,7 +17,8 @@ from collections.abc import Mapping
 from oarlock.tls.ca import KeyPair
 
 from .. import names
-from ..state.observed import Cluster, Manifest
+from ..api.base import Manifest
+from ..state.observed import Cluster
 from .common import child, deletes_volumes
 
 

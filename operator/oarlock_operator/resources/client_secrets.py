@@ -20,7 +20,8 @@ import re
 from oarlock.wire.token import decode_token
 
 from .. import names
-from ..state.observed import Cluster, Manifest, ObservedState
+from ..api.base import Manifest
+from ..state.observed import Cluster, ObservedState
 from ..state.tls_stage import TlsStage, of_spec
 from ..state.users import Key, User
 from .common import child, covers, marked

@@ -13,8 +13,9 @@ from collections.abc import Mapping
 from typing import Any
 
 from .. import names
+from ..api.base import Manifest
 from ..quantities import quantity
-from ..state.observed import Cluster, Manifest
+from ..state.observed import Cluster
 
 
 def child(

@@ -17,7 +17,8 @@ from __future__ import annotations
 from typing import Any
 
 from .. import names
-from ..state.observed import Cluster, Manifest
+from ..api.base import Manifest
+from ..state.observed import Cluster
 from .common import child
 
 NAMESPACE_LABEL = "kubernetes.io/metadata.name"  # set by Kubernetes and immutable

@@ -13,7 +13,8 @@ from __future__ import annotations
 from oarlock.wire.admin_models import ConfigurationModel
 
 from .. import names
-from ..state.observed import Cluster, Manifest, quorum
+from ..api.base import Manifest
+from ..state.observed import Cluster, quorum
 from .common import child
 
 

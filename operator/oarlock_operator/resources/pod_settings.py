@@ -6,11 +6,8 @@ replaces the operator's values instead, its description in the CRD says so.
 
 from __future__ import annotations
 
-from typing import Any
-
+from ..api.base import Manifest
 from ..api.pod import PodSettings
-
-Manifest = dict[str, Any]
 
 AS_IN_A_POD = (
     *("nodeSelector", "tolerations", "affinity", "priorityClassName", "serviceAccountName", "imagePullSecrets"),

@@ -12,8 +12,9 @@ backup, the PVCs also have no owner until that backup has been taken.
 from __future__ import annotations
 
 from .. import names
+from ..api.base import Manifest
 from ..quantities import quantity, readable
-from ..state.observed import Cluster, Manifest, Volume
+from ..state.observed import Cluster, Volume
 from .common import deletes_volumes, owned
 
 LEAST = "128Mi"

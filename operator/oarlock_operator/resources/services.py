@@ -17,8 +17,9 @@ from collections.abc import Iterable
 from typing import Any
 
 from .. import names
+from ..api.base import Manifest
 from ..api.pod import ServiceSettings, ServiceShape
-from ..state.observed import Cluster, Manifest
+from ..state.observed import Cluster
 from ..state.tls_stage import TlsStage, of_spec
 from .common import child
 

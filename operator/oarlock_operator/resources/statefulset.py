@@ -22,10 +22,11 @@ from functools import lru_cache
 from typing import Any
 
 from .. import names
+from ..api.base import Manifest
 from ..api.pod import PodSettings
 from ..api.spec import USAGE, ClientCa
 from ..quantities import quantity
-from ..state.observed import Cluster, Manifest
+from ..state.observed import Cluster
 from ..state.timing import DEFAULT_DRAIN_SECONDS, timing_of_pod
 from ..state.tls_stage import TlsStage
 from .common import child

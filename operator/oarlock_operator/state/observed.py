@@ -15,13 +15,12 @@ from oarlock.tls.ca import KeyPair, can_issue, key_matches
 from oarlock.wire.admin_models import ConfigurationModel, StatusResponse
 
 from .. import names
+from ..api.base import Manifest
 from ..api.spec import Spec
 from ..api.status import Status
 from .timing import DEFAULT_TIMING, Timing, slowest_timing
 from .tls_stage import TlsStage
 from .users import ObservedAuth
-
-Manifest = dict[str, Any]
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,14 +7,14 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import Any, TypeAlias
+from typing import TypeAlias
 
 from oarlock.wire.auth_models import TokenModel
 
 from .. import names
+from ..api.base import Manifest
 from ..api.user import UserSpec, UserStatus
 
-Manifest = dict[str, Any]
 Key: TypeAlias = tuple[str, str]
 """Namespace and name."""
 

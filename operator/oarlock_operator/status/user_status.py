@@ -6,11 +6,12 @@ from datetime import datetime
 from functools import partial
 
 from .. import names
+from ..api.base import Manifest
 from ..api.user import UserCondition, UserStatus
 from ..planner.rules.auth import accepted, registered
 from ..resources.client_secrets import is_right, taken
 from ..state.observed import ObservedState
-from ..state.users import Manifest, ObservedAuth, User
+from ..state.users import ObservedAuth, User
 from .cluster_status import condition
 from .conditions import ConditionValue
 

@@ -27,8 +27,8 @@ from tests.support.process_cluster import MemberProcess
 from oarlock.wire.admin_models import StatusResponse
 from oarlock_operator import names
 from oarlock_operator.admin_client import MemberClient
+from oarlock_operator.api.base import Manifest
 from oarlock_operator.controller.reconcile import Reconciler
-from oarlock_operator.k8s.client import Manifest
 from oarlock_operator.planner import drain
 from oarlock_operator.resources.statefulset import CERTIFICATE_DIRECTORY
 from oarlock_operator.state.observed import Endpoint

@@ -23,9 +23,9 @@ from tests.operator.fake.cluster import NAME, NAMESPACE, FakeKube, Sim
 from tests.operator.planner.support import healthy, ids, told
 
 from oarlock_operator import names
+from oarlock_operator.api.base import Manifest
 from oarlock_operator.backups.reconcile import BackupReconciler
-from oarlock_operator.k8s.client import Manifest
-from oarlock_operator.manager.backup_watch import BackupEvents
+from oarlock_operator.manager.watches import BackupEvents
 from oarlock_operator.metrics import Metrics
 
 

@@ -33,6 +33,7 @@ from tests.operator.fake.cluster import NAME, Sim
 from tests.operator.planner.support import told
 
 from oarlock_operator import names
+from oarlock_operator.api.base import Manifest
 from oarlock_operator.api.destination import Destination
 from oarlock_operator.backups import __main__ as program
 from oarlock_operator.backups import final_backup, plan
@@ -42,8 +43,8 @@ from oarlock_operator.backups.schedules import FAILED_KEPT
 from oarlock_operator.backups.worker.run_backup import take
 from oarlock_operator.backups.worker.stored_backups import AttemptFailed, find
 from oarlock_operator.backups.worker.stores import store
-from oarlock_operator.k8s.client import KubeError, Manifest
-from oarlock_operator.manager.backup_watch import BackupEvents
+from oarlock_operator.k8s.client import KubeError
+from oarlock_operator.manager.watches import BackupEvents
 from oarlock_operator.state.observed import Endpoint
 
 QUOTA = "failed quota: small: must specify limits.cpu for: backup"

@@ -24,8 +24,8 @@ from tests.operator.backups.support import (
 from tests.operator.fake.backups import BackupSim, copied
 
 from oarlock_operator import names
+from oarlock_operator.api.base import Manifest
 from oarlock_operator.backups.plan import CONCURRENT_JOBS
-from oarlock_operator.k8s.client import Manifest
 
 OURS = (names.RECORD_ANNOTATION, names.JOB_ANNOTATION, names.CREATED_FOR_ANNOTATION)
 

@@ -12,10 +12,10 @@ from tests.operator.controller.support import ADMIN, AuthSim
 from tests.operator.fake.cluster import NAME, NAMESPACE, FakeKube
 
 from oarlock_operator import names
+from oarlock_operator.api.base import Manifest
 from oarlock_operator.controller import auth
 from oarlock_operator.controller.reconcile import Reconciler
 from oarlock_operator.controller.unserved_users import UnservedUsersReconciler
-from oarlock_operator.k8s.client import Manifest
 from oarlock_operator.resources.client_secrets import detached
 from oarlock_operator.status import user_status
 

@@ -12,10 +12,11 @@ from tests.operator.controller.support import ADMIN, AuthSim
 from tests.operator.fake.cluster import NAME, Crash, Sim
 
 from oarlock_operator import names
+from oarlock_operator.api.base import Manifest
 from oarlock_operator.controller.auth import LOOKS, RETRY_SECONDS
-from oarlock_operator.k8s.client import KubeError, Manifest
+from oarlock_operator.k8s.client import KubeError
 from oarlock_operator.manager.main import users_served
-from oarlock_operator.manager.user_watch import UserEvents
+from oarlock_operator.manager.watches import UserEvents
 
 
 async def test_admin_secret_is_created_before_authentication_is_enabled() -> None:

@@ -17,7 +17,7 @@ from oarlock.wire.recovery_steps import AdminCall
 from oarlock.wire.token import token_id
 from oarlock_operator import names
 from oarlock_operator.admin_client import MemberError
-from oarlock_operator.k8s.client import Manifest
+from oarlock_operator.api.base import Manifest
 from oarlock_operator.state.observed import Endpoint, quorum
 from oarlock_operator.state.tls_stage import of_template
 

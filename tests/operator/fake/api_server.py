@@ -13,7 +13,8 @@ from tests.operator.fake.controllers import copied, ready, refusal
 from tests.operator.oracles import NAME
 
 from oarlock_operator import names
-from oarlock_operator.k8s.client import KubeError, Manifest
+from oarlock_operator.api.base import Manifest
+from oarlock_operator.k8s.client import KubeError
 from oarlock_operator.resources.admin_secret import TOKEN, tokens_in
 
 if TYPE_CHECKING:

@@ -11,6 +11,7 @@ from datetime import UTC, datetime, timedelta
 from typing import Any
 
 from oarlock_operator import names
+from oarlock_operator.api.base import Manifest
 from oarlock_operator.backups.job_protocol import (
     NOT_OWNER,
     ORDER_VARIABLE,
@@ -21,7 +22,7 @@ from oarlock_operator.backups.job_protocol import (
     RestoreResult,
 )
 from oarlock_operator.backups.reconcile import BackupReconciler
-from oarlock_operator.k8s.client import KubeError, Manifest
+from oarlock_operator.k8s.client import KubeError
 from oarlock_operator.metrics import Metrics
 
 NAMESPACE = "default"

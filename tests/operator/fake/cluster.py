@@ -26,10 +26,11 @@ from oarlock.wire import admin_models
 from oarlock.wire.admin_models import Drain, State
 from oarlock_operator import names
 from oarlock_operator.admin_client import MemberClient
+from oarlock_operator.api.base import Manifest
 from oarlock_operator.controller.reconcile import Reconciler
 from oarlock_operator.controller.rollout_limiter import RolloutLimiter
 from oarlock_operator.diagnosis.copies import scope_of_pod
-from oarlock_operator.k8s.client import KubeError, Manifest
+from oarlock_operator.k8s.client import KubeError
 from oarlock_operator.k8s.cluster_lease import ClusterLease
 from oarlock_operator.label_selectors import selects
 from oarlock_operator.metrics import Metrics

@@ -17,13 +17,13 @@ from tests.operator.fake import tls
 from tests.operator.fake.raft import Oracle
 
 from oarlock_operator import names
+from oarlock_operator.api.base import Manifest
 from oarlock_operator.resources.admin_secret import tokens_in
 from oarlock_operator.state.tls_stage import of_template
 
 if TYPE_CHECKING:
     from tests.operator.fake.cluster import Sim
 
-Manifest = dict[str, Any]
 PROTECTION = "kubernetes.io/pvc-protection"
 HOSTNAME = "kubernetes.io/hostname"
 ZONE = "topology.kubernetes.io/zone"

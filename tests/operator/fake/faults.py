@@ -25,7 +25,8 @@ from tests.operator.fake.cluster import NAME, Crash, Key, Sim
 from oarlock.wire import admin_models
 from oarlock_operator import names
 from oarlock_operator.admin_client import MemberError
-from oarlock_operator.k8s.client import KubeError, Manifest
+from oarlock_operator.api.base import Manifest
+from oarlock_operator.k8s.client import KubeError
 
 READS = ("get", "list", "status", "barrier")
 KEPT = 5  # older versions of each object

@@ -12,7 +12,7 @@ from oarlock.wire import admin_models
 from oarlock.wire.admin_models import MemberModel
 from oarlock_operator import names
 from oarlock_operator.admin_client import MemberError
-from oarlock_operator.k8s.client import Manifest
+from oarlock_operator.api.base import Manifest
 from oarlock_operator.state.tls_stage import of_template
 
 if TYPE_CHECKING:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import base64
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from cryptography import x509
 
@@ -12,13 +12,12 @@ from oarlock.tls.ca import KeyPair, key_matches
 from oarlock.wire.admin_models import CertificateModel
 from oarlock_operator import names
 from oarlock_operator.admin_client import MemberError
+from oarlock_operator.api.base import Manifest
 from oarlock_operator.state.observed import Endpoint
 from oarlock_operator.state.tls_stage import TlsStage, of_template
 
 if TYPE_CHECKING:
     from tests.operator.fake.cluster import Sim
-
-Manifest = dict[str, Any]
 
 
 class Files(NamedTuple):

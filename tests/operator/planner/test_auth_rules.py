@@ -11,13 +11,14 @@ from tests.operator.builders import NAME, NAMESPACE, NOW, UID, answer, configura
 
 from oarlock.wire.auth_models import TokenModel
 from oarlock_operator import names
+from oarlock_operator.api.base import Manifest
 from oarlock_operator.api.spec import Auth
 from oarlock_operator.diagnosis.diagnose import diagnose
 from oarlock_operator.planner.actions import IDLE, Decision, KeepRights, TakeSnapshot, Wait
 from oarlock_operator.planner.plan import plan
 from oarlock_operator.resources.client_secrets import digest, is_right, secret, taken, token_in
 from oarlock_operator.state.observed import ObservedState
-from oarlock_operator.state.users import Issue, Manifest, ObservedAuth, Revoke, Switch, User, WriteSecret, user
+from oarlock_operator.state.users import Issue, ObservedAuth, Revoke, Switch, User, WriteSecret, user
 
 ADMIN, WEB = "oarlock-operator." + 43 * "a", "raftuser.default.web." + 43 * "w"
 CLUSTER = world().cluster

@@ -15,10 +15,11 @@ from tests.support.x509_certificates import certificate
 from oarlock.tls import TlsPem, build_credentials, client_context
 from oarlock.tls.ca import issue, new_ca
 from oarlock.tls.checks import Hosts, certificate_problems
+from oarlock_operator.api.base import Manifest
 from oarlock_operator.api.spec import Spec
 from oarlock_operator.controller import act
 from oarlock_operator.planner.certificates import NAMED_PODS, MakeCa, WriteCertificate, hosts
-from oarlock_operator.state.observed import Manifest, pair_of
+from oarlock_operator.state.observed import pair_of
 
 
 def handshake(pem: TlsPem, host: str) -> None:

@@ -10,11 +10,12 @@ import pytest
 from tests.operator.builders import NAME, NAMESPACE, UID, volume, world
 
 from oarlock_operator import crd, names
+from oarlock_operator.api.base import Manifest
 from oarlock_operator.api.spec import Spec
 from oarlock_operator.diagnosis.diagnose import diagnose
 from oarlock_operator.planner.children import Apply, MakeSecret, covers, ensure
 from oarlock_operator.resources import admin_secret, pvc, services, statefulset
-from oarlock_operator.state.observed import Cluster, Manifest
+from oarlock_operator.state.observed import Cluster
 from oarlock_operator.state.tls_stage import TlsStage
 
 CLUSTER = world().cluster

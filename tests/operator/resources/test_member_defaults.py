@@ -15,10 +15,10 @@ from tests.operator.resources.support import pods
 from tests.support import releases
 
 from oarlock_operator import names
+from oarlock_operator.api.base import Manifest
 from oarlock_operator.controller import reconcile
 from oarlock_operator.planner import pod_templates
 from oarlock_operator.resources.statefulset import Template
-from oarlock_operator.state.observed import Manifest
 
 DEFAULT = {"requests": {"cpu": "100m", "memory": "128Mi"}}
 # This program runs on the sources of release 0.2.0, which have other module names.

@@ -7,8 +7,8 @@ from tests.operator.fake.cluster import NAME, Sim
 from tests.operator.resources.support import cluster
 
 from oarlock_operator import names
+from oarlock_operator.api.base import Manifest
 from oarlock_operator.resources import services
-from oarlock_operator.state.observed import Manifest
 from oarlock_operator.state.tls_stage import TlsStage
 
 

@@ -18,6 +18,7 @@ from oarlock_operator.api.status import OperationStatus, OperationType
 from oarlock_operator.controller import act, observe, reconcile
 from oarlock_operator.controller.reconcile import Reconciler
 from oarlock_operator.k8s.client import KubeError
+from oarlock_operator.metrics import ACTION_LABELS
 from oarlock_operator.planner import action_descriptions, actions, children, plan
 from oarlock_operator.quantities import readable
 from oarlock_operator.status import conditions, stall_detection
@@ -306,3 +307,7 @@ def test_every_action_and_operation_has_a_readable_description() -> None:
 )
 def test_sizes_have_units(size: str, words: str) -> None:
     assert readable(size) == words
+
+
+def test_every_action_has_its_own_metric_label() -> None:
+    assert len({ACTION_LABELS[action] for action in ACTIONS}) == len(ACTIONS)

@@ -18,9 +18,10 @@ from oarlock.cluster_versions import AUTH_SINCE
 from oarlock.wire.auth_models import TokenModel
 
 from ... import names
+from ...api.base import Manifest
 from ...diagnosis.diagnose import ClusterHealth, Diagnosis, answers
 from ...resources.client_secrets import digest, is_right, kept_token, taken, token_in
-from ...state.observed import Cluster, Manifest, ObservedState
+from ...state.observed import Cluster, ObservedState
 from ...state.users import AuthStep, Issue, ObservedAuth, Revoke, Switch, User, WriteSecret
 from ..actions import IDLE, KeepRights, Wait
 
