@@ -227,7 +227,8 @@ class Locks:
         method therefore retries until the cluster responds or this member stops.
 
         `entry_revision` is the revision at which this request wrote the entry. The entry must stay if another
-        request may have acquired the lock with it, possibly on another member. The command checks both cases when it is applied:
+        request may have acquired the lock with it, possibly on another member. The command checks both cases
+        when it is applied:
         * A later request has written the entry again, so the entry no longer has the revision `entry_revision`.
         * An earlier request created the entry, and the entry is first in the queue.
         """
