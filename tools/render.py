@@ -31,6 +31,7 @@ from tools import (  # noqa: E402
     protos,
     python_reference,
     reference,
+    route_reference,
     values,
 )
 from tools.console import runbook as console_runbook  # noqa: E402
@@ -112,6 +113,7 @@ def main(arguments: list[str]) -> int:
         (cluster_chart.CHART / "values.yaml", cluster_chart.render_values),
         (reference.BACKUP_GUIDE, reference.render_backup_guide),
         updated("helm-values.md", values.fill),
+        updated("http-api.md", route_reference.render),
         updated("errors.md", error_reference.render),
         (REFERENCE / "metrics.md", metrics.render),
         (REFERENCE / "oarlock-command.md", cli_reference.oarlock_page),

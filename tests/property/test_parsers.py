@@ -341,7 +341,9 @@ def test_fuzz_seed_inputs_are_valid(name: str) -> None:
 
 def test_every_query_parameter_is_fuzzed() -> None:
     """What the routes of keys know; those of the framework's routes are asked in api/test_queries.py."""
-    known = keys.GET_PARAMETERS | keys.PUT_PARAMETERS | keys.DELETE_PARAMETERS | listing.PARAMETERS
+    known = frozenset().union(
+        *(route.query_names for route in (*keys.ROUTES, *listing.ROUTES) if route.label != "DELETE /v1/kv")
+    )
     assert set(QUERY_READERS) == set(request_values.parse_query(QUERY, known)) == known
 
 

@@ -22,8 +22,7 @@ from oarlock.api.http.limits import Limits
 from oarlock.api.http.request_headers import is_cross_origin, parse_headers
 from oarlock.api.kv.app import RESOURCES, KvApp
 from oarlock.api.kv.keys import PREFIX
-from oarlock.api.machine_app import COMMANDS, QUERIES, MachineApp
-from oarlock.api.machine_state import is_state_path
+from oarlock.api.machine_app import MachineApp, is_machine_path
 from oarlock.api.rpc import Code
 from oarlock.runtime.auth_gate import UNKNOWN
 from oarlock.runtime.client_lifecycle import WAIT, Kind
@@ -48,7 +47,7 @@ class ClientApp:
         self._wait_seconds = min(limits.request_seconds, ReplicaLimits().leaderless_seconds)
         self._raw_app: RawApp
         if isinstance(machine, TypedMachine):
-            self._raw_app, self._is_ours = MachineApp(node, machine, limits, counts), _is_call
+            self._raw_app, self._is_ours = MachineApp(node, machine, limits, counts), is_machine_path
         else:
             self._raw_app, self._is_ours = KvApp(node, limits, counts), _is_key
         store = self._raw_app.store if isinstance(self._raw_app, KvApp) else None
@@ -189,10 +188,6 @@ def _is_key(raw_path: bytes) -> bool:
     if raw_path.startswith(PREFIX):
         return raw_path[len(PREFIX) : len(PREFIX) + 1] in (b"/", b"")
     return raw_path.startswith(b"/v1/") and raw_path.split(b"/", 3)[2] in RESOURCES
-
-
-def _is_call(raw_path: bytes) -> bool:
-    return raw_path.startswith((COMMANDS, QUERIES)) or is_state_path(raw_path)
 
 
 def _is_console(scope: Scope) -> bool:

@@ -9,7 +9,7 @@ import inspect
 from collections.abc import Callable
 from typing import Annotated, Any
 
-from fastapi import Depends, FastAPI, Query
+from fastapi import FastAPI, Query
 from fastapi.openapi.utils import get_openapi
 from fastapi.responses import Response
 from starlette.requests import Request
@@ -17,7 +17,7 @@ from starlette.requests import Request
 from oarlock.api.admin.snapshot_download import OCTETS, snapshot_headers, snapshot_response
 from oarlock.api.admin.status import client_status_response, cluster_response
 from oarlock.api.admin.tokens import TOKEN_TAGS, TokenAdmin, add_token_routes, client_caller
-from oarlock.api.framework.app_factory import json_response, known_parameters, make_app
+from oarlock.api.framework.app_factory import BINARY_SCHEMA, STRICT_QUERY, json_response, make_app
 from oarlock.api.http.asgi import CACHE_CONTROL
 from oarlock.api.http.base_app import CALLER_KEY
 from oarlock.api.http.errors import ApiError, Headers
@@ -48,9 +48,6 @@ After = Annotated[
     int | None, Query(description="The `time_ms` of the previous response. If set, the request waits for newer data.")
 ]
 
-no_parameters = Depends(known_parameters())
-fresh_only = Depends(known_parameters("fresh"))
-
 
 def client_app(node: Node, limits: Limits, common: Callable[[], Headers]) -> FastAPI:
     typed = node.machine if isinstance(node.machine, TypedMachine) else None
@@ -70,14 +67,14 @@ def client_app(node: Node, limits: Limits, common: Callable[[], Headers]) -> Fas
         summary="Get only the response headers of /v1/status",
         description="Returns the headers of `GET /v1/status`, which include the revision, the term and the leader.",
         response_class=Response,
-        dependencies=[no_parameters],
+        dependencies=[STRICT_QUERY],
     )
     @app.get(
         "/v1/status",
         tags=["Status"],
         summary="Get the member's status",
         response_model=ClientStatusResponse,
-        dependencies=[no_parameters],
+        dependencies=[STRICT_QUERY],
     )
     async def status() -> Response:
         """Returns the member's state, Raft role, term, log indexes and revision, without contacting other members."""
@@ -89,14 +86,14 @@ def client_app(node: Node, limits: Limits, common: Callable[[], Headers]) -> Fas
         summary="Get only the response headers of /v1/cluster",
         description="Returns the headers of `GET /v1/cluster`, which include the revision, the term and the leader.",
         response_class=Response,
-        dependencies=[no_parameters],
+        dependencies=[STRICT_QUERY],
     )
     @app.get(
         "/v1/cluster",
         tags=["Status"],
         summary="List the cluster's members",
         response_model=ClusterResponse,
-        dependencies=[no_parameters],
+        dependencies=[STRICT_QUERY],
     )
     async def cluster() -> Response:
         """Returns this member's current view of the cluster: the leader, and the voters and learners with their
@@ -110,7 +107,7 @@ def client_app(node: Node, limits: Limits, common: Callable[[], Headers]) -> Fas
         tags=["Status"],
         summary="Get the health of the whole cluster",
         response_model=OverviewResponse,
-        dependencies=[Depends(known_parameters("after"))],
+        dependencies=[STRICT_QUERY],
     )
     async def overview(request: Request, after: After = None) -> Response:
         """Returns a one-sentence health summary (the verdict), the current problems, the status of every member, recent
@@ -129,8 +126,8 @@ def client_app(node: Node, limits: Limits, common: Callable[[], Headers]) -> Fas
         tags=["Snapshots"],
         summary="Download a snapshot",
         response_class=Response,
-        dependencies=[fresh_only],
-        responses={200: {"content": {"application/octet-stream": {}}, "description": "The snapshot file."}},
+        dependencies=[STRICT_QUERY],
+        responses={200: {"content": {OCTETS: {"schema": BINARY_SCHEMA}}, "description": "The snapshot file."}},
     )
     async def snapshot(request: Request, fresh: Fresh = False) -> Response:
         """Returns the latest completed snapshot as a file. This file is a consistent backup. The `Repr-Digest` header
@@ -143,7 +140,7 @@ def client_app(node: Node, limits: Limits, common: Callable[[], Headers]) -> Fas
         tags=["Snapshots"],
         summary="Get the metadata of a snapshot",
         response_class=Response,
-        dependencies=[fresh_only],
+        dependencies=[STRICT_QUERY],
     )
     async def snapshot_head(fresh: Fresh = False) -> Response:
         """Returns the size, digest, log index and term of the latest snapshot as headers, without opening the file."""

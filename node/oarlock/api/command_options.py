@@ -6,9 +6,29 @@ from typing import NamedTuple
 from urllib.parse import parse_qsl
 
 from oarlock.api.http.errors import bad_request
+from oarlock.api.routing.route import query_parameter
 from oarlock.service.machine_calls import MAX_WAIT_SECONDS
 
-_NAMES = ("wait_seconds", "wait_order", "last_attempt")
+COMMAND_OPTIONS = (
+    query_parameter(
+        "wait_seconds",
+        {"type": "number", "minimum": 0, "maximum": MAX_WAIT_SECONDS},
+        "How long to wait while the command raises `NotYet`. After this time, the response is 409 `not_yet`.",
+    ),
+    query_parameter(
+        "wait_order",
+        {"type": "integer", "minimum": 0},
+        "Pass the `wait_order` from an earlier `not_yet` response to keep your position among the waiting commands.",
+    ),
+    query_parameter(
+        "last_attempt",
+        {"type": "boolean"},
+        "Set this on your last retry of the command. Even a `not_yet` result is then stored under the idempotency"
+        " key. If an earlier attempt was delayed and arrives afterward, it gets this result and cannot take effect.",
+    ),
+)
+
+_NAMES = tuple(parameter.name for parameter in COMMAND_OPTIONS)
 _ORDER_DIGITS = 18
 
 

@@ -1,80 +1,160 @@
-"""Serves `/v1/tables`, `/v1/timers` and `/v1/permissions` for a custom state machine.
-
-`/v1/tables` and `/v1/timers` show the state to administrators. `/v1/permissions` works as it does for the key-value
-store.
-"""
+"""Serves `/v1/tables` and `/v1/timers`, which show the state of a custom state machine to administrators."""
 
 from __future__ import annotations
 
 import base64
 from collections.abc import Mapping
-from functools import partial
-from typing import Any, Final
+from typing import Any, Final, Literal
 from urllib.parse import unquote
 
-from oarlock.api.http.asgi import Receive, Scope, Send
-from oarlock.api.http.base_app import RouteMatch
-from oarlock.api.http.errors import ApiError, bad_request
+from msgspec import UNSET, Struct, UnsetType
+
+from oarlock.api.http.errors import bad_request
 from oarlock.api.http.fast_path import Response
-from oarlock.api.http.request_headers import RequestHeaders
-from oarlock.api.http.request_values import decode_base64, number, parse_query
-from oarlock.api.kv.responses import json_response
-from oarlock.api.permissions import PERMISSIONS, own_permissions
+from oarlock.api.http.json_values import OptionalText
+from oarlock.api.http.request_values import decode_base64
+from oarlock.api.http.responses import json_response
+from oarlock.api.routing.dispatch import Request
+from oarlock.api.routing.parameters import LIMIT, page_limit
+from oarlock.api.routing.route import Route, Success, json_of, path_parameter, query_parameter
 from oarlock.service.machine_calls import MachineCalls
 from oarlock.service.machine_state import MachineState
 from oarlock.typed.inspection import RowPage
 
-TABLES, TIMERS = b"/v1/tables", b"/v1/timers"
-MAX_LIMIT: Final = 100
-TIMER_PARAMETERS: Final = frozenset({"cursor", "limit"})
-ROW_PARAMETERS: Final = TIMER_PARAMETERS | {"start"}
+
+class TableSummary(Struct):
+    """A table or a single value of the state machine, with its number of rows."""
+
+    name: str
+    kind: Literal["table", "value"]
+    rows: int
 
 
-def is_state_path(raw_path: bytes) -> bool:
-    return raw_path in (TABLES, TIMERS, PERMISSIONS) or raw_path.startswith(TABLES + b"/")
+class TablesResponse(Struct):
+    """The tables and single values, in the order of their declaration."""
+
+    tables: list[TableSummary]
+    revision: int
+
+
+class TableRow(Struct, kw_only=True):
+    """A row and its stored size in bytes. A single value has no `key`. `value_omitted` replaces a large value."""
+
+    key: Any = UNSET
+    value: Any = UNSET
+    value_omitted: bool | UnsetType = UNSET
+    size: int
+
+
+class RowsResponse(Struct):
+    """One page of rows. `count` is the number of rows in the whole table."""
+
+    rows: list[TableRow]
+    count: int
+    revision: int
+    more: bool
+    next_cursor: OptionalText = UNSET
+
+
+class PendingTimer(Struct, kw_only=True):
+    """A scheduled command. `key` is null if the timer has no key. `arguments_omitted` replaces large arguments."""
+
+    command: str
+    key: Any
+    due_in_seconds: float
+    arguments: Any = UNSET
+    arguments_omitted: bool | UnsetType = UNSET
+    size: int
+
+
+class PeriodicCommand(Struct):
+    """A periodic command. `due_in_seconds` is null until the leader has started to count the first interval."""
+
+    command: str
+    every_seconds: float
+    due_in_seconds: float | None
+
+
+class TimersResponse(Struct):
+    """One page of timers, and all periodic commands. `count` is the number of all pending timers."""
+
+    timers: list[PendingTimer]
+    periodic: list[PeriodicCommand]
+    count: int
+    revision: int
+    more: bool
+    next_cursor: OptionalText = UNSET
 
 
 class StateRoutes:
     def __init__(self, calls: MachineCalls) -> None:
         self._node, self._state = calls.node, MachineState(calls)
 
-    def find(self, scope: Scope) -> RouteMatch:
-        """Returns the route for a path that `is_state_path` accepts."""
-        if scope["method"] != "GET":
-            raise ApiError("method_not_allowed", "this route supports only GET", headers=[(b"allow", b"GET")])
-        path = scope["raw_path"]
-        if path == PERMISSIONS:
-            return RouteMatch("GET /v1/permissions", partial(own_permissions, b""))
-        if path == TIMERS:
-            return RouteMatch("GET /v1/timers", self._timers)
-        if path == TABLES:
-            return RouteMatch("GET /v1/tables", self._tables)
-        return RouteMatch("GET /v1/tables/{table}", partial(self._rows, unquote(path[len(TABLES) + 1 :])))
+    async def list_tables(self, request: Request) -> Response:
+        tables = [TableSummary(**table) for table in await self._state.tables(request.headers.context)]
+        return json_response(TablesResponse(tables, self._node.revision))
 
-    async def _tables(self, scope: Scope, headers: RequestHeaders, receive: Receive, send: Send) -> Response:
-        parse_query(scope["query_string"], frozenset())
-        return json_response({"tables": await self._state.tables(headers.context), "revision": self._node.revision})
-
-    async def _rows(self, name: str, scope: Scope, headers: RequestHeaders, receive: Receive, send: Send) -> Response:
-        parameters = parse_query(scope["query_string"], ROW_PARAMETERS)
-        if "cursor" in parameters and "start" in parameters:
+    async def list_rows(self, request: Request) -> Response:
+        query = request.query
+        if "cursor" in query and "start" in query:
             raise bad_request("cursor and start cannot be used together")
-        cursor, limit = _page_request(parameters)
-        page = await self._state.rows(headers.context, name, cursor, parameters.get("start"), limit)
-        return json_response({"rows": page.rows, **self._page_json(page)})
+        cursor, limit = _page_request(query)
+        page = await self._state.rows(request.headers.context, unquote(request.name), cursor, query.get("start"), limit)
+        return json_response(RowsResponse([TableRow(**row) for row in page.rows], *self._page_fields(page)))
 
-    async def _timers(self, scope: Scope, headers: RequestHeaders, receive: Receive, send: Send) -> Response:
-        cursor, limit = _page_request(parse_query(scope["query_string"], TIMER_PARAMETERS))
-        page, periodic = await self._state.timers(headers.context, cursor, limit)
-        return json_response({"timers": page.rows, "periodic": periodic, **self._page_json(page)})
+    async def list_timers(self, request: Request) -> Response:
+        page, commands = await self._state.timers(request.headers.context, *_page_request(request.query))
+        timers = [PendingTimer(**timer) for timer in page.rows]
+        periodic = [PeriodicCommand(**command) for command in commands]
+        return json_response(TimersResponse(timers, periodic, *self._page_fields(page)))
 
-    def _page_json(self, page: RowPage) -> dict[str, Any]:
-        body: dict[str, Any] = {"count": page.total, "revision": self._node.revision, "more": page.next_row is not None}
-        if page.next_row is not None:
-            body["next_cursor"] = base64.urlsafe_b64encode(page.next_row).decode().rstrip("=")
-        return body
+    def _page_fields(self, page: RowPage) -> tuple[int, int, bool, OptionalText]:
+        """Returns the fields `count`, `revision`, `more` and `next_cursor`."""
+        if page.next_row is None:
+            return page.total, self._node.revision, False, UNSET
+        return page.total, self._node.revision, True, base64.urlsafe_b64encode(page.next_row).decode().rstrip("=")
 
 
-def _page_request(parameters: Mapping[str, bytes]) -> tuple[bytes, int]:
-    cursor = decode_base64(parameters.get("cursor", b""), "cursor")
-    return cursor, number(parameters, "limit", 1, MAX_LIMIT) or MAX_LIMIT
+def _page_request(query: Mapping[str, bytes]) -> tuple[bytes, int]:
+    return decode_base64(query.get("cursor", b""), "cursor"), page_limit(query)
+
+
+_CURSOR = query_parameter("cursor", {"type": "string"}, "To get the next page, pass the previous `next_cursor`.")
+
+ROUTES: Final = (
+    Route(
+        "GET",
+        "/v1/tables",
+        StateRoutes.list_tables,
+        tag="State",
+        summary="List the tables and values",
+        description="Lists the state machine's tables and single values, each with its name, kind and number of rows.",
+        responses=(Success(200, "The tables and values.", json_of(TablesResponse)),),
+    ),
+    Route(
+        "GET",
+        "/v1/tables/{table}",
+        StateRoutes.list_rows,
+        tag="State",
+        summary="Read the rows of a table",
+        description="Returns one page of rows in key order. If the name refers to a single value instead of a table, "
+        "the page has one row without a key.",
+        parameters=(
+            path_parameter("table", "The name of a table or of a single value in the state machine."),
+            query_parameter("start", {"type": "string"}, "Start at this key, written as JSON."),
+            _CURSOR,
+            LIMIT,
+        ),
+        responses=(Success(200, "A page of rows.", json_of(RowsResponse)),),
+    ),
+    Route(
+        "GET",
+        "/v1/timers",
+        StateRoutes.list_timers,
+        tag="State",
+        summary="List the pending timers",
+        description="Returns one page of timers in the order in which they are due, and all periodic commands.",
+        parameters=(_CURSOR, LIMIT),
+        responses=(Success(200, "A page of timers.", json_of(TimersResponse)),),
+    ),
+)

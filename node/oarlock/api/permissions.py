@@ -2,27 +2,54 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Final
 
-import msgspec
+from msgspec import UNSET, Struct, UnsetType
 
-from oarlock.api.http.asgi import Receive, Scope, Send
 from oarlock.api.http.fast_path import Response
-from oarlock.api.http.header_bytes import UNCACHED_JSON
-from oarlock.api.http.json_values import text_or_base64
-from oarlock.api.http.request_headers import RequestHeaders
-from oarlock.api.http.request_values import parse_query
+from oarlock.api.http.json_values import text_list_fields
+from oarlock.api.http.responses import json_response
+from oarlock.api.routing.dispatch import Request
+from oarlock.api.routing.route import Route, Success, json_of
 from oarlock.machine.permissions import Permissions
 
-PERMISSIONS = b"/v1/permissions"
+
+class PermissionsResponse(Struct):
+    """The key prefixes that a token may read, write and lock, and the commands and queries that it may call. Prefixes
+    that are not valid UTF-8 are listed as base64, in the fields that end in `_b64`."""
+
+    admin: bool
+    read: list[str]
+    write: list[str]
+    lock: list[str]
+    call: tuple[str, ...]
+    read_b64: list[str] | UnsetType = UNSET
+    write_b64: list[str] | UnsetType = UNSET
+    lock_b64: list[str] | UnsetType = UNSET
 
 
-async def own_permissions(_: bytes, scope: Scope, headers: RequestHeaders, receive: Receive, send: Send) -> Response:
-    parse_query(scope["query_string"], frozenset())
-    allowed = headers.context.caller.permissions or Permissions(admin=True)
-    body: dict[str, Any] = {"admin": allowed.admin, "read": [], "write": [], "lock": [], "call": allowed.calls}
-    for name, prefixes in (("read", allowed.read), ("write", allowed.write), ("lock", allowed.lock)):
-        for prefix in prefixes:
-            field, text = text_or_base64(name, prefix)
-            body.setdefault(field, []).append(text)
-    return 200, UNCACHED_JSON, msgspec.json.encode(body), 0
+async def show_permissions(request: Request) -> Response:
+    allowed = request.headers.context.caller.permissions or Permissions(admin=True)
+    body = PermissionsResponse(allowed.admin, [], [], [], allowed.calls)
+    if allowed.read or allowed.write or allowed.lock:
+        body.read, body.read_b64 = text_list_fields(allowed.read)
+        body.write, body.write_b64 = text_list_fields(allowed.write)
+        body.lock, body.lock_b64 = text_list_fields(allowed.lock)
+    return json_response(body)
+
+
+ROUTES: Final = (
+    Route(
+        "GET",
+        "/v1/permissions",
+        show_permissions,
+        tag="Status",
+        summary="Get the caller's permissions",
+        description="Returns the permissions of the caller's token. While authentication is disabled, `admin` is true.",
+        responses=(
+            Success(
+                200, "The key prefixes, commands and queries that the caller may use.", json_of(PermissionsResponse)
+            ),
+        ),
+    ),
+)

@@ -1,4 +1,4 @@
-"""Defines the JSON response bodies of the key, status and cluster routes on the client port (2379).
+"""Defines the JSON response bodies of the status and cluster routes on the client port (2379).
 
 Unknown fields in responses are ignored, so that an older client can read the responses of a newer member.
 """
@@ -12,39 +12,6 @@ from oarlock.wire.admin_models import Role, State
 
 class _Answer(BaseModel):
     model_config = ConfigDict(extra="ignore", frozen=True)
-
-
-class PutResponse(_Answer):
-    """The result of a put. The key is returned in `key`, or as base64 in `key_b64` if it is not valid UTF-8."""
-
-    key: str | None = None
-    key_b64: str | None = None
-    revision: int  # The store revision that this write created. It is also the key's ETag.
-    version: int  # The version is 1 for a new key, and increases by one with each write.
-
-
-class KeyResponse(_Answer):
-    key: str | None = None
-    key_b64: str | None = None
-    value: str | None = None
-    value_b64: str | None = None
-    create_revision: int
-    mod_revision: int
-    version: int
-
-
-class ListResponse(_Answer):
-    """One page of keys. If `more` is true, `next` is the relative URL of the next page at the same revision."""
-
-    items: list[KeyResponse]
-    revision: int
-    more: bool
-    next: str | None = None
-
-
-class CountResponse(_Answer):
-    count: int
-    revision: int
 
 
 class ClientStatusResponse(_Answer):

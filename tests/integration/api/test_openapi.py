@@ -39,6 +39,6 @@ async def test_member_conforms_to_its_openapi_description(tmp_path: pathlib.Path
         command += ["--exclude-checks", NOT_DESCRIBED, "--request-timeout", "20", "--suppress-health-check", "too_slow"]
         done = await asyncio.to_thread(subprocess.run, command, cwd=tmp_path, capture_output=True, text=True)
         assert done.returncode == 0, done.stdout[-6000:] + done.stderr[-2000:]
-        assert "Tested: 3" in done.stdout, "thirty operations and more"
+        assert "Tested: 4" in done.stdout, "forty operations and more"
         assert (await running.status("a"))["state"] == "Participating"
         assert running.complaints() == []

@@ -14,7 +14,7 @@ from typing import NamedTuple
 from urllib.parse import quote_from_bytes, unquote_to_bytes
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import example, given, settings
 from hypothesis import strategies as st
 from tests.property.fuzz_support import bends, bent
 from tests.support.in_process_member import TOKEN, RunningMember, running_member
@@ -22,7 +22,8 @@ from tests.support.in_process_member import TOKEN, RunningMember, running_member
 from oarlock.api.client_port import ClientApp
 from oarlock.api.http.asgi import Message
 from oarlock.api.http.limits import Limits
-from oarlock.api.kv import browsing, keys, listing, watch
+from oarlock.api.kv import keys, listing
+from oarlock.api.kv.app import ROUTES
 from oarlock.api.peer_port import PeerApp
 
 
@@ -33,12 +34,14 @@ class Call(NamedTuple):
     parameters: frozenset[str]
     before: bytes = b""  # of every query string of this call
     headers: tuple[tuple[bytes, bytes], ...] = ()
+    body: bytes = b""
 
 
+DECLARED = {route.label: route.query_names for route in ROUTES}
 BEARER = ((b"authorization", f"Bearer {TOKEN}".encode()),)
-GET = keys.GET_PARAMETERS - {"key_b64", "wait_seconds"}
-PUT = keys.PUT_PARAMETERS - {"key_b64"}
-DELETE = keys.DELETE_PARAMETERS - {"key_b64"}
+GET = DECLARED["GET /v1/kv/{key}"] - {"key_b64", "wait_seconds"}
+PUT = DECLARED["PUT /v1/kv/{key}"] - {"key_b64"}
+DELETE = DECLARED["DELETE /v1/kv/{key}"] - {"key_b64"}
 WHAT = frozenset({"key", "key_b64", "prefix", "prefix_b64"})
 CALLS = {
     "get": Call("client", "GET", "/v1/kv/a", GET),
@@ -50,22 +53,33 @@ CALLS = {
     "put without a path": Call("client", "PUT", "/v1/kv", frozenset({"key_b64"})),
     "direct put": Call("client", "PUT", "/v1/kv/put", PUT, headers=((b"content-length", b"1"),)),
     "delete": Call("client", "DELETE", "/v1/kv/put", DELETE),
-    "delete below": Call("client", "DELETE", "/v1/kv", keys.PREFIX_PARAMETERS),
+    "delete below": Call("client", "DELETE", "/v1/kv", DECLARED["DELETE /v1/kv"]),
     "watch": Call("client", "GET", "/v1/watch", WHAT),
-    "watch below": Call("client", "GET", "/v1/watch", watch.PARAMETERS - WHAT, b"prefix=&"),
+    "watch below": Call("client", "GET", "/v1/watch", DECLARED["GET /v1/watch"] - WHAT, b"prefix=&"),
     "leases": Call("client", "GET", "/v1/leases", frozenset({"after", "consistency", "min_revision"})),
     "lock": Call("client", "GET", "/v1/locks/a", frozenset({"consistency"})),
     "leader": Call("client", "GET", "/v1/elections/a", frozenset({"consistency"})),
-    "list": Call("client", "GET", "/v1/kv", listing.PARAMETERS),
-    "stream": Call("client", "GET", "/v1/kv", listing.PARAMETERS, headers=((b"accept", listing.NDJSON),)),
-    "list's head": Call("client", "HEAD", "/v1/kv", listing.PARAMETERS),
-    "browse": Call("client", "GET", "/v1/browse", browsing.PAGE_PARAMETERS),
-    "history": Call("client", "GET", "/v1/history", browsing.HISTORY_PARAMETERS - {"key"}, b"key=a&"),
-    "locks": Call("client", "GET", "/v1/locks", browsing.PAGE_PARAMETERS),
+    "list": Call("client", "GET", "/v1/kv", DECLARED["GET /v1/kv"]),
+    "stream": Call("client", "GET", "/v1/kv", DECLARED["GET /v1/kv"], headers=((b"accept", listing.NDJSON),)),
+    "list's head": Call("client", "HEAD", "/v1/kv", DECLARED["GET /v1/kv"]),
+    "browse": Call("client", "GET", "/v1/browse", DECLARED["GET /v1/browse"]),
+    "history": Call("client", "GET", "/v1/history", DECLARED["GET /v1/history"] - {"key"}, b"key=a&"),
+    "locks": Call("client", "GET", "/v1/locks", DECLARED["GET /v1/locks"] | {"name_b64"}),
     "status": Call("client", "GET", "/v1/status", frozenset()),
     "snapshot": Call("client", "GET", "/v1/snapshot", frozenset({"fresh"})),
     "snapshot's head": Call("client", "HEAD", "/v1/snapshot", frozenset({"fresh"})),
+    "take a snapshot": Call("peer", "POST", "/admin/snapshot", frozenset(), headers=BEARER),
     "barrier": Call("peer", "GET", "/admin/barrier", frozenset({"timeout_seconds"}), headers=BEARER),
+}
+LENIENT_POSTS = {  # the body of each request, and its result
+    "/v1/leases": (b'{"ttl_seconds": 600}', (201, "")),
+    "/v1/leases/{lease}/keepalive": (b"", (404, "lease_not_found")),
+    "/v1/txn": (b'{"then": [{"get": "a"}]}', (200, "")),
+    "/v1/batch": (b'{"operations": []}', (200, "")),
+    "/v1/compact": (b'{"revision": 1000000000}', (400, "future_revision")),
+    "/v1/locks/{name}": (b'{"lease": "1"}', (404, "lease_not_found")),
+    "/v1/locks/{name}/keepalive": (b'{"token": 1}', (412, "stale_fence")),
+    "/v1/elections/{name}": (b'{"lease": "1"}', (404, "lease_not_found")),
 }
 NAMES = sorted(frozenset[str]().union(*(call.parameters for call in CALLS.values())))
 
@@ -100,10 +114,10 @@ class World(NamedTuple):
     hasty: ClientApp  # waits for no revision that is yet to come
     peer: PeerApp
 
-    def ask(self, name: str, query: bytes) -> tuple[int, str]:
+    def ask(self, call: str | Call, query: bytes) -> tuple[int, str]:
         """Status, and the code if the answer is a problem."""
         client = self.hasty if b"min_revision" in unquote_to_bytes(query) else self.client
-        status, body = self.runner.run(self._answer(client, CALLS[name], query))
+        status, body = self.runner.run(self._answer(client, CALLS[call] if isinstance(call, str) else call, query))
         return status, json.loads(body)["code"] if status >= 400 and body else ""
 
     async def described(self) -> str:
@@ -119,7 +133,7 @@ class World(NamedTuple):
             return await whole
 
         told: list[Message] = []
-        request = [{"type": "http.request", "body": b"x" if call.method == "PUT" else b"", "more_body": False}]
+        request = [{"type": "http.request", "body": b"x" if call.method == "PUT" else call.body, "more_body": False}]
 
         async def receive() -> Message:
             return request.pop() if request else await asyncio.get_running_loop().create_future()  # nobody hangs up
@@ -172,6 +186,26 @@ def test_each_parameter_is_validated_where_known_and_rejected_elsewhere(world: W
             assert found & REFUSED, parameter
         elif parameter != "key_b64":  # which makes another call of a list
             assert found <= REFUSED, parameter
+
+
+@pytest.mark.parametrize("path", LENIENT_POSTS)
+@settings(max_examples=20, deadline=None, derandomize=True)
+@given(query=strings.filter(lambda query: b"name_b64=" not in query))
+@example(query=b"dry_run=true")
+def test_post_routes_of_the_store_ignore_their_query_string(world: World, path: str, query: bytes) -> None:
+    body, expected = LENIENT_POSTS[path]
+    call = Call("client", "POST", path.format(lease=1, name="a"), frozenset(), body=body)
+    assert world._replace(hasty=world.client).ask(call, query) == expected
+
+
+def test_every_other_route_of_the_store_rejects_an_unknown_parameter(world: World) -> None:
+    for route in ROUTES:
+        if route.method != "POST" or route.path not in LENIENT_POSTS:
+            call = Call("client", route.method, route.path.format(key="a", lease=1, name="a"), frozenset())
+            assert world.ask(call, b"dry_run=true") == (400, "unknown_parameter"), route.label
+    for path in ("/v1/locks", "/v1/locks/keepalive", "/v1/elections"):
+        call = Call("client", "POST", path, frozenset(), b"name_b64=YQ&")
+        assert world.ask(call, b"dry_run=true") == (400, "unknown_parameter"), path
 
 
 def test_tested_parameters_match_the_openapi_description(world: World) -> None:

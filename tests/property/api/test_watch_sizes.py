@@ -10,12 +10,13 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
+import msgspec
 import pytest
 from tests.support.in_process_member import RunningMember, running_member, until
 from tests.support.models.kv_model import Model
 from tests.unit.service.support import Client, subscribe
 
-from oarlock.api.kv.responses import item_json
+from oarlock.api.kv.responses import KeyResponse, item_json
 from oarlock.api.kv.watch_stream import PIECE_BYTES
 from oarlock.kv.commands import DeleteKeys, PutKey, Txn, encode
 from oarlock.kv.history import PART_BYTES
@@ -32,6 +33,10 @@ VALUE_BYTES = (PIECE_BYTES - 130, PIECE_BYTES, 2 * PIECE_BYTES + 1, PART_BYTES /
 MAX_TURNS = 20_000
 
 Message = tuple[int, list[dict[str, Any]]]
+
+
+def key_json(item):
+    return msgspec.to_builtins(item_json(KeyResponse, item))
 
 
 class SlowClient(Client):
@@ -77,8 +82,8 @@ class Watches:
             events = []
             for key, item in self.model.changes:
                 deleted = {"type": "delete", "key": key.decode(), "mod_revision": self.model.revision}
-                event = {"type": "put", **item_json(item)} if item else deleted
-                events.append(event | ({"prev": item_json(before[key])} if key in before else {}))
+                event = {"type": "put", **key_json(item)} if item else deleted
+                events.append(event | ({"prev": key_json(before[key])} if key in before else {}))
             if events:
                 self.history.append((self.model.revision, events))
 

@@ -18,7 +18,7 @@ from tests.unit.api.support import issued
 from tests.unit.service.support import Client, subscribe
 
 from oarlock.api.http.counters import HttpCounts
-from oarlock.api.kv.app import KvApp
+from oarlock.api.kv.app import ROUTES, KvApp
 from oarlock.service.auth import Caller
 from oarlock.service.watch.watchers import WatchRequest
 
@@ -121,10 +121,11 @@ async def asked(member: RunningMember, call: Call, headers: dict[str, str]) -> h
     return await member.client.request(call.method, call.path, headers=headers, **content)  # type: ignore[arg-type]
 
 
-@module_loop
-async def test_permission_table_covers_every_route(member: RunningMember) -> None:
-    routes = KvApp(member.node, member.limits, HttpCounts()).routes
-    known = {template: set(methods) for template, methods in routes.items()}
+def test_permission_table_covers_every_route() -> None:
+    known: dict[str, set[str]] = {}
+    for route in ROUTES:
+        if not route.path.startswith("/v1/kv"):  # A key can have several path segments.
+            known.setdefault(route.path, set()).add(route.method)
     for call in CALLS:
         path = call.path.partition("?")[0].replace("a%2F", "")
         for template, methods in known.items():

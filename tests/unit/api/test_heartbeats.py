@@ -65,6 +65,7 @@ async def test_a_name_in_base64_is_the_same_lock_as_in_the_path(member):
     assert (await http.get("/v1/locks/a%2F%2F%FF")).json()["holder"]["token"] == holder["token"]
     assert (await http.post("/v1/locks/keepalive", params=name, json={"token": holder["token"]})).status_code == 200
     assert (await http.get("/v1/elections", params={**name, "consistency": "stale"})).status_code == 200
+    assert (await http.get("/v1/locks?consistency=name_b64=")).status_code == 400
     assert (await http.post("/v1/locks/other", params=name, json=WAIT)).status_code == 400
     assert (await http.delete("/v1/locks", params=name, headers={"if-match": str(holder["token"])})).status_code == 204
 

@@ -12,10 +12,23 @@ from tests.support.in_process_member import running_member
 from oarlock import Machine, command, query
 from oarlock.api.admin.routes import admin_app
 from oarlock.api.client_routes import client_app
-from oarlock.api.kv.app import KvApp
-from oarlock.api.kv.keys import DELETE_PARAMETERS, GET_PARAMETERS, PUT_PARAMETERS
-from oarlock.api.kv.listing import PARAMETERS as LIST_PARAMETERS
+from oarlock.api.kv.app import ROUTES
 from oarlock.typed import TypedMachine
+
+# Generated clients name their methods and classes after these names.
+RELEASED_OPERATIONS = """
+    put_key get_key head_key delete_key list_keys head_list put_binary_key delete_prefix get_permissions get_browse
+    get_history post_leases get_leases get_leases_lease delete_leases_lease post_leases_lease_keepalive post_txn
+    post_batch post_compact get_watch get_locks post_locks_name get_locks_name delete_locks_name
+    post_locks_name_keepalive post_elections_name get_elections_name put_elections_name delete_elections_name
+    get_elections_name_observe issue_v1_tokens_post listed_v1_tokens_get revoke_v1_tokens__name__delete
+    status_v1_status_get status_v1_status_head cluster_v1_cluster_get cluster_v1_cluster_head overview_v1_overview_get
+    snapshot_v1_snapshot_get snapshot_head_v1_snapshot_head
+"""
+RELEASED_SCHEMAS = """
+    PutResponse KeyResponse ListResponse CountResponse Problem Outcome Body If Then BatchBody CompactBody GrantBody
+    LockBody TokenBody CampaignBody ProclaimBody
+"""
 
 
 class Undocumented(Machine):
@@ -42,24 +55,12 @@ def _references(node: Any) -> set[str]:
 async def test_openapi_describes_every_route_of_the_client_port(tmp_path: Path) -> None:
     async with running_member(tmp_path / "data", bootstrap=False) as member:
         schema = (await member.client.get("/openapi.json")).json()
-        others = {
-            "/v1/kv/{key}",
-            "/v1/kv",
-            "/v1/status",
-            "/v1/cluster",
-            "/v1/overview",
-            "/v1/snapshot",
-            "/v1/tokens",
-            "/v1/tokens/{name}",
-        }
-        routes = KvApp(member.node, member.limits, member.counts).routes
-        served = {template: {method.lower() for method in methods} for template, methods in routes.items()}
-        assert {path: set(schema["paths"][path]) for path in set(schema["paths"]) - others} == served
-        key = schema["paths"]["/v1/kv/{key}"]
-        assert _query_names(key["put"]) == PUT_PARAMETERS
-        assert _query_names(key["get"]) == _query_names(key["head"]) == GET_PARAMETERS
-        assert _query_names(key["delete"]) == DELETE_PARAMETERS
-        assert _query_names(schema["paths"]["/v1/kv"]["get"]) == LIST_PARAMETERS
+        for route in ROUTES:
+            assert _query_names(schema["paths"][route.path][route.method.lower()]) >= route.query_names
+        identifiers = [one["operationId"] for path in schema["paths"].values() for one in path.values()]
+        assert len(set(identifiers)) == len(identifiers)
+        assert set(identifiers) >= set(RELEASED_OPERATIONS.split())
+        assert set(schema["components"]["schemas"]) >= set(RELEASED_SCHEMAS.split())
         for reference in _references(schema):
             assert reference.removeprefix("#/components/schemas/") in schema["components"]["schemas"]
         page = await member.client.get("/docs")

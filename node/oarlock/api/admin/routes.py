@@ -18,7 +18,7 @@ from starlette.requests import Request
 from oarlock.api.admin.snapshot_download import snapshot_response
 from oarlock.api.admin.status import frozen_response
 from oarlock.api.admin.tokens import TOKEN_TAGS, TokenAdmin, add_token_routes, cluster_caller
-from oarlock.api.framework.app_factory import json_response, known_parameters, make_app, with_timeout
+from oarlock.api.framework.app_factory import STRICT_QUERY, json_response, make_app, with_timeout
 from oarlock.api.http.connection import CERTIFICATE
 from oarlock.api.http.errors import bad_request
 from oarlock.api.http.limits import Limits
@@ -65,9 +65,6 @@ TAGS = {
 Timeout = Annotated[float | None, Query(gt=0, le=600, description="How many seconds to wait before returning 504.")]
 Fresh = Annotated[bool, Query(description="If false, return the latest snapshot instead of taking a new one.")]
 
-no_parameters = Depends(known_parameters())
-timeout_only = Depends(known_parameters("timeout_seconds"))
-
 
 def admin_app(node: Node, limits: Limits) -> FastAPI:
     app = make_app("Oarlock admin API", DESCRIPTION, TAGS, docs=False)
@@ -88,7 +85,7 @@ def admin_app(node: Node, limits: Limits) -> FastAPI:
         tags=["Cluster"],
         summary="Bootstrap a cluster",
         response_model=BootstrapResponse,
-        dependencies=[no_parameters, Depends(noted("bootstrap"))],
+        dependencies=[STRICT_QUERY, Depends(noted("bootstrap"))],
     )
     async def bootstrap(request: BootstrapRequest) -> Response:
         """Makes this Idle member the first voter of a new cluster. With `restore`, the cluster starts from a backup
@@ -109,7 +106,7 @@ def admin_app(node: Node, limits: Limits) -> FastAPI:
         tags=["Cluster"],
         summary="Change the membership",
         response_model=ConfigurationResponse,
-        dependencies=[timeout_only, Depends(noted("change_members"))],
+        dependencies=[STRICT_QUERY, Depends(noted("change_members"))],
     )
     async def configuration(request: ConfigurationRequest, timeout_seconds: Timeout = None) -> Response:
         """Replaces the voters and learners of the cluster. `if_config` must be the ID of the latest configuration.
@@ -126,7 +123,7 @@ def admin_app(node: Node, limits: Limits) -> FastAPI:
         tags=["Cluster"],
         summary="Transfer leadership",
         response_model=TransferResponse,
-        dependencies=[timeout_only, Depends(noted("transfer_leadership"))],
+        dependencies=[STRICT_QUERY, Depends(noted("transfer_leadership"))],
     )
     async def transfer(request: TransferRequest, timeout_seconds: Timeout = None) -> Response:
         """Transfers leadership to the voter `target`, and returns the new leader and its term. Only the leader serves
@@ -140,7 +137,7 @@ def admin_app(node: Node, limits: Limits) -> FastAPI:
         tags=["Cluster"],
         summary="Check for a quorum",
         response_model=BarrierResponse,
-        dependencies=[timeout_only],
+        dependencies=[STRICT_QUERY],
     )
     async def barrier(timeout_seconds: Timeout = None) -> Response:
         """Performs a linearizable no-op, which succeeds only if a majority of the voters is available."""
@@ -153,7 +150,7 @@ def admin_app(node: Node, limits: Limits) -> FastAPI:
         tags=["Snapshots"],
         summary="Take a snapshot",
         response_model=SnapshotResponse,
-        dependencies=[no_parameters],
+        dependencies=[STRICT_QUERY],
     )
     async def snapshot() -> Response:
         """Takes a snapshot on this member, and returns its log index, term, size and digest once it is durable."""
@@ -166,7 +163,7 @@ def admin_app(node: Node, limits: Limits) -> FastAPI:
         tags=["Snapshots"],
         summary="Download a backup",
         response_class=Response,
-        dependencies=[Depends(known_parameters("fresh"))],
+        dependencies=[STRICT_QUERY],
     )
     async def backup(fresh: Fresh = True) -> Response:
         """Returns an up-to-date snapshot as a file, like `GET /v1/snapshot?fresh=true` on the client port. The
@@ -178,7 +175,7 @@ def admin_app(node: Node, limits: Limits) -> FastAPI:
         tags=["Member"],
         summary="Move the member's clients to other members",
         response_model=DrainResponse,
-        dependencies=[no_parameters, Depends(noted("drain_member"))],
+        dependencies=[STRICT_QUERY, Depends(noted("drain_member"))],
     )
     async def drain(request: DrainRequest) -> Response:
         """Makes the readiness probe fail, and sends the member's clients away after `delay_seconds`. The response
@@ -192,7 +189,7 @@ def admin_app(node: Node, limits: Limits) -> FastAPI:
         tags=["Member"],
         summary="Reset the member",
         response_model=ResetResponse,
-        dependencies=[no_parameters, Depends(noted("reset_member"))],
+        dependencies=[STRICT_QUERY, Depends(noted("reset_member"))],
     )
     async def reset(request: ResetRequest) -> Response:
         """Quarantines the member's data, and makes the member Idle with a new node ID.
@@ -209,7 +206,7 @@ def admin_app(node: Node, limits: Limits) -> FastAPI:
         tags=["Quorum recovery"],
         summary="Freeze the member",
         response_model=FrozenResponse,
-        dependencies=[timeout_only, Depends(noted("freeze_member"))],
+        dependencies=[STRICT_QUERY, Depends(noted("freeze_member"))],
     )
     async def freeze(request: FreezeRequest, timeout_seconds: Timeout = None) -> Response:
         """Stops the member from voting and from serving clients, until it is unfrozen or its cluster is recovered.
@@ -224,7 +221,7 @@ def admin_app(node: Node, limits: Limits) -> FastAPI:
         tags=["Quorum recovery"],
         summary="Unfreeze the member",
         status_code=204,
-        dependencies=[no_parameters, Depends(noted("unfreeze_member"))],
+        dependencies=[STRICT_QUERY, Depends(noted("unfreeze_member"))],
     )
     async def unfreeze(request: UnfreezeRequest) -> Response:
         """Lets a frozen member participate in its cluster again. `request_id` must match the latest freeze request."""
@@ -236,7 +233,7 @@ def admin_app(node: Node, limits: Limits) -> FastAPI:
         tags=["Quorum recovery"],
         summary="Recover the cluster from this member",
         response_model=RecoverResponse,
-        dependencies=[no_parameters, Depends(noted("recover_cluster"))],
+        dependencies=[STRICT_QUERY, Depends(noted("recover_cluster"))],
     )
     async def recover(request: RecoverRequest) -> Response:
         """Creates a new cluster from this member's data, with this member as its first voter. Use it after the old
@@ -250,7 +247,7 @@ def admin_app(node: Node, limits: Limits) -> FastAPI:
         tags=["Member"],
         summary="Store the UIDs of the member's Pod and volume",
         status_code=204,
-        dependencies=[no_parameters],
+        dependencies=[STRICT_QUERY],
     )
     async def notes(request: NotesRequest) -> Response:
         """Stores the UIDs of the member's Pod and volume, which `GET /admin/status` then reports to the operator."""
@@ -262,7 +259,7 @@ def admin_app(node: Node, limits: Limits) -> FastAPI:
         tags=["Authentication"],
         summary="Enable or disable authentication",
         response_model=AuthResponse,
-        dependencies=[no_parameters],
+        dependencies=[STRICT_QUERY],
     )
     async def access(request: AuthRequest) -> Response:
         """Sets whether the client port requires a token. Enabling authentication also issues a token for an

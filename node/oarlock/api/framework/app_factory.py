@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Mapping
 from functools import partial
 from typing import Any, TypeVar
 
-from fastapi import FastAPI, Request
+from fastapi import Depends, FastAPI, Request
 from fastapi.exceptions import RequestValidationError
 from fastapi.openapi.docs import get_swagger_ui_html
 from fastapi.responses import Response
@@ -24,6 +24,7 @@ from starlette.requests import ClientDisconnect
 from oarlock.api.http.asgi import CACHE_CONTROL, CLIENT_CLOSED
 from oarlock.api.http.errors import ApiError, bad_request, problem_body, to_problem
 from oarlock.api.http.json_body import DuplicateKey, loads
+from oarlock.api.routing.route import reference_to
 from oarlock.runtime.errors import RequestError
 from oarlock.version import __version__
 from oarlock.wire.problem import Problem
@@ -31,11 +32,11 @@ from oarlock.wire.problem import Problem
 T = TypeVar("T")
 
 PROBLEM = "application/problem+json"
-PROBLEM_DESCRIPTION = "An error, as problem details (RFC 9457)."
-
-PROBLEMS: dict[int | str, dict[str, Any]] = {
-    "default": {"model": Problem, "description": PROBLEM_DESCRIPTION, "content": {PROBLEM: {}}}
+PROBLEM_RESPONSE = {
+    "description": "An error, as problem details (RFC 9457).",
+    "content": {PROBLEM: {"schema": reference_to(Problem.__name__)}},
 }
+BINARY_SCHEMA = {"type": "string", "format": "binary"}
 
 _ASSETS = "static-offline-docs"
 _CODES = {404: "no_such_route", 405: "method_not_allowed"}
@@ -46,7 +47,8 @@ def make_app(title: str, description: str, tags: Mapping[str, str], *, docs: boo
 
     `tags` maps each OpenAPI tag to its description. With `docs`, the application serves /docs and /openapi.json.
     """
-    about: dict[str, Any] = {"title": title, "description": description, "version": __version__, "responses": PROBLEMS}
+    about: dict[str, Any] = {"title": title, "description": description, "version": __version__}
+    about["responses"] = {"default": PROBLEM_RESPONSE}
     about["openapi_tags"] = [{"name": name, "description": text} for name, text in tags.items()]
     if docs:  # The member itself serves the scripts of the /docs page, so the page works without internet access.
         app = FastAPIOffline(None, None, openapi_url="/openapi.json", static_url=f"/{_ASSETS}", **about)
@@ -83,19 +85,21 @@ def json_response(model: BaseModel, headers: dict[str, str] | None = None) -> Re
     )
 
 
-def known_parameters(*names: str) -> Any:
-    """Returns a dependency that rejects all query parameters except `names`, so that a typo is never ignored."""
+async def _reject_unknown_parameters(request: Request) -> None:
+    """A dependency that rejects the query parameters that the route's function lacks, so that no typo is ignored.
 
-    async def check(request: Request) -> None:  # FastAPI would run a synchronous dependency in a thread.
-        for name in request.query_params:
-            if name not in names:
-                knows = ", ".join(names) or "none"
-                why = f"unknown query parameter {name[:64]!r}; supported parameters: {knows}"
-                raise ApiError("unknown_parameter", why)
-            if len(request.query_params.getlist(name)) > 1:
-                raise bad_request(f"the query parameter {name!r} is given twice")
+    It is asynchronous because FastAPI would run a synchronous dependency in a thread.
+    """
+    for name in request.query_params:
+        supported = [parameter.alias for parameter in request.scope["route"].dependant.query_params]
+        if name not in supported:
+            detail = f"unknown query parameter {name[:64]!r}; supported parameters: {', '.join(supported) or 'none'}"
+            raise ApiError("unknown_parameter", detail)
+        if len(request.query_params.getlist(name)) > 1:
+            raise bad_request(f"the query parameter {name!r} is given twice")
 
-    return check
+
+STRICT_QUERY = Depends(_reject_unknown_parameters)
 
 
 async def with_timeout(work: Awaitable[T], seconds: float, what: str, *, changes: bool = True) -> T:

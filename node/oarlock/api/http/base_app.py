@@ -7,10 +7,10 @@ time.
 from __future__ import annotations
 
 import os
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from itertools import count
 from time import perf_counter
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final
 from urllib.parse import quote
 
 from oarlock.api.http.asgi import (
@@ -28,12 +28,14 @@ from oarlock.api.http.asgi import (
 )
 from oarlock.api.http.counters import OTHER, HttpCounts
 from oarlock.api.http.errors import CHALLENGE, ApiError, BodyRejected, Headers, after_effect, bad_request, to_problem
-from oarlock.api.http.fast_path import FastRequest, PreparedCall, Response
+from oarlock.api.http.fast_path import FastRequest, PreparedCall
 from oarlock.api.http.header_bytes import HeaderBytes, decode_headers
 from oarlock.api.http.limits import Limits
 from oarlock.api.http.request_headers import ID_LINE, NO_HEADERS, RequestHeaders, bearer_token, parse_headers
-from oarlock.api.http.request_values import content_length
+from oarlock.api.http.request_values import NO_PARAMETERS, content_length, parse_query
 from oarlock.api.http.response_writer import SCOPE_KEY, STREAM_KEY, WriteResponse
+from oarlock.api.routing.dispatch import Endpoint, Request
+from oarlock.api.routing.route import QueryCheck
 from oarlock.runtime.client_lifecycle import Kind
 from oarlock.runtime.errors import no_leader
 from oarlock.runtime.node import Node
@@ -58,18 +60,6 @@ parsed headers (see header_cache.py)."""
 CALLER_KEY: Final = "oarlock.caller"
 """The ASGI scope key for the caller of a FastAPI route. It is set only while authentication is enabled."""
 
-Handler: TypeAlias = Callable[[Scope, RequestHeaders, Receive, Send], Awaitable[Response | int]]
-"""A route's handler. It returns the response to send. If it has already sent the response, it returns the status."""
-
-
-class RouteMatch(NamedTuple):
-    """The result of routing a request. `route` is the name under which the request is counted."""
-
-    route: str
-    handler: Handler
-    writes: bool = False
-    streams: bool = False
-
 
 class RawApp:
     """The base class of the ASGI applications that use no web framework.
@@ -92,14 +82,14 @@ class RawApp:
 
     # -- the ASGI path ----------------------------------------------------------------------------------------------
 
-    def find(self, scope: Scope) -> RouteMatch:
-        """Returns the route of a request. Raises ApiError if no route matches."""
+    def find(self, scope: Scope) -> tuple[Endpoint, bytes]:
+        """Returns the endpoint of a request, and the value for `Request.name`. Raises ApiError if no route matches."""
         raise NotImplementedError
 
     def kind_of(self, scope: Scope) -> Kind:
         """Returns the column of the lifecycle table that applies to a request."""
         try:
-            route = self.find(dict(scope))  # `find` may change the scope.
+            route = self.find(dict(scope))[0].route  # `find` may change the scope.
         except ApiError:
             return Kind.STATUS  # The error does not depend on the member's state.
         if route.streams:
@@ -110,7 +100,7 @@ class RawApp:
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         started, node = perf_counter(), self.node
         head = scope["method"] == "HEAD"
-        route, writes = OTHER, False
+        label, writes = OTHER, False
         headers = NO_HEADERS
         auth = node.auth.state
         # The writer refers to the scope, so leaving the writer in the scope would create a reference cycle.
@@ -121,14 +111,18 @@ class RawApp:
                 node.clients.check(self.kind_of(scope))
             if auth.on:
                 await self.authenticate(headers, scope.get(CERTIFICATE_NAME))
-            route, handler, writes, streams = self.find(scope)
-            if streams:
+            (route, handler, label), name = self.find(scope)
+            writes = route.writes
+            if route.streams:
                 scope[STREAM_KEY] = getattr(write, "stream", None)
             if scope["method"] == "DELETE":
                 await self.skip_body(receive)
-            response = await handler(scope, headers, receive, send)
+            query = NO_PARAMETERS
+            if scope["query_string"] and route.query_check is QueryCheck.BEFORE_HANDLER:
+                query = parse_query(scope["query_string"], route.query_names)
+            response = await handler(Request(name, query, scope, headers, receive, send))
             if isinstance(response, int):
-                self.count(route, response, perf_counter() - started)
+                self.count(label, response, perf_counter() - started)
                 return
             # Check the token even if `auth` is unchanged, because the token may have expired while the request waited.
             if not writes and (headers.context.caller is not ANONYMOUS or auth is not node.auth.state):
@@ -137,10 +131,10 @@ class RawApp:
             lines += self.common_lines(headers, revision)
             if write is None or not write(status, lines, body, head):
                 await respond(send, status, decode_headers(lines), body, head=head)
-            self.count(route, status, perf_counter() - started)
+            self.count(label, status, perf_counter() - started)
             return
         except Disconnected:
-            self.count(route, CLIENT_CLOSED, perf_counter() - started)
+            self.count(label, CLIENT_CLOSED, perf_counter() - started)
             return
         except Exception as raised:
             # The traceback and this frame form a reference cycle, which would keep the body in memory until the next
@@ -152,7 +146,7 @@ class RawApp:
             error = to_problem(invalidation_error(node, caller))
         if headers.context.took_effect:
             error = after_effect(error, repeatable=not writes or b"idempotency-key" in headers)
-        self.count(route, error.status, perf_counter() - started)
+        self.count(label, error.status, perf_counter() - started)
         if isinstance(error, BodyRejected):
             await reject_body(scope, receive, send, error, self.common(headers))
         else:
@@ -189,13 +183,13 @@ class RawApp:
         else:
             await self.authenticate(headers, certificate_name)
 
-    async def body(self, headers: RequestHeaders, receive: Receive) -> bytes:
+    async def body(self, request: Request) -> bytes:
         """Reads the body. If the declared size exceeds the limit, raises a 413 without reading anything."""
-        limit = self.limits.max_body_bytes
+        limit, headers = self.limits.max_body_bytes, request.headers
         announced = headers.get(b"content-length")
         if announced is not None and content_length(announced) > limit:
             raise body_too_large(limit)
-        body = await read_body(receive, limit, self._bodies)
+        body = await read_body(request.receive, limit, self._bodies)
         if not body and b"upgrade" in headers:
             # uvicorn's own protocol loses the body of a request that has an Upgrade header. BoundedProtocol removes
             # that header, so this case occurs only if a program embeds a member and uses uvicorn's protocol.

@@ -16,7 +16,7 @@ from typing import Any, Final
 
 import msgspec
 
-from oarlock.api.http.json_values import text_or_base64
+from oarlock.api.http.json_values import text_fields
 from oarlock.error_codes import http_status
 from oarlock.event_logging import log
 from oarlock.runtime.errors import RequestError
@@ -130,8 +130,9 @@ def lock_held(error: service.LockHeld, field: str) -> ApiError:
     holder's value: `owner` for a lock, and `value` for an election."""
     problem = to_problem(error)
     if error.holder is not None:
-        name, text = text_or_base64(field, error.holder.value)
-        problem.extra = {name: text, "token": error.holder.token}
+        text, encoded = text_fields(error.holder.value)
+        value = {field: text} if encoded is msgspec.UNSET else {f"{field}_b64": encoded}
+        problem.extra = {**value, "token": error.holder.token}
     return problem
 
 

@@ -3,15 +3,30 @@
 from __future__ import annotations
 
 import base64
+from collections.abc import Iterable
+from typing import TypeAlias
+
+from msgspec import UNSET, UnsetType
+
+OptionalText: TypeAlias = str | UnsetType  # A field whose value is UNSET is omitted from the JSON.
 
 
-def text_or_base64(name: str, value: bytes) -> tuple[str, str]:
-    """Returns the name and the value of a JSON field. A UTF-8 value is returned as text. Any other value is returned as
-    base64, under the name `NAME_b64`."""
+def text_fields(value: bytes) -> tuple[OptionalText, OptionalText]:
+    """Returns the values of the JSON fields `NAME` and `NAME_b64`.
+
+    For valid UTF-8, only the first field is set. For any other value, only the second field is set.
+    """
     try:
-        return name, value.decode("utf-8")
+        return value.decode("utf-8"), UNSET
     except UnicodeDecodeError:
-        return f"{name}_b64", base64.b64encode(value).decode()
+        return UNSET, base64.b64encode(value).decode()
+
+
+def text_list_fields(values: Iterable[bytes]) -> tuple[list[str], list[str] | UnsetType]:
+    """Divides `values` between the JSON lists `NAME` and `NAME_b64`. The second list is UNSET instead of empty."""
+    pairs = list(map(text_fields, values))
+    encoded = [base64_text for _, base64_text in pairs if base64_text is not UNSET]
+    return [text for text, _ in pairs if text is not UNSET], encoded or UNSET
 
 
 def json_seconds(ms: int) -> float:

@@ -6,134 +6,96 @@ regardless of their Content-Type, and anything that a handler does not understan
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
-from functools import partial
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final
 from urllib.parse import quote, urlencode
 
-from oarlock.api.http.asgi import Receive, Scope, Send
-from oarlock.api.http.base_app import Handler, RawApp, RouteMatch
+from oarlock.api import permissions
+from oarlock.api.http.asgi import Scope
+from oarlock.api.http.base_app import RawApp
 from oarlock.api.http.counters import HttpCounts
 from oarlock.api.http.errors import ApiError, bad_request
-from oarlock.api.http.fast_path import FastRequest, PreparedCall, Response, has_no_body, is_small
+from oarlock.api.http.fast_path import FastRequest, PreparedCall, has_no_body, is_small
 from oarlock.api.http.limits import Limits
 from oarlock.api.http.request_headers import RequestHeaders
 from oarlock.api.http.request_values import decode_base64, parse_query, unescape
-from oarlock.api.kv.browsing import BrowsingRoutes
-from oarlock.api.kv.elections import ElectionRoutes
-from oarlock.api.kv.keys import PREFIX, KeyRoutes
-from oarlock.api.kv.leases import LeaseRoutes
-from oarlock.api.kv.listing import ListRoutes
-from oarlock.api.kv.locks import LockRoutes
-from oarlock.api.kv.txn import TxnRoutes
-from oarlock.api.kv.watch import WatchRoutes
-from oarlock.api.permissions import own_permissions
+from oarlock.api.kv import browsing, elections, keys, leases, listing, locks, txn, watch
+from oarlock.api.kv.keys import PREFIX
+from oarlock.api.routing.dispatch import Endpoint, bind_routes, index_endpoints, method_not_allowed
+from oarlock.api.routing.route import Route
 from oarlock.runtime.node import Node
 from oarlock.service.store import Store
 
-RESOURCES: Final = frozenset(
-    {b"leases", b"txn", b"batch", b"compact", b"watch", b"locks", b"elections", b"browse", b"history", b"permissions"}
+ROUTES: Final[tuple[Route, ...]] = tuple(
+    route
+    for module in (keys, listing, browsing, txn, watch, leases, locks, elections, permissions)
+    for route in module.ROUTES
 )
-"""This application serves `/v1/kv`, and `/v1/NAME` for each of these names."""
+RESOURCES: Final = frozenset(route.path.split("/")[2].encode() for route in ROUTES)
+"""This application serves `/v1/NAME` and the paths below it, for each of these names."""
 
 _PREFIX_BYTES: Final = len(PREFIX)
 _LEASES: Final = b"/v1/leases/"
 _KEEPALIVE: Final = b"/keepalive"
+_PLACEHOLDERS: Final = {
+    segments[2]: segments[3] for route in ROUTES if len(segments := route.path.encode().split(b"/")) > 3
+}
+"""The path parameter that follows the name of a resource, such as `{lease}` for `leases`."""
 
-NamedHandler: TypeAlias = Callable[[bytes, Scope, RequestHeaders, Receive, Send], Awaitable[Response | int]]
-"""A handler whose first argument is the path segment that names the resource, such as a lock.
-
-The argument is empty if the route has no such segment.
-"""
-
-
-class Route(NamedTuple):
-    handler: NamedHandler
-    writes: bool = False
-    streams: bool = False
+_NAMED_ROUTES: Final = [route for route in ROUTES if locks.NAME in route.parameters]
+_NAMED_QUERY: Final = frozenset({locks.NAME_B64.name}).union(*(route.query_names for route in _NAMED_ROUTES))
 
 
 class KvApp(RawApp):
     def __init__(self, node: Node, limits: Limits, counts: HttpCounts) -> None:
         super().__init__(node, limits, counts)
         store = self.store = Store(self.consensus)
-        keys = self._keys = KeyRoutes(self, store)
-        leases = self._leases = LeaseRoutes(self, store)
-        locks, txns = LockRoutes(self, store), TxnRoutes(self, store)
-        elections = ElectionRoutes(self, store, locks)
-        browsing = BrowsingRoutes(self, store)
-        self._list_keys = ListRoutes(self, store).list_keys
-        handlers: dict[str, Handler] = {"PUT": keys.put, "GET": keys.get, "HEAD": keys.get, "DELETE": keys.delete}
-        self._key_routes = {
-            method: RouteMatch(f"{method} /v1/kv/{{key}}", handler, writes=method in ("PUT", "DELETE"))
-            for method, handler in handlers.items()
-        }
-        self.routes: dict[str, dict[str, Route]] = {
-            "/v1/leases": {"POST": Route(leases.grant, writes=True), "GET": Route(leases.page)},
-            "/v1/leases/{lease}": {"GET": Route(leases.show), "DELETE": Route(leases.revoke, writes=True)},
-            "/v1/leases/{lease}/keepalive": {"POST": Route(leases.keep_alive)},
-            "/v1/txn": {"POST": Route(txns.txn, writes=True)},
-            "/v1/batch": {"POST": Route(txns.batch, writes=True)},
-            "/v1/compact": {"POST": Route(keys.compact, writes=True)},
-            "/v1/watch": {"GET": Route(WatchRoutes(self, store).watch, streams=True)},
-            "/v1/browse": {"GET": Route(browsing.browse)},
-            "/v1/history": {"GET": Route(browsing.history)},
-            "/v1/permissions": {"GET": Route(own_permissions)},
-            "/v1/locks": {"GET": Route(browsing.locks)},
-            "/v1/locks/{name}": {
-                "POST": Route(locks.acquire, writes=True),
-                "GET": Route(locks.show),
-                "DELETE": Route(locks.release, writes=True),
-            },
-            "/v1/locks/{name}/keepalive": {"POST": Route(locks.keep_alive)},
-            "/v1/elections/{name}": {
-                "POST": Route(elections.campaign, writes=True),
-                "GET": Route(elections.leader),
-                "PUT": Route(elections.proclaim, writes=True),
-                "DELETE": Route(locks.release, writes=True),
-            },
-            "/v1/elections/{name}/observe": {"GET": Route(elections.observe, streams=True)},
-        }
+        self._keys, self._leases = keys.KeyRoutes(self, store), leases.LeaseRoutes(self, store)
+        lock_routes = locks.LockRoutes(self, store)
+        self._endpoints = index_endpoints(
+            *bind_routes(keys.ROUTES, self._keys),
+            *bind_routes(listing.ROUTES, listing.ListRoutes(self, store)),
+            *bind_routes(browsing.ROUTES, browsing.BrowsingRoutes(self, store)),
+            *bind_routes(txn.ROUTES, txn.TxnRoutes(self, store)),
+            *bind_routes(watch.ROUTES, watch.WatchRoutes(self, store)),
+            *bind_routes(leases.ROUTES, self._leases),
+            *bind_routes(locks.ROUTES, lock_routes),
+            *bind_routes(elections.ROUTES, elections.ElectionRoutes(self, store, lock_routes)),
+            *bind_routes(permissions.ROUTES),
+        )
 
-    def find(self, scope: Scope) -> RouteMatch:
-        method, path = scope["method"], scope["raw_path"]
+    def find(self, scope: Scope) -> tuple[Endpoint, bytes]:
+        method, path, query = scope["method"], scope["raw_path"], scope["query_string"]
         if not path.startswith(PREFIX):
             return self._find_resource(scope)
-        found = self._key_routes.get(method)
-        if found is None:
-            allow = [(b"allow", b"GET, HEAD, PUT, DELETE")]
-            raise ApiError("method_not_allowed", "keys support only GET, HEAD, PUT and DELETE", headers=allow)
-        if path == PREFIX and b"key_b64=" not in scope["query_string"]:
-            if method in ("GET", "HEAD"):
-                return RouteMatch(f"{method} /v1/kv", self._list_keys)
-            if method == "DELETE" and scope["query_string"]:
-                return RouteMatch("DELETE /v1/kv", self._keys.delete_prefix, writes=True)
-        return found
+        methods = self._endpoints["/v1/kv/{key}"]
+        if method not in methods:
+            raise method_not_allowed(methods, "keys support only GET, HEAD, PUT and DELETE")
+        has_key = path != PREFIX or b"key_b64=" in query
+        if not has_key and (method in ("GET", "HEAD") or (method == "DELETE" and query)):
+            methods = self._endpoints["/v1/kv"]
+        return methods[method], b""
 
-    def _find_resource(self, scope: Scope) -> RouteMatch:
+    def _find_resource(self, scope: Scope) -> tuple[Endpoint, bytes]:
         method = scope["method"]
         _, _, resource, *names = scope["raw_path"].split(b"/")
         if resource in (b"locks", b"elections") and b"name_b64=" in scope["query_string"]:
             if names not in ([], [b"keepalive"], [b"observe"]):
                 raise bad_request("the name is given twice: remove it from the path, or remove name_b64")
             names.insert(0, _take_name(scope))
-        placeholder = [b"{lease}" if resource == b"leases" else b"{name}"] if names else []
+        placeholder = [_PLACEHOLDERS.get(resource, b"")] if names else []
         template = b"/".join([b"/v1", resource, *placeholder, *names[1:]]).decode("latin-1")
-        methods = self.routes.get(template)
+        methods = self._endpoints.get(template)
         if methods is None:
             why = "there is no such route; see /docs. If a name contains a slash, encode it as %2F or use ?name_b64="
             if resource == b"elections" and names[-1:] == [b"keepalive"]:
                 why = "elections have no keepalive route; renew the lease with POST /v1/leases/{lease}/keepalive"
             raise ApiError("no_such_route", why)
         if method not in methods:
-            allow = ", ".join(sorted(methods))
-            why = f"this route supports only {allow}"
-            raise ApiError("method_not_allowed", why, headers=[(b"allow", allow.encode())])
+            raise method_not_allowed(sorted(methods))
         name = unescape(names[0], "the name") if names else b""
         if names and not name:
             raise bad_request("the name is empty")
-        handler, writes, streams = methods[method]
-        return RouteMatch(f"{method} {template}", partial(handler, name), writes, streams)
+        return methods[method], name
 
     def has_fast_path(self, scope: Scope) -> bool:
         path, method = scope["raw_path"], scope["method"]
@@ -146,12 +108,12 @@ class KvApp(RawApp):
     def prepare_fast(self, scope: Scope, headers: RequestHeaders, body: bytes, request: FastRequest) -> PreparedCall:
         method = scope["method"]
         if method == "PUT":
-            request.route = "PUT /v1/kv/{key}"
+            request.route = keys.PUT_KEY.label
             return self._keys.prepare_put(scope, headers, body)
         if method == "GET":
-            request.route, request.writes = "GET /v1/kv/{key}", False
+            request.route, request.writes = keys.GET_KEY.label, False
             return self._keys.prepare_get(scope, headers)
-        request.route = "POST /v1/leases/{lease}/keepalive"
+        request.route = leases.KEEP_ALIVE.label
         name = unescape(scope["raw_path"][len(_LEASES) : -len(_KEEPALIVE)], "the lease")
         return self._leases.prepare_keepalive(name, headers)
 
@@ -159,7 +121,7 @@ class KvApp(RawApp):
 def _take_name(scope: Scope) -> bytes:
     """Removes `name_b64` from the query, and returns the name as a path segment. Clients need `name_b64` for a name
     that contains a slash. Writing the slash as %2F in the path is not reliable, because proxies decode it."""
-    given = dict(parse_query(scope["query_string"], frozenset({"name_b64", "consistency"})))
-    name = decode_base64(given.pop("name_b64"), "name_b64")
+    given = dict(parse_query(scope["query_string"], _NAMED_QUERY))
+    name = decode_base64(given.pop("name_b64", b""), "name_b64")  # "name_b64=" may have been part of a value.
     scope["query_string"] = urlencode(given).encode()
     return quote(name, safe="").encode()

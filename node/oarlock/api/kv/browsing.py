@@ -4,101 +4,232 @@ from __future__ import annotations
 
 import codecs
 from collections.abc import Mapping
-from typing import Any, Final
+from typing import Final, Literal
 
-from oarlock.api.http.asgi import Receive, Scope, Send, disconnect_of
+from msgspec import UNSET, Struct, UnsetType
+
+from oarlock.api.http.asgi import disconnect_of
 from oarlock.api.http.base_app import RawApp
 from oarlock.api.http.fast_path import Response
-from oarlock.api.http.json_values import text_or_base64
-from oarlock.api.http.request_headers import RequestHeaders
-from oarlock.api.http.request_values import MAX_REVISION, checked_key, number, parse_query
+from oarlock.api.http.json_values import OptionalText, text_fields
+from oarlock.api.http.request_values import MAX_REVISION, checked_key, number
+from oarlock.api.http.responses import json_response
 from oarlock.api.kv.parameters import checked_prefix
-from oarlock.api.kv.responses import json_response
+from oarlock.api.routing.dispatch import Request
+from oarlock.api.routing.parameters import LIMIT, page_limit
+from oarlock.api.routing.route import Route, Success, json_of, query_parameter
 from oarlock.kv.browsing import MAX_COUNTED_WAITERS, Group, KeySummary, LockSummary, Preview
 from oarlock.service.store import Store
 
-MAX_LIMIT: Final = 100
-PAGE_PARAMETERS: Final = frozenset({"prefix", "start", "limit"})
-HISTORY_PARAMETERS: Final = frozenset({"key", "before", "limit"})
 
-Json = dict[str, Any]
+class BrowseEntry(Struct, kw_only=True):
+    """Either a group of keys, which has `prefix` or `prefix_b64`, or one key with the first bytes of its value.
+    `may_be_empty` is true if all keys of the group may have been deleted."""
+
+    prefix: OptionalText = UNSET
+    prefix_b64: OptionalText = UNSET
+    may_be_empty: bool | UnsetType = UNSET
+    key: OptionalText = UNSET
+    key_b64: OptionalText = UNSET
+    create_revision: int | UnsetType = UNSET
+    mod_revision: int | UnsetType = UNSET
+    version: int | UnsetType = UNSET
+    lease: OptionalText = UNSET
+    size: int | UnsetType = UNSET
+    preview: OptionalText = UNSET
+    preview_b64: OptionalText = UNSET
+
+
+class BrowseResponse(Struct, kw_only=True):
+    """One page of a level of keys. `examined` is the number of keys that the member read, including deleted keys."""
+
+    entries: list[BrowseEntry]
+    examined: int
+    more: bool
+    next_start: OptionalText = UNSET
+    next_start_b64: OptionalText = UNSET
+    revision: int
+
+
+class HistoryChange(Struct, kw_only=True):
+    """A change of a key, with the first bytes of the value. A deletion has only `type` and `mod_revision`."""
+
+    type: Literal["put", "delete"]
+    create_revision: int | UnsetType = UNSET
+    mod_revision: int
+    version: int | UnsetType = UNSET
+    lease: OptionalText = UNSET
+    size: int | UnsetType = UNSET
+    preview: OptionalText = UNSET
+    preview_b64: OptionalText = UNSET
+
+
+class HistoryResponse(Struct):
+    """One page of a key's changes, newest first."""
+
+    changes: list[HistoryChange]
+    more: bool
+    compact_revision: int
+    revision: int
+
+
+class LockHolder(Struct):
+    """The holder of a lock or the leader of an election, with the first bytes of its owner name or value."""
+
+    token: int
+    lease: str
+    size: int | UnsetType = UNSET
+    preview: OptionalText = UNSET
+    preview_b64: OptionalText = UNSET
+
+
+class LockListEntry(Struct, kw_only=True):
+    """A lock or an election. `more_waiting` is true if the queue is longer than the count in `waiting`."""
+
+    lock: OptionalText = UNSET
+    lock_b64: OptionalText = UNSET
+    holder: LockHolder
+    waiting: int
+    more_waiting: bool
+
+
+class LockListResponse(Struct, kw_only=True):
+    """One page of locks and elections."""
+
+    locks: list[LockListEntry]
+    more: bool
+    next_start: OptionalText = UNSET
+    next_start_b64: OptionalText = UNSET
+    revision: int
 
 
 class BrowsingRoutes:
     def __init__(self, app: RawApp, store: Store) -> None:
         self._app, self._browsing = app, store.browsing
 
-    async def browse(self, _: bytes, scope: Scope, headers: RequestHeaders, receive: Receive, send: Send) -> Response:
-        prefix, start, limit = self._page_request(scope)
-        level = await self._browsing.level(headers.context, prefix, start, limit, disconnect_of(receive))
-        entries = [_entry_json(one) for one in level.entries]
-        return self._response({"entries": entries, "examined": level.examined, **_next_json(level.next_start)})
+    async def browse(self, request: Request) -> Response:
+        context, (prefix, start, limit) = request.headers.context, self._page_request(request.query)
+        level = await self._browsing.level(context, prefix, start, limit, disconnect_of(request.receive))
+        entries = [_entry_json(entry) for entry in level.entries]
+        body = BrowseResponse(entries=entries, examined=level.examined, more=False, revision=self._app.node.revision)
+        return _page_response(body, level.next_start)
 
-    async def history(self, _: bytes, scope: Scope, headers: RequestHeaders, receive: Receive, send: Send) -> Response:
-        parameters = parse_query(scope["query_string"], HISTORY_PARAMETERS)
-        key = checked_key(parameters.get("key", b""), self._app.limits)
-        before = number(parameters, "before", 1, MAX_REVISION)
-        found = await self._browsing.history(headers.context, key, before, _limit(parameters))
-        changes = [
-            {"type": "put", **_version_json(one)}
-            if one.version
-            else {"type": "delete", "mod_revision": one.mod_revision}
-            for one in found.changes
-        ]
-        return self._response({"changes": changes, "more": found.more, "compact_revision": found.compact_revision})
+    async def list_changes(self, request: Request) -> Response:
+        key = checked_key(request.query.get("key", b""), self._app.limits)
+        before = number(request.query, "before", 1, MAX_REVISION)
+        history = await self._browsing.history(request.headers.context, key, before, page_limit(request.query))
+        changes = [_change_json(change) for change in history.changes]
+        return json_response(HistoryResponse(changes, history.more, history.compact_revision, self._app.node.revision))
 
-    async def locks(self, _: bytes, scope: Scope, headers: RequestHeaders, receive: Receive, send: Send) -> Response:
-        found, next_start = await self._browsing.locks(headers.context, *self._page_request(scope))
-        return self._response({"locks": [_lock_json(one) for one in found], **_next_json(next_start)})
+    async def list_locks(self, request: Request) -> Response:
+        locks, next_start = await self._browsing.locks(request.headers.context, *self._page_request(request.query))
+        entries = [_lock_json(lock) for lock in locks]
+        return _page_response(LockListResponse(locks=entries, more=False, revision=self._app.node.revision), next_start)
 
-    def _page_request(self, scope: Scope) -> tuple[bytes, bytes, int]:
-        parameters, limits = parse_query(scope["query_string"], PAGE_PARAMETERS), self._app.limits
-        prefix, start = (checked_prefix(parameters.get(name, b""), limits) for name in ("prefix", "start"))
-        return prefix, start, _limit(parameters)
-
-    def _response(self, body: Json) -> Response:
-        return json_response({**body, "revision": self._app.node.revision})
+    def _page_request(self, query: Mapping[str, bytes]) -> tuple[bytes, bytes, int]:
+        prefix, start = (checked_prefix(query.get(name, b""), self._app.limits) for name in ("prefix", "start"))
+        return prefix, start, page_limit(query)
 
 
-def _limit(parameters: Mapping[str, bytes]) -> int:
-    return number(parameters, "limit", 1, MAX_LIMIT) or MAX_LIMIT
+def _page_response(body: BrowseResponse | LockListResponse, next_start: bytes | None) -> Response:
+    if next_start is not None:
+        body.more = True
+        body.next_start, body.next_start_b64 = text_fields(next_start)
+    return json_response(body)
 
 
-def _field(name: str, value: bytes) -> Json:
-    return dict([text_or_base64(name, value)])
-
-
-def _next_json(next_start: bytes | None) -> Json:
-    return {"more": False} if next_start is None else {"more": True, **_field("next_start", next_start)}
-
-
-def _entry_json(entry: KeySummary | Group) -> Json:
+def _entry_json(entry: KeySummary | Group) -> BrowseEntry:
     if isinstance(entry, Group):
-        return _field("prefix", entry.prefix) | ({"may_be_empty": True} if entry.may_be_empty else {})
-    return _field("key", entry.key) | _version_json(entry)
+        prefix, prefix_b64 = text_fields(entry.prefix)
+        return BrowseEntry(prefix=prefix, prefix_b64=prefix_b64, may_be_empty=entry.may_be_empty or UNSET)
+    key, key_b64 = text_fields(entry.key)
+    body = BrowseEntry(key=key, key_b64=key_b64, mod_revision=entry.mod_revision)
+    _add_version(body, entry)
+    return body
 
 
-def _version_json(one: KeySummary) -> Json:
-    numbers = {"create_revision": one.create_revision, "mod_revision": one.mod_revision, "version": one.version}
-    return {**numbers, **({"lease": f"{one.lease:x}"} if one.lease else {}), **_preview_json(one.preview)}
+def _change_json(change: KeySummary) -> HistoryChange:
+    body = HistoryChange(type="put" if change.version else "delete", mod_revision=change.mod_revision)
+    if change.version:
+        _add_version(body, change)
+    return body
 
 
-def _lock_json(lock: LockSummary) -> Json:
-    holder = {"token": lock.holder.token, "lease": f"{lock.holder.lease:x}", **_preview_json(lock.preview)}
-    waiting = {"waiting": min(lock.waiting, MAX_COUNTED_WAITERS), "more_waiting": lock.waiting > MAX_COUNTED_WAITERS}
-    return {**_field("lock", lock.name), "holder": holder, **waiting}
+def _add_version(body: BrowseEntry | HistoryChange, summary: KeySummary) -> None:
+    body.create_revision, body.version = summary.create_revision, summary.version
+    body.lease = f"{summary.lease:x}" if summary.lease else UNSET
+    body.size, body.preview, body.preview_b64 = _preview_fields(summary.preview)
 
 
-def _preview_json(preview: Preview | None) -> Json:
-    """Encodes the preview of a value, which consists of the value's first bytes.
+def _lock_json(lock: LockSummary) -> LockListEntry:
+    name, name_b64 = text_fields(lock.name)
+    return LockListEntry(
+        lock=name,
+        lock_b64=name_b64,
+        holder=LockHolder(lock.holder.token, f"{lock.holder.lease:x}", *_preview_fields(lock.preview)),
+        waiting=min(lock.waiting, MAX_COUNTED_WAITERS),
+        more_waiting=lock.waiting > MAX_COUNTED_WAITERS,
+    )
+
+
+def _preview_fields(preview: Preview | None) -> tuple[int | UnsetType, OptionalText, OptionalText]:
+    """Returns the fields `size`, `preview` and `preview_b64`. A preview consists of the first bytes of a value.
 
     If the preview ends within a UTF-8 character, that character is dropped, so that a text value is still shown as
     text.
     """
     if preview is None:
-        return {}
+        return UNSET, UNSET, UNSET
     try:
         text = codecs.getincrementaldecoder("utf-8")().decode(preview.head, final=len(preview.head) == preview.size)
     except UnicodeDecodeError:
-        return {"size": preview.size, **_field("preview", preview.head)}
-    return {"size": preview.size, "preview": text}
+        return preview.size, *text_fields(preview.head)
+    return preview.size, text, UNSET
+
+
+_PAGE = (
+    query_parameter("prefix", {"type": "string"}, "List only the names with this prefix."),
+    query_parameter(
+        "start", {"type": "string"}, "Start at this name. For the next page, pass the previous page's `next_start`."
+    ),
+    LIMIT,
+)
+
+ROUTES: Final = (
+    Route(
+        "GET",
+        "/v1/browse",
+        BrowsingRoutes.browse,
+        tag="Keys",
+        summary="List one level of keys",
+        description="Lists the keys below a prefix as if the prefix were a directory. Keys that contain another slash"
+        " after the prefix are grouped into one entry for each subdirectory. Every other key has its own entry, which"
+        " includes the beginning of its value.",
+        parameters=_PAGE,
+        responses=(Success(200, "A page of keys and prefixes.", json_of(BrowseResponse)),),
+    ),
+    Route(
+        "GET",
+        "/v1/history",
+        BrowsingRoutes.list_changes,
+        tag="Keys",
+        summary="Get the history of a key",
+        description="Returns a key's writes and deletions, newest first. Compacted changes are not included.",
+        parameters=(
+            query_parameter("key", {"type": "string", "minLength": 1}, "The key.", required=True),
+            query_parameter("before", {"type": "integer", "minimum": 1}, "List only the changes before this revision."),
+            LIMIT,
+        ),
+        responses=(Success(200, "A page of changes.", json_of(HistoryResponse)),),
+    ),
+    Route(
+        "GET",
+        "/v1/locks",
+        BrowsingRoutes.list_locks,
+        tag="Locks",
+        summary="List the locks and elections that have a holder",
+        description="Returns the locks and elections that the caller may see, with their holders and queue lengths.",
+        parameters=_PAGE,
+        responses=(Success(200, "A page of locks.", json_of(LockListResponse)),),
+    ),
+)

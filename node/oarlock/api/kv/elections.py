@@ -2,20 +2,37 @@
 
 from __future__ import annotations
 
-import msgspec
-from msgspec import Struct
+from collections.abc import Awaitable
+from dataclasses import replace
+from typing import Final
 
-from oarlock.api.http.asgi import Receive, Scope, Send, disconnect_of
+import msgspec
+from msgspec import UNSET, Struct
+
+from oarlock.api.http.asgi import disconnect_of
 from oarlock.api.http.base_app import RawApp
 from oarlock.api.http.errors import too_large
+from oarlock.api.http.event_stream import EventStream, ProgressMessage, heartbeat_of, open_stream
 from oarlock.api.http.fast_path import Response
 from oarlock.api.http.json_body import decode_body
-from oarlock.api.http.request_headers import RequestHeaders
-from oarlock.api.http.request_values import freshness_of, parse_query
-from oarlock.api.kv.locks import LockRoutes, QueueBody, lock_request, queue_response, token_of
-from oarlock.api.kv.parameters import heartbeat_of
-from oarlock.api.kv.responses import contender_json, json_response
-from oarlock.api.kv.watch_stream import EventStream, open_stream
+from oarlock.api.http.json_values import OptionalText, text_fields
+from oarlock.api.http.request_values import freshness_of
+from oarlock.api.http.responses import json_response
+from oarlock.api.kv.locks import (
+    NAME,
+    RELEASE,
+    STILL_WAITING,
+    TOKEN,
+    WAITING,
+    LockRoutes,
+    QueueBody,
+    lock_request,
+    queue_response,
+    token_of,
+)
+from oarlock.api.routing.dispatch import Request
+from oarlock.api.routing.parameters import CONSISTENCY, HEARTBEAT
+from oarlock.api.routing.route import QueryCheck, Route, Success, json_of, stream_of
 from oarlock.service.store import Store
 from oarlock.service.types import Contender
 
@@ -35,42 +52,66 @@ class ProclaimBody(Struct, forbid_unknown_fields=True):
     value: str
 
 
+class CandidateResponse(Struct):
+    """The client's entry in an election. `token` is the fencing token."""
+
+    value: str
+    token: int
+    lease: str
+
+
+class LeaderResponse(Struct):
+    """The leader of an election, with the value that it has published."""
+
+    token: int
+    lease: str
+    value: OptionalText = UNSET
+    value_b64: OptionalText = UNSET
+
+
+class LeaderMessage(Struct):
+    """The leader of an election at `revision`. `leader` is null if the election has no leader."""
+
+    revision: int
+    leader: LeaderResponse | None
+
+
 class ElectionRoutes:
     def __init__(self, app: RawApp, store: Store, locks: LockRoutes) -> None:
         self._app, self._elections, self._locks = app, store.elections, locks
 
-    async def campaign(
-        self, name: bytes, scope: Scope, headers: RequestHeaders, receive: Receive, send: Send
-    ) -> Response:
-        body = decode_body(await self._app.body(headers, receive), CampaignBody)
-        result = await self._locks.enqueue(
-            lock_request(name, body.value.encode(), body), scope, headers, receive, "value"
-        )
-        return queue_response(result, {"value": body.value, "token": result.token, "lease": f"{result.lease:x}"})
+    async def campaign(self, request: Request) -> Response:
+        body = decode_body(await self._app.body(request), CampaignBody)
+        result = await self._locks.enqueue(lock_request(request.name, body.value.encode(), body), request, "value")
+        return queue_response(result, CandidateResponse(body.value, result.token, f"{result.lease:x}"))
 
-    async def leader(
-        self, name: bytes, scope: Scope, headers: RequestHeaders, receive: Receive, send: Send
-    ) -> Response:
-        freshness = freshness_of(parse_query(scope["query_string"], frozenset({"consistency"})))
-        return json_response(contender_json(await self._elections.leader(headers.context, name, freshness), "value"))
+    async def show_leader(self, request: Request) -> Response:
+        freshness = freshness_of(request.query)
+        leader = await self._elections.leader(request.headers.context, request.name, freshness)
+        return json_response(_leader_json(leader))
 
-    async def proclaim(
-        self, name: bytes, scope: Scope, headers: RequestHeaders, receive: Receive, send: Send
-    ) -> Response:
-        parse_query(scope["query_string"], frozenset())
-        headers.context.caller.check_lock(name)  # A missing permission is reported before a missing fencing token.
-        token = token_of(headers)
-        text = decode_body(await self._app.body(headers, receive), ProclaimBody).value
+    async def proclaim(self, request: Request) -> Response:
+        request.headers.context.caller.check_lock(request.name)  # A missing permission is reported first.
+        token = token_of(request.headers)
+        text = decode_body(await self._app.body(request), ProclaimBody).value
         value = text.encode()
         if len(value) > self._app.limits.max_body_bytes:
             raise too_large("the value is too large")
-        result = await self._elections.proclaim(headers.write_context(), name, token, value)
-        return json_response({"value": text, "token": token, "lease": f"{result.lease:x}"}, result.revision)
+        result = await self._elections.proclaim(request.headers.write_context(), request.name, token, value)
+        return json_response(CandidateResponse(text, token, f"{result.lease:x}"), result.revision)
 
-    async def observe(self, name: bytes, scope: Scope, headers: RequestHeaders, receive: Receive, send: Send) -> int:
-        parse_query(scope["query_string"], frozenset())
-        observer = open_stream(_LeaderStream, self._app, scope, headers)
-        await self._elections.observe(headers.context, name, observer, disconnect_of(receive), heartbeat_of(headers))
+    def resign(self, request: Request) -> Awaitable[Response]:
+        return self._locks.release(request)
+
+    async def observe(self, request: Request) -> int:
+        observer = open_stream(_LeaderStream, self._app, request)
+        await self._elections.observe(
+            request.headers.context,
+            request.name,
+            observer,
+            disconnect_of(request.receive),
+            heartbeat_of(request.headers),
+        )
         return 200
 
 
@@ -78,5 +119,81 @@ class _LeaderStream(EventStream):
     """Streams an election's leader changes to an HTTP client. It implements `service.elections.Observer`."""
 
     def send_leader(self, revision: int, leader: Contender | None) -> None:
-        body = {"revision": revision, "leader": leader and contender_json(leader, "value")}
+        body = LeaderMessage(revision, None if leader is None else _leader_json(leader))
         self.write_message(b"change", msgspec.json.encode(body), revision)
+
+
+def _leader_json(leader: Contender) -> LeaderResponse:
+    return LeaderResponse(leader.token, f"{leader.lease:x}", *text_fields(leader.value))
+
+
+ROUTES: Final = (
+    Route(
+        "POST",
+        "/v1/elections/{name}",
+        ElectionRoutes.campaign,
+        tag="Elections",
+        summary="Campaign in an election",
+        description="Makes the client the leader of the election, and publishes its `value`. If there is already a"
+        " leader, the request waits in a queue. It returns 409 if the client is not elected within `wait_seconds`. To"
+        " remain the leader, renew the returned lease.",
+        parameters=(NAME, *WAITING),
+        body=json_of(CampaignBody),
+        responses=(
+            Success(
+                201,
+                "The client is the leader. The body contains the fencing token and the lease ID.",
+                json_of(CandidateResponse),
+            ),
+            Success(202, STILL_WAITING, json_of(CandidateResponse)),
+        ),
+        query_check=QueryCheck.NEVER,
+        writes=True,
+    ),
+    Route(
+        "GET",
+        "/v1/elections/{name}",
+        ElectionRoutes.show_leader,
+        tag="Elections",
+        summary="Get the leader of an election",
+        description="Returns the value, fencing token and lease ID of the election's leader, or 404 if it has no"
+        " leader.",
+        parameters=(NAME, CONSISTENCY),
+        responses=(Success(200, "The current leader.", json_of(LeaderResponse)),),
+    ),
+    Route(
+        "PUT",
+        "/v1/elections/{name}",
+        ElectionRoutes.proclaim,
+        tag="Elections",
+        summary="Update the leader's value",
+        description="Publishes a new value without giving up leadership. Returns 412 if the token in `If-Match` does"
+        " not belong to the leader.",
+        parameters=(NAME, TOKEN),
+        body=json_of(ProclaimBody),
+        responses=(Success(200, "The value was updated.", json_of(CandidateResponse)),),
+        writes=True,
+    ),
+    replace(
+        RELEASE,
+        path="/v1/elections/{name}",
+        handler=ElectionRoutes.resign,
+        tag="Elections",
+        summary="Resign from an election",
+        description="Gives up leadership, so that the next candidate can become the leader. Returns 412 if the token"
+        " in `If-Match` does not belong to the leader.",
+        responses=(Success(204, "The leader has resigned."),),
+    ),
+    Route(
+        "GET",
+        "/v1/elections/{name}/observe",
+        ElectionRoutes.observe,
+        tag="Elections",
+        summary="Observe an election",
+        description="Streams the current leader and every later change, in the same formats as a watch. A slow client"
+        " may miss intermediate leaders, but always receives the latest one.",
+        parameters=(NAME, HEARTBEAT),
+        responses=(Success(200, "A stream of leader changes.", stream_of(LeaderMessage, ProgressMessage)),),
+        streams=True,
+    ),
+)

@@ -3,18 +3,24 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any, Final
+from dataclasses import replace
+from typing import Final
 from urllib.parse import quote_from_bytes
 
 import msgspec
+from msgspec import UNSET, Struct
 
-from oarlock.api.http.asgi import JSON, NO_STORE, UNBUFFERED, Receive, Scope, Send, disconnect_of, respond
+from oarlock.api.http.asgi import JSON, NO_STORE, UNBUFFERED, Send, disconnect_of, respond
 from oarlock.api.http.base_app import RawApp
 from oarlock.api.http.errors import Headers, bad_request, problem_body, to_problem
-from oarlock.api.http.request_headers import RequestHeaders
-from oarlock.api.http.request_values import MAX_REVISION, flag, freshness_of, number, parse_query
+from oarlock.api.http.event_stream import NDJSON
+from oarlock.api.http.json_values import OptionalText
+from oarlock.api.http.request_values import MAX_REVISION, flag, freshness_of, number
 from oarlock.api.kv.parameters import checked_prefix
-from oarlock.api.kv.responses import NDJSON, item_json
+from oarlock.api.kv.responses import KeyResponse, item_json
+from oarlock.api.routing.dispatch import Request
+from oarlock.api.routing.parameters import CONSISTENCY, MIN_REVISION, REVISION
+from oarlock.api.routing.route import Route, Success, json_of, query_parameter
 from oarlock.kv import Page
 from oarlock.kv.key_ranges import end_of_prefix
 from oarlock.kv.query import MAX_PAGE_KEYS
@@ -22,26 +28,38 @@ from oarlock.runtime.errors import RequestError
 from oarlock.service.reads.selections import RangeQuery, Selection
 from oarlock.service.store import Store
 
-PARAMETERS: Final = frozenset(
-    {"prefix", "limit", "after", "keys_only", "count_only", "revision", "consistency", "min_revision"}
-)
-
 _STREAMED: Final = ((b"content-type", NDJSON), NO_STORE, UNBUFFERED)
+
+
+class ListResponse(Struct):
+    """One page of keys. If `more` is true, `next` is the relative URL of the next page at the same revision."""
+
+    items: list[KeyResponse]
+    revision: int
+    more: bool
+    next: OptionalText = UNSET
+
+
+class CountResponse(Struct):
+    """The number of matching keys at `revision`."""
+
+    count: int
+    revision: int
 
 
 class ListRoutes:
     def __init__(self, app: RawApp, store: Store) -> None:
         self._app, self._ranges = app, store.ranges
 
-    async def list_keys(self, scope: Scope, headers: RequestHeaders, receive: Receive, send: Send) -> int:
+    async def list_keys(self, request: Request) -> int:
         """Serves a request for a list of keys, and returns the HTTP status.
 
         Once the response has started, this method can raise only Disconnected.
         """
-        app, parameters = self._app, parse_query(scope["query_string"], PARAMETERS)
+        app, parameters, headers, send = self._app, request.query, request.headers, request.send
         prefix = checked_prefix(parameters.get("prefix", b""), app.limits)
         after = checked_prefix(parameters.get("after", b""), app.limits)
-        request = RangeQuery(
+        query = RangeQuery(
             prefix,
             end_of_prefix(prefix),
             revision=number(parameters, "revision", 1, MAX_REVISION),
@@ -49,33 +67,33 @@ class ListRoutes:
             count_only=flag(parameters, "count_only"),
         )
         freshness = freshness_of(parameters)
-        streamed, head_only = NDJSON in headers.get(b"accept", b""), scope["method"] == "HEAD"
+        streamed, head_only = NDJSON in headers.get(b"accept", b""), request.scope["method"] == "HEAD"
         limit = number(parameters, "limit", 1, MAX_REVISION if streamed else MAX_PAGE_KEYS)
-        if request.count_only and streamed:
+        if query.count_only and streamed:
             raise bad_request("count_only cannot be streamed; remove the header Accept: application/x-ndjson")
         reader, selection, _ = await self._ranges.begin(
-            headers.context, request, freshness, disconnect_of(receive), outlasts_pin=True
+            headers.context, query, freshness, disconnect_of(request.receive), outlasts_pin=True
         )
         with reader:
-            if head_only and (streamed or request.count_only):  # No header depends on the keys.
+            if head_only and (streamed or query.count_only):  # No header depends on the keys.
                 kind = _STREAMED if streamed else (JSON, NO_STORE)
                 return await _respond_head(send, [*app.common_with_cluster(headers), *kind])
             page = await selection.page(after, limit)
             if streamed:
-                return await _stream(send, app.common_with_cluster(headers), selection, page, limit, request.keys_only)
-            if request.count_only:
+                return await _stream(send, app.common_with_cluster(headers), selection, page, limit, query.keys_only)
+            if query.count_only:
                 count = page.count + (await selection.count_after(page.after) if page.more else 0)
-                counted = {"count": count, "revision": page.revision}
+                counted = CountResponse(count, page.revision)
                 return await _respond_json(send, app.common_with_cluster(headers), counted)
         common = app.common_with_cluster(headers)
-        body: dict[str, Any] = {"revision": page.revision, "more": page.more}
+        link: OptionalText = UNSET
         if page.more:
-            link = body["next"] = _next_link(parameters, page.after, page.revision)
+            link = _next_link(parameters, page.after, page.revision)
             common.append((b"link", f'<{link}>; rel="next"'.encode()))
         if head_only:
             return await _respond_head(send, [*common, JSON, NO_STORE])
-        items = [item_json(item, with_value=not request.keys_only) for item in page.items]
-        return await _respond_json(send, common, {"items": items, **body})
+        items = [item_json(KeyResponse, item, with_value=not query.keys_only) for item in page.items]
+        return await _respond_json(send, common, ListResponse(items, page.revision, page.more, link))
 
 
 async def _stream(
@@ -84,7 +102,7 @@ async def _stream(
     """Sends one item per line. An error is sent as the last line, and only that line has the field `code`."""
     await send({"type": "http.response.start", "status": 200, "headers": [*headers, *_STREAMED]})
     while True:
-        lines = [msgspec.json.encode(item_json(item, with_value=not keys_only)) for item in page.items]
+        lines = [msgspec.json.encode(item_json(KeyResponse, item, with_value=not keys_only)) for item in page.items]
         if left is not None:
             left -= len(page.items)
         more = page.more and left != 0
@@ -99,7 +117,7 @@ async def _stream(
             return problem.status
 
 
-async def _respond_json(send: Send, headers: Headers, body: Mapping[str, Any]) -> int:
+async def _respond_json(send: Send, headers: Headers, body: Struct) -> int:
     await respond(send, 200, [*headers, JSON, NO_STORE], msgspec.json.encode(body))
     return 200
 
@@ -115,3 +133,48 @@ def _next_link(parameters: Mapping[str, bytes], last_key: bytes, revision: int) 
     """Returns the relative URL of the next page, which continues the query after `last_key` at the same revision."""
     following = {**parameters, "after": last_key, "revision": b"%d" % revision}
     return "/v1/kv?" + "&".join(f"{name}={quote_from_bytes(value, safe='/')}" for name, value in following.items())
+
+
+_LIST = Route(
+    "GET",
+    "/v1/kv",
+    ListRoutes.list_keys,
+    operation_id="list_keys",
+    tag="Keys",
+    summary="List keys",
+    description="Returns one page of keys in byte order. While `more` is true, the URL in `next` continues the"
+    " list at the same revision. The `Link` header contains the same URL. With `Accept: application/x-ndjson`, the"
+    " response streams all keys, one per line.",
+    parameters=(
+        query_parameter("prefix", {"type": "string"}, "List only keys with this prefix. The default is all keys."),
+        query_parameter(
+            "limit",
+            {"type": "integer", "minimum": 1, "maximum": MAX_PAGE_KEYS},
+            "The maximum number of keys to return. The default is 1,000, or no limit if the keys are streamed.",
+        ),
+        query_parameter("after", {"type": "string"}, "Start the list after this key."),
+        query_parameter("keys_only", {"type": "boolean"}, "Omit the values."),
+        query_parameter("count_only", {"type": "boolean"}, "Return only the number of matching keys."),
+        REVISION,
+        MIN_REVISION,
+        CONSISTENCY,
+    ),
+    responses=(
+        Success(
+            200,
+            "A page of keys, a stream of keys, or the number of keys.",
+            {**json_of(ListResponse, CountResponse), NDJSON.decode(): (KeyResponse,)},
+        ),
+    ),
+)
+ROUTES: Final = (
+    _LIST,
+    replace(
+        _LIST,
+        method="HEAD",
+        operation_id="head_list",
+        summary="Get only the response headers of a key listing",
+        description="Returns the same headers as a GET request for the list, except `Content-Length`.",
+        responses=(Success(200, "Headers only. `Link` has the URL of the next page, if there is one."),),
+    ),
+)

@@ -8,23 +8,34 @@ waiting, the client adds the header `Oarlock-Queue-Entry` and repeats the reques
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any, Final
+from typing import Final
 
 import msgspec
-from msgspec import Struct
+from msgspec import UNSET, Struct
 
-from oarlock.api.http.asgi import Receive, Scope, Send, disconnect_of
+from oarlock.api.http.asgi import disconnect_of
 from oarlock.api.http.base_app import RawApp
 from oarlock.api.http.connection import UNTIL_CLOSED
 from oarlock.api.http.errors import bad_request, lock_held
+from oarlock.api.http.event_stream import heartbeat_of
 from oarlock.api.http.fast_path import Response
 from oarlock.api.http.header_bytes import ETAG_LINE, UNCACHED_JSON
 from oarlock.api.http.json_body import decode_body
-from oarlock.api.http.json_values import json_seconds, text_or_base64
-from oarlock.api.http.request_headers import RequestHeaders
+from oarlock.api.http.json_values import OptionalText, json_seconds, text_fields
 from oarlock.api.http.request_values import freshness_of, parse_query
-from oarlock.api.kv.parameters import heartbeat_of, parse_lease, parse_ttl_ms
-from oarlock.api.kv.responses import contender_json, json_response, no_content
+from oarlock.api.http.responses import json_response, no_content
+from oarlock.api.kv.parameters import parse_lease, parse_ttl_ms
+from oarlock.api.routing.dispatch import Request
+from oarlock.api.routing.parameters import CONSISTENCY, HEARTBEAT, IDEMPOTENCY
+from oarlock.api.routing.route import (
+    QueryCheck,
+    Route,
+    Success,
+    header_parameter,
+    json_of,
+    path_parameter,
+    query_parameter,
+)
 from oarlock.kv.leases import QueueEntry
 from oarlock.service.errors import LockHeld
 from oarlock.service.locks import MAX_NAME_BYTES
@@ -57,6 +68,43 @@ class TokenBody(Struct, forbid_unknown_fields=True):
     token: int
 
 
+class _NamedLock(Struct):
+    lock: OptionalText = UNSET
+    lock_b64: OptionalText = UNSET
+
+
+class AcquireResponse(_NamedLock, kw_only=True):
+    """The client's entry in a lock's queue. `token` is the fencing token."""
+
+    token: int
+    lease: str
+    owner: str
+
+
+class LockKeepaliveResponse(_NamedLock, kw_only=True):
+    """The renewed lease of a lock's holder."""
+
+    token: int
+    lease: str
+    ttl_seconds: float
+
+
+class LockContender(Struct):
+    """A client that holds a lock or is waiting for it."""
+
+    token: int
+    lease: str
+    owner: OptionalText = UNSET
+    owner_b64: OptionalText = UNSET
+
+
+class LockResponse(_NamedLock, kw_only=True):
+    """The holder of a lock, which is null if the lock is free, and the waiting clients in order."""
+
+    holder: LockContender | None
+    queue: list[LockContender]
+
+
 def lock_request(name: bytes, value: bytes, body: QueueBody) -> LockRequest:
     """Validates a lock request or a campaign. Raises ApiError with status 400 if it is invalid."""
     if len(name) > MAX_NAME_BYTES:
@@ -74,60 +122,63 @@ class LockRoutes:
     def __init__(self, app: RawApp, store: Store) -> None:
         self._app, self._locks = app, store.locks
 
-    async def acquire(
-        self, name: bytes, scope: Scope, headers: RequestHeaders, receive: Receive, send: Send
-    ) -> Response:
-        body = decode_body(await self._app.body(headers, receive), LockBody)
+    async def acquire(self, request: Request) -> Response:
+        body = decode_body(await self._app.body(request), LockBody)
         owner = body.owner.encode()
         if len(owner) > MAX_OWNER_BYTES:
             raise bad_request(f"owner can have at most {MAX_OWNER_BYTES} bytes")
-        result = await self.enqueue(lock_request(name, owner, body), scope, headers, receive, "owner")
-        fields = {**_lock_name(name), "token": result.token, "lease": f"{result.lease:x}", "owner": body.owner}
-        return queue_response(result, fields)
+        result = await self.enqueue(lock_request(request.name, owner, body), request, "owner")
+        entry = AcquireResponse(
+            *text_fields(request.name), token=result.token, lease=f"{result.lease:x}", owner=body.owner
+        )
+        return queue_response(result, entry)
 
-    async def enqueue(
-        self, request: LockRequest, scope: Scope, headers: RequestHeaders, receive: Receive, field: str
-    ) -> LockResult:
+    async def enqueue(self, lock: LockRequest, request: Request, field: str) -> LockResult:
         """Acquires the lock, waiting for it if necessary.
 
         Raises a 409 if another client still holds the lock when the wait ends. The error includes the holder's value,
         in the JSON field that `field` names.
         """
-        if request.wait_seconds > 0:
-            scope[UNTIL_CLOSED] = True
+        headers = request.headers
+        if lock.wait_seconds > 0:
+            request.scope[UNTIL_CLOSED] = True
         try:
             return await self._locks.acquire(
                 headers.write_context(),
-                request,
-                disconnect_of(receive),
+                lock,
+                disconnect_of(request.receive),
                 return_after_seconds=heartbeat_of(headers),
                 resume=queue_entry_of(headers),
             )
         except LockHeld as error:
             raise lock_held(error, field) from None
 
-    async def show(self, name: bytes, scope: Scope, headers: RequestHeaders, receive: Receive, send: Send) -> Response:
-        freshness = freshness_of(parse_query(scope["query_string"], frozenset({"consistency"})))
-        queue = [contender_json(one, "owner") for one in await self._locks.queue(headers.context, name, freshness)]
-        return json_response({**_lock_name(name), "holder": queue[0] if queue else None, "queue": queue[1:]})
+    async def show(self, request: Request) -> Response:
+        freshness = freshness_of(request.query)
+        queue = [
+            LockContender(contender.token, f"{contender.lease:x}", *text_fields(contender.value))
+            for contender in await self._locks.queue(request.headers.context, request.name, freshness)
+        ]
+        holder = queue[0] if queue else None
+        return json_response(LockResponse(*text_fields(request.name), holder=holder, queue=queue[1:]))
 
-    async def keep_alive(
-        self, name: bytes, scope: Scope, headers: RequestHeaders, receive: Receive, send: Send
-    ) -> Response:
-        token = decode_body(await self._app.body(headers, receive), TokenBody).token
-        renewed = await self._locks.keep_alive(headers.context, name, token)
-        lease = {"lease": f"{renewed.lease:x}", "ttl_seconds": json_seconds(renewed.ttl_ms)}
-        return json_response({**_lock_name(name), "token": token, **lease})
+    async def keep_alive(self, request: Request) -> Response:
+        token = decode_body(await self._app.body(request), TokenBody).token
+        renewed = await self._locks.keep_alive(request.headers.context, request.name, token)
+        lease, ttl = f"{renewed.lease:x}", json_seconds(renewed.ttl_ms)
+        return json_response(
+            LockKeepaliveResponse(*text_fields(request.name), token=token, lease=lease, ttl_seconds=ttl)
+        )
 
-    async def release(
-        self, name: bytes, scope: Scope, headers: RequestHeaders, receive: Receive, send: Send
-    ) -> Response:
-        headers.context.caller.check_lock(name)  # A missing permission is reported before a missing fencing token.
-        parse_query(scope["query_string"], frozenset())
-        return no_content(await self._locks.release(headers.write_context(), name, token_of(headers)))
+    async def release(self, request: Request) -> Response:
+        request.headers.context.caller.check_lock(request.name)  # A missing permission is reported first.
+        parse_query(request.scope["query_string"], RELEASE.query_names)
+        return no_content(
+            await self._locks.release(request.headers.write_context(), request.name, token_of(request.headers))
+        )
 
 
-def queue_response(result: LockResult, body: dict[str, Any]) -> Response:
+def queue_response(result: LockResult, body: Struct) -> Response:
     lines = UNCACHED_JSON + ETAG_LINE % result.token
     return 201 if result.held else 202, lines, msgspec.json.encode(body), result.revision
 
@@ -153,5 +204,84 @@ def token_of(headers: Mapping[bytes, bytes]) -> int:
     return int(given)
 
 
-def _lock_name(name: bytes) -> dict[str, str]:
-    return dict([text_or_base64("lock", name)])
+NAME = path_parameter("name", "The name of the lock or election. Encode a slash as `%2F`.")
+NAME_B64 = query_parameter(
+    "name_b64", {"type": "string", "minLength": 1}, "The name of the lock or election, in base64.", required=True
+)
+"""Every route with the parameter `NAME` accepts this parameter instead of that path segment."""
+
+TOKEN = header_parameter("If-Match", 'The fencing token, in quotes, such as `"42"`.')
+WAITING = (
+    IDEMPOTENCY,
+    HEARTBEAT,
+    header_parameter(
+        "Oarlock-Queue-Entry",
+        "To resume waiting at the same position in the queue, send `TOKEN;LEASE` with the values from a 202 response.",
+    ),
+)
+STILL_WAITING = (
+    "The interval in `Oarlock-Heartbeat` has passed, and the client is still in the queue. To resume waiting, repeat"
+    " the request with the header `Oarlock-Queue-Entry`."
+)
+
+RELEASE: Final = Route(
+    "DELETE",
+    "/v1/locks/{name}",
+    LockRoutes.release,
+    tag="Locks",
+    summary="Release a lock",
+    description="Releases the lock, so that the next client in the queue can acquire it. Returns 412 if the token"
+    " in `If-Match` does not belong to the holder.",
+    parameters=(NAME, TOKEN),
+    responses=(Success(204, "The lock was released."),),
+    query_check=QueryCheck.IN_HANDLER,
+    writes=True,
+)
+ROUTES: Final = (
+    Route(
+        "POST",
+        "/v1/locks/{name}",
+        LockRoutes.acquire,
+        tag="Locks",
+        summary="Acquire a lock",
+        description="Acquires the lock and returns a fencing token, which increases with each holder. If the lock is"
+        " held, the request waits in a first-in, first-out queue. It returns 409 if the lock is not acquired within"
+        " `wait_seconds`.",
+        parameters=(NAME, *WAITING),
+        body=json_of(LockBody),
+        responses=(
+            Success(
+                201,
+                "The lock was acquired. The body contains the fencing token and the lease ID.",
+                json_of(AcquireResponse),
+            ),
+            Success(202, STILL_WAITING, json_of(AcquireResponse)),
+        ),
+        query_check=QueryCheck.NEVER,
+        writes=True,
+    ),
+    Route(
+        "GET",
+        "/v1/locks/{name}",
+        LockRoutes.show,
+        tag="Locks",
+        summary="Get the holder and queue of a lock",
+        description="Returns the current holder of the lock, and the clients that are waiting for the lock. The holder"
+        " is null if the lock is free.",
+        parameters=(NAME, CONSISTENCY),
+        responses=(Success(200, "The holder and the queue.", json_of(LockResponse)),),
+    ),
+    RELEASE,
+    Route(
+        "POST",
+        "/v1/locks/{name}/keepalive",
+        LockRoutes.keep_alive,
+        tag="Locks",
+        summary="Renew a lock",
+        description="Renews the lease of the lock's holder. Returns 412 if the lock has been lost.",
+        parameters=(NAME,),
+        body=json_of(TokenBody),
+        responses=(Success(200, "The lock was renewed.", json_of(LockKeepaliveResponse)),),
+        query_check=QueryCheck.NEVER,
+    ),
+)

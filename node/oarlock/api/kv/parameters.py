@@ -17,8 +17,6 @@ from oarlock.service.types import UNCONDITIONAL, Conditions, LeaseOption
 
 MAX_TTL_SECONDS: Final = 366 * 24 * 3600
 MAX_ETAGS: Final = 128
-HEARTBEAT: Final = b"oarlock-heartbeat"
-MAX_HEARTBEAT_SECONDS: Final = 60
 
 
 def conditions_of(headers: Mapping[bytes, bytes], key: bytes) -> Conditions:
@@ -91,21 +89,3 @@ def checked_prefix(prefix: bytes, limits: Limits) -> bytes:
     if len(prefix) > limits.max_key_bytes:
         raise too_large(f"a prefix can have at most {limits.max_key_bytes} bytes")
     return prefix
-
-
-def heartbeat_of(headers: Mapping[bytes, bytes]) -> int | None:
-    """Returns the heartbeat interval in seconds from the Oarlock-Heartbeat header, or None if the header is absent.
-
-    If the member has had nothing to send for one interval, it sends a progress message on a stream, or a 202 response
-    to a request that is waiting for a lock or an election.
-
-    Without heartbeats, a client cannot distinguish a member that has nothing to send from an unresponsive member.
-    Proxies also close silent connections. The interval is sent in a header because older members reject unknown query
-    parameters.
-    """
-    given = headers.get(HEARTBEAT)
-    if given is None:
-        return None
-    if not given.isdigit() or len(given) > 2 or not 1 <= int(given) <= MAX_HEARTBEAT_SECONDS:
-        raise bad_request(f"Oarlock-Heartbeat must be a whole number of seconds from 1 to {MAX_HEARTBEAT_SECONDS}")
-    return int(given)

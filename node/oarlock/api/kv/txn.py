@@ -3,20 +3,23 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any, Final
+from typing import Annotated, Final
 
-from msgspec import Struct
+from msgspec import UNSET, Meta, Raw, Struct, UnsetType
 
-from oarlock.api.http.asgi import Receive, Scope, Send, disconnect_of
+from oarlock.api.http.asgi import disconnect_of
 from oarlock.api.http.base_app import RawApp
 from oarlock.api.http.errors import ApiError, bad_request, problem_body, to_problem
 from oarlock.api.http.fast_path import Response
-from oarlock.api.http.header_bytes import UNCACHED_JSON
 from oarlock.api.http.json_body import decode_body
-from oarlock.api.http.json_values import text_or_base64
-from oarlock.api.http.request_headers import RequestHeaders, fence_of
-from oarlock.api.kv.responses import item_json, json_response, put_response
+from oarlock.api.http.json_values import OptionalText, text_fields
+from oarlock.api.http.request_headers import fence_of
+from oarlock.api.http.responses import json_response
+from oarlock.api.kv.responses import DeleteResponse, KeyResponse, PutResponse, item_json, put_response
 from oarlock.api.kv.txn_parser import Body, If, Then, parse
+from oarlock.api.routing.dispatch import Request
+from oarlock.api.routing.parameters import FENCE, IDEMPOTENCY
+from oarlock.api.routing.route import QueryCheck, Route, Success, json_of, reference_to
 from oarlock.kv import KeyValue
 from oarlock.kv.key_ranges import ONE_KEY
 from oarlock.service.batches import check_batch
@@ -29,8 +32,6 @@ from oarlock.service.types import DeleteResult, PutResult
 
 MAX_BATCH_OPERATIONS: Final = 1000
 
-Json = dict[str, Any]
-
 
 class BatchBody(Struct, forbid_unknown_fields=True):
     """A batch of up to 1,000 operations. Each operation is a `put` without a lease, or a `delete`."""
@@ -38,49 +39,89 @@ class BatchBody(Struct, forbid_unknown_fields=True):
     operations: list[Then]
 
 
+class TxnItem(KeyResponse, kw_only=True):
+    """A key that a transaction has read. `value_omitted` replaces the value if the response would be too large."""
+
+    value_omitted: bool | UnsetType = UNSET
+
+
+class OperationResult(Struct, kw_only=True):
+    """The result of one operation of a transaction. A put has `put` or `put_b64`, and `version`. A deletion has
+    `deleted`. A `get` has `item`, which is null if the key does not exist. A `get_prefix` has `items` and `more`. A
+    nested transaction has `succeeded` and `results`."""
+
+    put: OptionalText = UNSET
+    put_b64: OptionalText = UNSET
+    version: int | UnsetType = UNSET
+    deleted: int | UnsetType = UNSET
+    item: TxnItem | UnsetType | None = UNSET
+    items: list[TxnItem] | UnsetType = UNSET
+    more: bool | UnsetType = UNSET
+    succeeded: bool | UnsetType = UNSET
+    results: list[OperationResult] | UnsetType = UNSET
+
+
+class TxnResponse(Struct):
+    """Whether all comparisons were true, and the results of the operations in the branch that ran."""
+
+    succeeded: bool
+    results: list[OperationResult]
+    revision: int
+
+
+_BATCH_RESULT = {"anyOf": [reference_to(name) for name in (PutResponse.__name__, DeleteResponse.__name__, "Problem")]}
+
+
+class BatchResponse(Struct):
+    """A result or an error for each operation. Only an error has the field `code`."""
+
+    results: list[Annotated[Raw, Meta(extra_json_schema=_BATCH_RESULT)]]
+
+
 class TxnRoutes:
     def __init__(self, app: RawApp, store: Store) -> None:
         self._app, self._transactions, self._batches = app, store.transactions, store.batches
 
-    async def txn(self, _: bytes, scope: Scope, headers: RequestHeaders, receive: Receive, send: Send) -> Response:
-        body = await self._app.body(headers, receive)
+    async def run_txn(self, request: Request) -> Response:
+        body = await self._app.body(request)
         if not body.strip():
             raise bad_request('the request has no body: send the transaction as JSON, such as {"then": [...]}')
-        request = parse(decode_body(body, Body, {"if": If, "then": Then, "else": Then}), self._app.limits)
-        context = headers.write_context()
-        plan = plan_transaction(request, context, PREFIX_FORMAT)
-        with await self._transactions.run(context, plan, disconnect_of(receive), outlasts_pin=True) as finished:
+        txn = parse(decode_body(body, Body, {"if": If, "then": Then, "else": Then}), self._app.limits)
+        context = request.headers.write_context()
+        plan = plan_transaction(txn, context, PREFIX_FORMAT)
+        with await self._transactions.run(context, plan, disconnect_of(request.receive), outlasts_pin=True) as finished:
             result, reads = finished.result, await self._encode_reads(finished)
-        return json_response({**_result_json(result.branch, reads), "revision": result.revision}, result.revision)
+        results = [_result_json(step, reads) for step in result.branch.steps]
+        return json_response(TxnResponse(result.branch.succeeded, results, result.revision), result.revision)
 
-    async def _encode_reads(self, finished: FinishedTxn) -> list[Json]:
+    async def _encode_reads(self, finished: FinishedTxn) -> list[OperationResult]:
         """Encodes each page as soon as it is read. Encoding all pages at the end could block the event loop."""
         encode_item = _ItemEncoder(self._app.limits.max_body_bytes)
-        reads: list[Json] = []
+        reads: list[OperationResult] = []
         for position, read in enumerate(finished.result.reads):
             page = await self._transactions.selection(finished, position).page(limit=read.query.limit)
             items = list(map(encode_item, page.items))
             if read.query.end == ONE_KEY:
-                reads.append({"item": items[0] if items else None})
+                reads.append(OperationResult(item=items[0] if items else None))
             else:
-                reads.append({"items": items, "more": page.more})
+                reads.append(OperationResult(items=items, more=page.more))
         return reads
 
-    async def batch(self, _: bytes, scope: Scope, headers: RequestHeaders, receive: Receive, send: Send) -> Response:
-        operations = decode_body(await self._app.body(headers, receive), BatchBody, {"operations": Then}).operations
+    async def run_batch(self, request: Request) -> Response:
+        operations = decode_body(await self._app.body(request), BatchBody, {"operations": Then}).operations
         if len(operations) > MAX_BATCH_OPERATIONS:
             raise bad_request(f"a batch can have at most {MAX_BATCH_OPERATIONS} operations")
         steps = [step for one in operations for step in parse(Body(then=[one]), self._app.limits).then]
-        context = headers.write_context(fences=False)
+        context = request.headers.write_context(fences=False)
         results: Sequence[PutResult | DeleteResult | Exception]
         try:
-            context.fence = fence_of(headers)
+            context.fence = fence_of(request.headers)
         except ApiError as error:  # Oarlock-Fence applies to each operation, so each operation reports the error.
             check_batch(context.caller, steps)
             results = [error.with_traceback(None)] * len(steps)
         else:
             results = await self._batches.run(context, steps)
-        return 200, UNCACHED_JSON, b'{"results":[%s]}' % b",".join(map(_batch_result_json, results)), 0
+        return json_response(BatchResponse([Raw(_batch_result_json(result)) for result in results]))
 
 
 class _ItemEncoder:
@@ -93,20 +134,24 @@ class _ItemEncoder:
     def __init__(self, max_bytes: int) -> None:
         self._left = max_bytes
 
-    def __call__(self, item: KeyValue) -> Json:
+    def __call__(self, item: KeyValue) -> TxnItem:
         self._left -= len(item.key) + len(item.value) + 100
-        return item_json(item) if self._left >= 0 else {**item_json(item, with_value=False), "value_omitted": True}
+        body = item_json(TxnItem, item, with_value=self._left >= 0)
+        if self._left < 0:
+            body.value_omitted = True
+        return body
 
 
-def _result_json(step: StepDone, reads: Sequence[Json]) -> Json:
+def _result_json(step: StepDone, reads: Sequence[OperationResult]) -> OperationResult:
     match step:
         case BranchDone():
-            return {"succeeded": step.succeeded, "results": [_result_json(inner, reads) for inner in step.steps]}
+            results = [_result_json(inner, reads) for inner in step.steps]
+            return OperationResult(succeeded=step.succeeded, results=results)
         case PutDone():
-            name, text = text_or_base64("put", step.key)
-            return {name: text, "version": step.version}
+            key, key_b64 = text_fields(step.key)
+            return OperationResult(put=key, put_b64=key_b64, version=step.version)
         case DeleteDone():
-            return {"deleted": step.deleted}
+            return OperationResult(deleted=step.deleted)
     return reads[step.read]
 
 
@@ -116,3 +161,41 @@ def _batch_result_json(result: PutResult | DeleteResult | Exception) -> bytes:
     if isinstance(result, DeleteResult):
         return b'{"deleted":%d,"revision":%d}' % (result.deleted, result.revision)
     return problem_body(to_problem(result, writes=True))
+
+
+ROUTES: Final = (
+    Route(
+        "POST",
+        "/v1/txn",
+        TxnRoutes.run_txn,
+        tag="Transactions",
+        summary="Run a transaction",
+        description="Evaluates the comparisons in `if`, and then atomically runs the operations in either `then` or"
+        " `else`. All writes have the same revision, and each key can be written only once.",
+        parameters=(IDEMPOTENCY, FENCE),
+        body=json_of(Body),
+        responses=(
+            Success(200, "Whether the comparisons succeeded, and the result of each operation.", json_of(TxnResponse)),
+        ),
+        query_check=QueryCheck.NEVER,
+        writes=True,
+    ),
+    Route(
+        "POST",
+        "/v1/batch",
+        TxnRoutes.run_batch,
+        tag="Transactions",
+        summary="Run a batch of writes",
+        description="Runs up to 1,000 puts and deletes in one request. A batch is not atomic: each operation succeeds"
+        " or fails independently.",
+        parameters=(IDEMPOTENCY, FENCE),
+        body=json_of(BatchBody),
+        responses=(
+            Success(
+                200, "A result or an error for each operation, in the order of the request.", json_of(BatchResponse)
+            ),
+        ),
+        query_check=QueryCheck.NEVER,
+        writes=True,
+    ),
+)

@@ -5,25 +5,26 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
-from oarlock.api.http.asgi import Receive, Scope, Send, until_disconnected
+from oarlock.api.http.asgi import until_disconnected
 from oarlock.api.http.base_app import RawApp
 from oarlock.api.http.errors import bad_request
-from oarlock.api.http.request_headers import RequestHeaders
-from oarlock.api.http.request_values import MAX_REVISION, checked_key, decode_base64, flag, number, parse_query
-from oarlock.api.kv.parameters import checked_prefix, heartbeat_of
-from oarlock.api.kv.watch_stream import WatchStream, open_stream
+from oarlock.api.http.event_stream import ProgressMessage, heartbeat_of, open_stream
+from oarlock.api.http.request_values import MAX_REVISION, checked_key, decode_base64, flag, number
+from oarlock.api.kv.parameters import checked_prefix
+from oarlock.api.kv.watch_stream import ChangeMessage, WatchStream
+from oarlock.api.routing.dispatch import Request
+from oarlock.api.routing.parameters import HEARTBEAT
+from oarlock.api.routing.route import Route, Success, header_parameter, query_parameter, stream_of
 from oarlock.service.store import Store
 from oarlock.service.watch.watchers import WatchRequest
-
-PARAMETERS: Final = frozenset({"key", "key_b64", "prefix", "prefix_b64", "from", "prev", "events"})
 
 
 class WatchRoutes:
     def __init__(self, app: RawApp, store: Store) -> None:
         self._app, self._hub = app, store.watches
 
-    async def watch(self, _: bytes, scope: Scope, headers: RequestHeaders, receive: Receive, send: Send) -> int:
-        parameters = parse_query(scope["query_string"], PARAMETERS)
+    async def watch(self, request: Request) -> int:
+        parameters = request.query
         given = [name for name in ("key", "key_b64", "prefix", "prefix_b64") if name in parameters]
         if len(given) != 1:
             raise bad_request(
@@ -36,20 +37,20 @@ class WatchRoutes:
         kinds = parameters.get("events", b"")
         if kinds not in (b"", b"put", b"delete"):
             raise bad_request("the query parameter 'events' must be put or delete; omit it to receive both")
-        request = WatchRequest(
+        watch = WatchRequest(
             key=checked_prefix(key, self._app.limits) if prefix else checked_key(key, self._app.limits),
             prefix=prefix,
-            start_revision=resume_revision(headers) or number(parameters, "from", 1, MAX_REVISION),
+            start_revision=resume_revision(request.headers) or number(parameters, "from", 1, MAX_REVISION),
             puts=kinds != b"delete",
             deletes=kinds != b"put",
-            heartbeat_seconds=heartbeat_of(headers),
+            heartbeat_seconds=heartbeat_of(request.headers),
             needs_previous=flag(parameters, "prev"),
         )
-        stream = open_stream(WatchStream, self._app, scope, headers)
-        stream.with_previous = request.needs_previous
-        watcher = self._hub.watch(headers.context, request, stream)
+        stream = open_stream(WatchStream, self._app, request)
+        stream.with_previous = watch.needs_previous
+        watcher = self._hub.watch(request.headers.context, watch, stream)
         try:
-            await until_disconnected(receive)
+            await until_disconnected(request.receive)
         finally:
             self._hub.close(watcher)
         return 200
@@ -63,3 +64,43 @@ def resume_revision(headers: Mapping[bytes, bytes]) -> int | None:
     if not last.isdigit() or len(last) > 19:
         raise bad_request("Last-Event-ID must be the ID of an event from this stream, which is a revision")
     return int(last) + 1
+
+
+ROUTES: Final = (
+    Route(
+        "GET",
+        "/v1/watch",
+        WatchRoutes.watch,
+        tag="Watches",
+        summary="Watch a key or prefix",
+        description="Streams changes in order, with one message for each revision, and periodic progress messages."
+        " Specify exactly one of `key`, `prefix`, `key_b64` and `prefix_b64`. Returns 410 if the start"
+        " revision has been compacted.",
+        parameters=(
+            query_parameter("key", {"type": "string"}, "The key to watch."),
+            query_parameter(
+                "prefix", {"type": "string"}, "Watch all keys with this prefix. An empty prefix watches every key."
+            ),
+            query_parameter("key_b64", {"type": "string"}, "The key to watch, in base64."),
+            query_parameter("prefix_b64", {"type": "string"}, "The prefix to watch, in base64."),
+            query_parameter(
+                "from",
+                {"type": "integer", "minimum": 1},
+                "The first revision to send. The default is the next revision.",
+            ),
+            query_parameter(
+                "prev", {"type": "boolean"}, "Include the previous state of the key in each event, as `prev`."
+            ),
+            query_parameter("events", {"type": "string", "enum": ["put", "delete"]}, "Send only events of this type."),
+            header_parameter(
+                "Last-Event-ID", "Resume after the event with this ID. This header takes precedence over `from`."
+            ),
+            header_parameter(
+                "Accept", "Use `application/x-ndjson` for one JSON message per line. The default is server-sent events."
+            ),
+            HEARTBEAT,
+        ),
+        responses=(Success(200, "A stream of changes.", stream_of(ChangeMessage, ProgressMessage)),),
+        streams=True,
+    ),
+)

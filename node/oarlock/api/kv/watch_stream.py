@@ -6,57 +6,38 @@ can accept it, so no data piles up in memory for a slow client.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
-from typing import Any, Final, TypeVar
+from collections.abc import Iterator
 
 import msgspec
+from msgspec import UNSET, Struct, UnsetType
 
-from oarlock.api.http.asgi import NO_STORE, UNBUFFERED, Scope
-from oarlock.api.http.base_app import RawApp
-from oarlock.api.http.connection import UNTIL_CLOSED
-from oarlock.api.http.errors import ApiError, Headers, problem_body, to_problem
-from oarlock.api.http.json_values import text_or_base64
-from oarlock.api.http.request_headers import RequestHeaders
-from oarlock.api.http.response_writer import STREAM_KEY, ResponseStream
-from oarlock.api.kv.parameters import HEARTBEAT, heartbeat_of
-from oarlock.api.kv.responses import NDJSON, item_json
+from oarlock.api.http.event_stream import PIECE_BYTES, EventStream
+from oarlock.api.http.json_values import OptionalText, text_fields
+from oarlock.api.kv.responses import KeyResponse, item_json
 from oarlock.service.watch.events import Event, EventBatch
 
-PIECE_BYTES: Final = 32 << 10
+
+class PutEvent(KeyResponse, kw_only=True, tag="put"):
+    """A key was written. With `prev=true`, `prev` is the key's previous state, if the key existed."""
+
+    prev: KeyResponse | UnsetType = UNSET
 
 
-class EventStream:
-    """A streaming response that consists of messages. `start` calls `on_start` to get the headers."""
+class DeleteEvent(Struct, kw_only=True, tag="delete"):
+    """A key was deleted. With `prev=true`, `prev` is the key's last state."""
 
-    def __init__(self, stream: ResponseStream, on_start: Callable[[], Headers], *, ndjson: bool) -> None:
-        self._stream, self._on_start, self.ndjson = stream, on_start, ndjson
-        self._within_message = False
+    key: OptionalText = UNSET
+    key_b64: OptionalText = UNSET
+    mod_revision: int
+    prev: KeyResponse | UnsetType = UNSET
 
-    @property
-    def paused(self) -> bool:
-        return self._stream.paused
 
-    def on_resume(self, callback: Callable[[], None]) -> None:
-        self._stream.on_drained = callback
+class ChangeMessage(Struct):
+    """The changes of one revision."""
 
-    def start(self) -> None:
-        self._stream.begin(self._on_start())
-
-    def write_message(self, kind: bytes, data: bytes, event_id: int | None) -> None:
-        if self.ndjson:
-            self._stream.write(data + b"\n")
-        else:
-            id_line = b"" if event_id is None else b"id: %d\n" % event_id
-            self._stream.write(b"%sevent: %s\ndata: %s\n\n" % (id_line, kind, data))
-
-    def send_progress(self, revision: int, *, resumable: bool = True) -> None:
-        self.write_message(b"progress", b'{"revision":%d}' % revision, revision if resumable else None)
-
-    def fail(self, error: Exception) -> None:
-        """Ends the stream with an error message. If a message is partly written, the response is aborted instead."""
-        if not self._within_message:
-            self.write_message(b"problem", problem_body(to_problem(error)), None)
-        self._stream.end(whole=not self._within_message)
+    # `WatchStream` formats this message itself, so that it can send the message in pieces.
+    revision: int
+    events: list[PutEvent | DeleteEvent]
 
 
 class WatchStream(EventStream):
@@ -130,54 +111,12 @@ class WatchStream(EventStream):
 
 
 def _event_json(event: Event, with_previous: bool) -> bytes:
-    body: dict[str, Any]
+    body: PutEvent | DeleteEvent
     if event.change.deleted:
-        name, text = text_or_base64("key", event.change.key)
-        body = {"type": "delete", name: text, "mod_revision": event.change.revision}
+        key, key_b64 = text_fields(event.change.key)
+        body = DeleteEvent(key=key, key_b64=key_b64, mod_revision=event.change.revision)
     else:
-        body = {"type": "put", **item_json(event.item())}
+        body = item_json(PutEvent, event.item())
     if with_previous and (previous := event.previous()) is not None:
-        body["prev"] = item_json(previous)
+        body.prev = item_json(KeyResponse, previous)
     return msgspec.json.encode(body)
-
-
-S = TypeVar("S", bound=EventStream)
-
-
-def open_stream(kind: type[S], app: RawApp, scope: Scope, headers: RequestHeaders, accept: bytes = b"") -> S:
-    """Creates the stream for a request. Nothing is written until the stream is started.
-
-    If `accept` is given, it selects the stream's format, and the request's Accept header is ignored.
-    """
-    ndjson, heartbeat = NDJSON in (accept or headers.get(b"accept", b"")), heartbeat_of(headers)
-
-    def on_start() -> Headers:
-        scope[UNTIL_CLOSED] = True  # Before the stream starts, a half-closed connection must still get a response.
-        content_type = b"content-type", NDJSON if ndjson else b"text/event-stream"
-        confirmed = [(HEARTBEAT, b"%d" % heartbeat)] if heartbeat else []
-        return [*app.common_with_cluster(headers), content_type, NO_STORE, UNBUFFERED, *confirmed]
-
-    make_stream = scope.pop(STREAM_KEY, None)
-    return kind(make_stream() if make_stream is not None else _NoStream(), on_start, ndjson=ndjson)
-
-
-class _NoStream:
-    """A placeholder for the response stream on third-party ASGI servers. Only Oarlock's own server supports streams.
-
-    It raises the error `no_streams` only when `begin` is called. The request has been validated by then, so an invalid
-    request still gets its validation error.
-    """
-
-    paused = False
-
-    def __init__(self) -> None:
-        self.on_drained: Callable[[], None] = self.end
-
-    def begin(self, headers: Headers) -> None:
-        raise ApiError("no_streams", "the ASGI server that hosts this member does not support streams")
-
-    def write(self, data: bytes) -> None:
-        raise AssertionError("the stream has not started")
-
-    def end(self, *, whole: bool = True) -> None:
-        raise AssertionError("the stream has not started")

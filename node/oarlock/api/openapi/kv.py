@@ -2,15 +2,12 @@
 
 from __future__ import annotations
 
-import msgspec
-from pydantic.json_schema import models_json_schema
+from dataclasses import replace
 
-from oarlock.api.openapi.elements import REF, Schema
-from oarlock.api.openapi.keys import key_paths
-from oarlock.api.openapi.kv_routes import KV_ROUTES
-from oarlock.api.openapi.routes import describe
-from oarlock.wire.client_models import CountResponse, KeyResponse, ListResponse, PutResponse
-from oarlock.wire.problem import Problem
+from oarlock.api.kv.app import ROUTES
+from oarlock.api.kv.locks import NAME, NAME_B64
+from oarlock.api.openapi.routes import add_routes, operation_id
+from oarlock.api.routing.route import Route, Schema
 
 KV_TAGS = {
     "Keys": "Read, write, list and delete keys. Every change increases the revision of the store.",
@@ -24,13 +21,39 @@ KV_TAGS = {
 
 def add_kv_paths(schema: Schema) -> Schema:
     """Adds the routes and models of the key-value store to `schema`, and returns it."""
-    models = [(model, "serialization") for model in (PutResponse, KeyResponse, ListResponse, CountResponse, Problem)]
-    _, definitions = models_json_schema(models, ref_template=REF)  # type: ignore[arg-type]  # the literal mode
-    schema.setdefault("components", {}).setdefault("schemas", {}).update(definitions["$defs"])
-    schema["paths"].update(key_paths())
-    bodies = [route.body for route in KV_ROUTES if route.body is not None]
-    _, more = msgspec.json.schema_components(bodies, ref_template="#/components/schemas/{name}")
-    schema["components"]["schemas"].update(more)
-    for route in KV_ROUTES:
-        schema["paths"].setdefault(route.path, {})[route.method] = describe(route)
-    return schema
+    routes = {route.label: route for route in ROUTES}
+    for route in ROUTES:
+        if NAME in route.parameters:
+            variant = _with_name_in_query(route)
+            listing = routes.get(variant.label)
+            routes[variant.label] = variant if listing is None else _merge_into_listing(listing, route)
+    return add_routes(schema, routes.values())
+
+
+def _with_name_in_query(route: Route) -> Route:
+    return replace(
+        route,
+        path=route.path.replace("/{name}", ""),
+        operation_id=f"{operation_id(route)}_b64",
+        summary=f"{route.summary} (name in base64)",
+        description=f"Works like `{route.label}`, but takes the name as base64 in `name_b64`. Use this form for names"
+        " that contain a slash, because proxies may decode `%2F`.",
+        parameters=tuple(NAME_B64 if parameter is NAME else parameter for parameter in route.parameters),
+    )
+
+
+def _merge_into_listing(listing: Route, named: Route) -> Route:
+    """Describes two routes as one, because OpenAPI allows only one operation for each method and path."""
+    (page,), (single,) = listing.responses, named.responses
+    content = {media_type: (*types, *single.content[media_type]) for media_type, types in page.content.items()}
+    options = [
+        parameter._replace(description=f"Requires `name_b64`. {parameter.description}")
+        for parameter in named.parameters
+        if parameter is not NAME
+    ]
+    return replace(
+        listing,
+        description=f"{listing.description} With `name_b64`, the request works like `{named.label}` instead.",
+        parameters=(*listing.parameters, NAME_B64._replace(required=False), *options),
+        responses=(page._replace(content=content),),
+    )

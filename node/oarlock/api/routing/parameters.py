@@ -1,8 +1,13 @@
-"""Describes the parameters that several groups of routes share."""
+"""Declares the parameters that several groups of routes share."""
 
 from __future__ import annotations
 
-from oarlock.api.openapi.elements import header_parameter, query_parameter
+from collections.abc import Mapping
+
+from oarlock.api.http.request_values import number
+from oarlock.api.routing.route import header_parameter, query_parameter
+
+MAX_LIMIT = 100
 
 CONSISTENCY = query_parameter(
     "consistency",
@@ -10,6 +15,7 @@ CONSISTENCY = query_parameter(
     "A `linearizable` read sees every write that was acknowledged before the read started. A `stale` read uses this"
     " member's local state, which may be out of date.",
 )
+REVISION = query_parameter("revision", {"type": "integer", "minimum": 1}, "Read the store as it was at this revision.")
 MIN_REVISION = query_parameter(
     "min_revision",
     {"type": "integer", "minimum": 1},
@@ -30,14 +36,10 @@ HEARTBEAT = header_parameter(
     "The longest time that the member may wait without sending anything, from 1 to 60 seconds. After this"
     " time without output, a stream sends a progress message, and a waiting request returns 202.",
 )
-WAITING = (
-    IDEMPOTENCY,
-    HEARTBEAT,
-    header_parameter(
-        "Oarlock-Queue-Entry",
-        "To resume waiting at the same position in the queue, send `TOKEN;LEASE` with the values from a 202 response.",
-    ),
-)
 LIMIT = query_parameter(
-    "limit", {"type": "integer", "minimum": 1, "maximum": 100}, "The size of a page. The default is 100."
+    "limit", {"type": "integer", "minimum": 1, "maximum": MAX_LIMIT}, f"The size of a page. The default is {MAX_LIMIT}."
 )
+
+
+def page_limit(query: Mapping[str, bytes]) -> int:
+    return number(query, LIMIT.name, 1, MAX_LIMIT) or MAX_LIMIT

@@ -1,0 +1,52 @@
+"""Generates the tables of routes in docs/reference/http-api.md from the declarations of the routes."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from types import SimpleNamespace
+from typing import cast
+
+from fastapi.routing import APIRoute
+from tools.reference import MARKED
+
+from oarlock.api import machine_app
+from oarlock.api.client_routes import client_app
+from oarlock.api.framework.app_factory import STRICT_QUERY
+from oarlock.api.http.limits import Limits
+from oarlock.api.kv import app as kv_app
+from oarlock.api.routing.route import QueryCheck, Route
+from oarlock.runtime.node import Node
+
+
+def render(page: str) -> str:
+    """Replaces the text between each pair of markers."""
+    shared = [route for route in kv_app.ROUTES if route in machine_app.ROUTES]
+    rows = {
+        "store_routes": [_raw_row(route) for route in kv_app.ROUTES if route not in shared],
+        "machine_routes": [_raw_row(route) for route in machine_app.ROUTES if route not in shared],
+        "shared_routes": [*_fastapi_rows(), *map(_raw_row, shared)],
+    }
+    heading = "| Route | Purpose | Query parameters | Success status |\n|---|---|---|---|\n"
+    return MARKED.sub(lambda match: match[1] + heading + "".join(rows[match[2]]) + match[3], page)
+
+
+def _raw_row(route: Route) -> str:
+    names = None if route.query_check is QueryCheck.NEVER else route.query_names
+    return _row(route.label, route.summary.format(name="`{name}`"), names, [one.status for one in route.responses])
+
+
+def _fastapi_rows() -> list[str]:
+    node = cast(Node, SimpleNamespace(machine=None, cluster_id=None))  # No handler runs, so no member is needed.
+    rows = []
+    for route in client_app(node, Limits(), list).routes:
+        if isinstance(route, APIRoute) and route.include_in_schema:
+            names = [one.alias for one in route.dependant.query_params] if STRICT_QUERY in route.dependencies else None
+            (method,) = route.methods or ()
+            rows.append(_row(f"{method} {route.path}", route.summary or "", names, [route.status_code or 200]))
+    return rows
+
+
+def _row(label: str, summary: str, names: Iterable[str] | None, statuses: Iterable[int]) -> str:
+    """Formats one route. `names` is None if the route ignores its query string."""
+    query = "Ignored" if names is None else ", ".join(f"`{name}`" for name in sorted(names)) or "None"
+    return f"| `{label}` | {summary} | {query} | {', '.join(map(str, statuses))} |\n"
