@@ -52,7 +52,7 @@ PARTS = {  # The longest part is last, so that the others finish even if a slow 
 }
 
 
-async def measure(names: Collection[str], scale: Scale, found: Programs, kept: Kept) -> list[str]:
+async def measure(names: Collection[str], scale: Scale, found: Programs, stored: StoredReports) -> list[str]:
     """Runs the named parts, and returns the names of the parts that failed."""
     failed, end = [], time.monotonic() + LIMIT_MINUTES * 60
     for number, name in enumerate(names, 1):
@@ -65,13 +65,13 @@ async def measure(names: Collection[str], scale: Scale, found: Programs, kept: K
             traceback.print_exc()
             failed.append(name)
             continue
-        kept.add(name, report)
+        stored.add(name, report)
         minutes = (time.monotonic() - began) / 60
         print(f"{table([report], targets=True)}\n-- {name} took {minutes:.1f} min", flush=True)
     return failed
 
 
-class Kept:
+class StoredReports:
     """Stores the last result of each part in a file, so that only a failed part has to be repeated."""
 
     def __init__(self, file: pathlib.Path) -> None:
@@ -112,17 +112,17 @@ def main() -> int:
         raise SystemExit("wrk was not found: install the Debian package wrk")
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))  # A normal exit also stops the members.
     scale, folder = (QUICK, DATA / "quick") if arguments.quick else (FULL, DATA)
-    names, found, kept = arguments.only or list(PARTS), programs.find(), Kept(folder / "found.json")
+    names, found, stored = arguments.only or list(PARTS), programs.find(), StoredReports(folder / "found.json")
     if not arguments.only:
-        kept.forget()
+        stored.forget()
     for what in found.missing:
         print(f"Some rows will be omitted, because this program is not available: {what}")
     minutes = 3 if arguments.quick else sum(PARTS[name].minutes for name in names)
     print(f"Running {len(names)} parts: about {minutes:g} minutes on two cores, {LIMIT_MINUTES} at most", flush=True)
     compile_sources()
-    about = page.facts(program.name for program in found.etcds)
-    failed = asyncio.run(measure(names, scale, found, kept))
-    reports = kept.read()
+    about = page.describe_environment(program.name for program in found.etcds)
+    failed = asyncio.run(measure(names, scale, found, stored))
+    reports = stored.read()
     if absent := [name for name in PARTS if name not in reports]:
         print(f"\nThe page was not updated, because this host has no results for: {', '.join(absent)}")
     else:

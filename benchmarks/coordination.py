@@ -62,51 +62,51 @@ def processor_seconds(member: MemberProcess) -> float:
     return (int(fields[11]) + int(fields[12])) / TICK
 
 
-async def puts_a_second(url: str, seconds: int = 4, authorization: str = "") -> float:
+async def puts_per_second(url: str, seconds: int = 4, authorization: str = "") -> float:
     return (await asyncio.to_thread(wrk, url, OarlockDialect().script(PUTS, authorization), 64, seconds)).per_second
 
 
 async def idle_watchers(running: ProcessCluster) -> AsyncIterator[Row]:
     leader = running.members[await running.leader()]
-    await puts_a_second(leader.client_url)
-    before, memory = await puts_a_second(leader.client_url), own_memory(pid_of(leader))
-    made = await watchers([leader.client_url], WATCHERS, "key=idle{}", lambda _: None)
+    await puts_per_second(leader.client_url)
+    before, memory = await puts_per_second(leader.client_url), own_memory(pid_of(leader))
+    opened = await watchers([leader.client_url], WATCHERS, "key=idle{}", lambda _: None)
     await asyncio.sleep(5)
     grown = own_memory(pid_of(leader)) - memory
-    beside = await puts_a_second(leader.client_url)
-    assert not any(one.lost for one in made)
-    close(made)
+    measure_during = await puts_per_second(leader.client_url)
+    assert not any(one.lost for one in opened)
+    close(opened)
     await asyncio.sleep(2)
-    after = await puts_a_second(leader.client_url)
+    after = await puts_per_second(leader.client_url)
     load = f"{WATCHERS:,} idle watchers on one member"
     yield Row(load, "Additional memory on that member", f"{grown / 1e6:.0f} MB", "200 MB", grown < 200e6)
-    ratio = beside / statistics.mean((before, after))
+    ratio = measure_during / statistics.mean((before, after))
     yield Row(load, "Put throughput, relative to no watchers", f"{ratio:.2f}x", "0.80x", ratio >= 0.8)
 
 
 async def one_write(running: ProcessCluster) -> AsyncIterator[Row]:
     urls = [member.client_url for member in running.members.values()]
-    heard, everyone = 0, asyncio.Event()
+    received, all_received = 0, asyncio.Event()
 
-    def told(data: bytes) -> None:
-        nonlocal heard
-        heard += data.count(b'"events"')
-        if heard >= 1000:
-            everyone.set()
+    def count_events(data: bytes) -> None:
+        nonlocal received
+        received += data.count(b'"events"')
+        if received >= 1000:
+            all_received.set()
 
-    made = await watchers(urls, 1000, "key=news", told)
+    opened = await watchers(urls, 1000, "key=news", count_events)
     await asyncio.sleep(1)
     taken = []
     async with httpx.AsyncClient(trust_env=False) as http:
         for number in range(20):
-            heard = 0
-            everyone.clear()
+            received = 0
+            all_received.clear()
             began = time.perf_counter()
             await http.put(f"{urls[0]}/v1/kv/news", content=str(number))
-            await asyncio.wait_for(everyone.wait(), 10)
+            await asyncio.wait_for(all_received.wait(), 10)
             taken.append((time.perf_counter() - began) * 1000)
             await asyncio.sleep(0.1)
-    close(made)
+    close(opened)
     median = statistics.median(taken)
     load = "One write with 1,000 watchers on three members"
     yield Row(load, "Median time until the last watcher receives it", f"{median:.0f} ms", "100 ms", median < 100)
@@ -115,20 +115,22 @@ async def one_write(running: ProcessCluster) -> AsyncIterator[Row]:
 async def leases(running: ProcessCluster) -> AsyncIterator[Row]:
     """Each of 300 connections creates its share of the leases, and renews each lease every 3 seconds."""
     connections, pause = 300, 3 * 300 / LEASES
-    refused, over, made = [0], asyncio.Event(), []
+    refused, finished, opened = [0], asyncio.Event(), []
     urls = [member.client_url for member in running.members.values()]
 
     async def client(number: int) -> None:
-        mine: list[bytes] = []
-        connection = await connect(urls[number % 3], lambda data: mine.extend(re.findall(rb'"lease":"(\w+)"', data)))
-        for wanted in range(1, LEASES // connections + 1):
+        lease_ids: list[bytes] = []
+        connection = await connect(
+            urls[number % 3], lambda data: lease_ids.extend(re.findall(rb'"lease":"(\w+)"', data))
+        )
+        for expected in range(1, LEASES // connections + 1):
             connection.transport.write(_post(b"/v1/leases", b'{"ttl_seconds":10}'))
-            while len(mine) < wanted:  # noqa: ASYNC110
+            while len(lease_ids) < expected:  # noqa: ASYNC110
                 await asyncio.sleep(0.005)
-        made.extend(mine)
-        connection.heard, at = _count(refused), number
-        while not over.is_set():
-            for name in mine[:]:
+        opened.extend(lease_ids)
+        connection.on_data, at = _count(refused), number
+        while not finished.is_set():
+            for name in lease_ids[:]:
                 if connection.lost:  # Continue with the next member.
                     at += 1
                     try:
@@ -139,8 +141,8 @@ async def leases(running: ProcessCluster) -> AsyncIterator[Row]:
                 await asyncio.sleep(pause)
 
     async with httpx.AsyncClient(trust_env=False, timeout=30) as http:
-        keeping = [asyncio.create_task(client(number)) for number in range(connections)]
-        while len(made) < LEASES // connections * connections:  # noqa: ASYNC110
+        keepalive_tasks = [asyncio.create_task(client(number)) for number in range(connections)]
+        while len(opened) < LEASES // connections * connections:  # noqa: ASYNC110
             await asyncio.sleep(0.1)
         await asyncio.sleep(6)
         leader = running.members[await running.leader()]
@@ -155,15 +157,15 @@ async def leases(running: ProcessCluster) -> AsyncIterator[Row]:
             running.members[name].start()
             await running.participating(name)
             await asyncio.sleep(3)
-        over.set()
-        await asyncio.gather(*keeping)
+        finished.set()
+        await asyncio.gather(*keepalive_tasks)
         left, page = 0, "/v1/leases"
         while page:
             answer = (await http.get(f"{running.members[await running.leader()].client_url}{page}")).json()
             left, page = left + len(answer["leases"]), answer.get("next", "")
     load = f"About {LEASES:,} leases, each renewed every 3 s"
     yield Row(load, "CPU usage of the leader", f"{share:.2f} cores", "0.33 cores", share < 1 / 3)
-    lost = len(made) - left + sum(refused)
+    lost = len(opened) - left + sum(refused)
     yield Row(load, "Leases that expired early during three leader changes", f"{lost}", "0", lost == 0)
 
 
@@ -178,21 +180,21 @@ def _count(refused: list[int]) -> Callable[[bytes], None]:
 async def fill(url: str, count: int, prefix: str, lease: str = "") -> None:
     async with httpx.AsyncClient(trust_env=False, timeout=60) as http:
 
-        async def some(start: int) -> None:
+        async def fill_share(start: int) -> None:
             for at in range(start, count, 128 * 8):
                 puts = [{"put": f"{prefix}{n}", "value": "x"} for n in range(at, min(at + 128, count))]
                 for put in puts if lease else ():
                     put["lease"] = lease
                 (await http.post(f"{url}/v1/txn", json={"then": puts})).raise_for_status()
 
-        await asyncio.gather(*[some(start) for start in range(0, 128 * 8, 128)])
+        await asyncio.gather(*[fill_share(start) for start in range(0, 128 * 8, 128)])
 
 
-async def waits(running: ProcessCluster, method: str, over: asyncio.Event) -> list[float]:
-    """Repeats a request on its own connection until `over` is set, and returns the latency of each request."""
+async def waits(running: ProcessCluster, method: str, finished: asyncio.Event) -> list[float]:
+    """Repeats a request on its own connection until `finished` is set, and returns the latency of each request."""
     url, taken = running.members[await running.leader()].client_url, []
     async with httpx.AsyncClient(trust_env=False, timeout=60) as http:
-        while not over.is_set():
+        while not finished.is_set():
             began = time.perf_counter()
             (
                 await http.request(method, f"{url}/v1/kv/beside", content=b"x" if method == "PUT" else None)
@@ -202,17 +204,17 @@ async def waits(running: ProcessCluster, method: str, over: asyncio.Event) -> li
     return taken
 
 
-async def beside(running: ProcessCluster, work: Callable[[], Awaitable[Any]]) -> tuple[float, float, int]:
+async def measure_during(running: ProcessCluster, work: Callable[[], Awaitable[Any]]) -> tuple[float, float, int]:
     """Runs `work`, and returns the longest write, the longest read and the number of elections during it."""
-    over = asyncio.Event()
+    finished = asyncio.Event()
     term = (await running.status(await running.leader()))["term"]
     async with httpx.AsyncClient(trust_env=False) as http:
         await http.put(f"{running.members[await running.leader()].client_url}/v1/kv/beside", content=b"x")
-    calls = [asyncio.create_task(waits(running, method, over)) for method in ("PUT", "GET")]
+    calls = [asyncio.create_task(waits(running, method, finished)) for method in ("PUT", "GET")]
     await asyncio.sleep(1)
     await work()
     await asyncio.sleep(1)
-    over.set()
+    finished.set()
     writes, reads = await asyncio.gather(*calls)
     return max(writes), max(reads), (await running.status(await running.leader()))["term"] - term
 
@@ -222,7 +224,7 @@ async def revoke(running: ProcessCluster) -> AsyncIterator[Row]:
     async with httpx.AsyncClient(trust_env=False, timeout=60) as http:
         lease = (await http.post(f"{url}/v1/leases", json={"ttl_seconds": 3600})).json()["lease"]
         await fill(url, KEYS, "leased", lease)
-        write, read, elections = await beside(running, lambda: http.delete(f"{url}/v1/leases/{lease}"))
+        write, read, elections = await measure_during(running, lambda: http.delete(f"{url}/v1/leases/{lease}"))
         left = (await http.get(f"{url}/v1/kv?prefix=leased&count_only=true")).json()["count"]
     assert left == 0
     load = f"Revoking a lease with {KEYS:,} keys"
@@ -240,7 +242,7 @@ async def counting(running: ProcessCluster) -> AsyncIterator[Row]:
             answer = await http.get(f"{url}/v1/kv?prefix=many&count_only=true")
             assert answer.json()["count"] == 2 * KEYS
 
-        write, _, _ = await beside(running, lambda: asyncio.gather(*[count() for _ in range(20)]))
+        write, _, _ = await measure_during(running, lambda: asyncio.gather(*[count() for _ in range(20)]))
     load = f"20 concurrent `count_only` requests over {2 * KEYS:,} keys"
     yield Row(load, "Longest concurrent write", f"{write * 1000:.0f} ms", "100 ms", write < 0.1)
 
@@ -248,43 +250,43 @@ async def counting(running: ProcessCluster) -> AsyncIterator[Row]:
 async def stalled(running: ProcessCluster) -> AsyncIterator[Row]:
     leader = running.members[await running.leader()]
     ends: dict[int, bytes] = {}
-    made = await watchers([leader.client_url], 1000, "prefix=", lambda _: None)
-    for number, one in enumerate(made):
-        one.heard = lambda data, number=number: ends.__setitem__(number, (ends.get(number, b"") + data)[-4000:])
+    opened = await watchers([leader.client_url], 1000, "prefix=", lambda _: None)
+    for number, one in enumerate(opened):
+        one.on_data = lambda data, number=number: ends.__setitem__(number, (ends.get(number, b"") + data)[-4000:])
     await asyncio.sleep(2)
     memory = own_memory(pid_of(leader))
-    for one in made:
+    for one in opened:
         one.transport.pause_reading()
     async with httpx.AsyncClient(trust_env=False, timeout=30) as http:
         for number in range(280):
             (await http.put(f"{leader.client_url}/v1/kv/news{number}", content=b"x" * 16_000)).raise_for_status()
             await asyncio.sleep(0.05)
     grown = own_memory(pid_of(leader)) - memory
-    for one in made:
+    for one in opened:
         one.transport.resume_reading()
     end = time.monotonic() + 30
-    while time.monotonic() < end and not all(one.lost for one in made):  # noqa: ASYNC110
+    while time.monotonic() < end and not all(one.lost for one in opened):  # noqa: ASYNC110
         await asyncio.sleep(0.1)
-    told = 0
+    resumable = 0
     for last in ends.values():
         line = next((line for line in reversed(last.splitlines()) if line.startswith(b"{")), b"{}")
-        said = msgspec.json.decode(line)
-        told += said.get("code") == "too_slow" and said["from"] > 0
-    close(made)
+        event = msgspec.json.decode(line)
+        resumable += event.get("code") == "too_slow" and event["from"] > 0
+    close(opened)
     load = "1,000 watchers that stop reading"
     yield Row(load, "Additional memory on their member", f"{grown / 1e6:.0f} MB", "200 MB", grown < 200e6)
-    yield Row(load, "Watchers that receive a revision to resume from", f"{told:,}", "1,000", told == 1000)
+    yield Row(load, "Watchers that receive a revision to resume from", f"{resumable:,}", "1,000", resumable == 1000)
 
 
 async def tokens(running: ProcessCluster) -> AsyncIterator[Row]:
     """Alternates between disabled and enabled authentication on the same cluster."""
     leader = running.members[await running.leader()]
-    await puts_a_second(leader.client_url)
+    await puts_per_second(leader.client_url)
     ratios = []
     for _ in range(PAIRS):
-        without = await puts_a_second(leader.client_url, 1)
+        without = await puts_per_second(leader.client_url, 1)
         answer = await running.http.post(f"{leader.peer_url}/admin/access", json={"enabled": True})
-        ratios.append(await puts_a_second(leader.client_url, 1, f"Bearer {answer.json()['token']}") / without)
+        ratios.append(await puts_per_second(leader.client_url, 1, f"Bearer {answer.json()['token']}") / without)
         await running.http.post(f"{leader.peer_url}/admin/access", json={"enabled": False})
     ratio = statistics.median(ratios)
     load = "Puts with a token, 64 connections"
@@ -294,7 +296,7 @@ async def tokens(running: ProcessCluster) -> AsyncIterator[Row]:
 async def tls(running: ProcessCluster) -> AsyncIterator[Row]:
     """Alternates between a cluster with TLS on every port and a cluster without TLS."""
     plain = running.members[await running.leader()]
-    await puts_a_second(plain.client_url)
+    await puts_per_second(plain.client_url)
     with tempfile.TemporaryDirectory(dir=DATA) as root:
         files = DevCa(pathlib.Path(root), datetime.datetime.now(datetime.UTC)).issue("all", ["127.0.0.1"])
         options = ["--tls-cert", str(files.certificate), "--tls-key", str(files.key), "--tls-ca", str(files.authority)]
@@ -302,9 +304,9 @@ async def tls(running: ProcessCluster) -> AsyncIterator[Row]:
             pathlib.Path(root), *NAMES[:3], options=options, python=plain.python, ca_file=files.authority
         ) as other:
             url = other.members[await other.leader()].client_url
-            await puts_a_second(url)
+            await puts_per_second(url)
             # With one-second loads, the TLS handshakes would dominate the result.
-            ratios = [await puts_a_second(url) / await puts_a_second(plain.client_url) for _ in range(7)]
+            ratios = [await puts_per_second(url) / await puts_per_second(plain.client_url) for _ in range(7)]
     ratio = statistics.median(ratios)
     load = "Puts over TLS, 64 connections"
     yield Row(load, "Throughput, relative to plaintext", f"{ratio:.2f}x", "0.75x", ratio >= 0.75)

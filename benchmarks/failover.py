@@ -6,7 +6,7 @@ import asyncio
 import statistics
 import time
 
-from benchmarks.harness.clusters import ELECTION_MS, HEARTBEAT_MS, System, makers, running
+from benchmarks.harness.clusters import ELECTION_MS, HEARTBEAT_MS, System, cluster_factories, running
 from benchmarks.harness.probes import all_accept, one_accepts
 from benchmarks.harness.scale import Scale
 from benchmarks.programs import Programs
@@ -20,16 +20,16 @@ NAME = (
 
 async def measure(scale: Scale, programs: Programs) -> Report:
     """Measures Oarlock and the newest etcd."""
-    systems = makers(programs.etcds[-1:])
-    found: dict[str, list[float]] = {name: [] for name in systems}
+    systems = cluster_factories(programs.etcds[-1:])
+    durations: dict[str, list[float]] = {name: [] for name in systems}
     for number in range(scale.rounds):
         for name, make in systems.items():
             async with running(make) as system:
                 for _ in range(scale.kills):
-                    found[name].append(await kill_leader(system))
-            told = ", ".join(f"{taken:.2f}" for taken in found[name][-scale.kills :])
-            print(f"round {number + 1}  {name:12} {told} s", flush=True)
-    return report({name: statistics.median(taken) for name, taken in found.items()})
+                    durations[name].append(await kill_leader(system))
+            summary = ", ".join(f"{taken:.2f}" for taken in durations[name][-scale.kills :])
+            print(f"round {number + 1}  {name:12} {summary} s", flush=True)
+    return report({name: statistics.median(taken) for name, taken in durations.items()})
 
 
 async def kill_leader(system: System) -> float:
@@ -44,7 +44,11 @@ async def kill_leader(system: System) -> float:
     return taken
 
 
-def report(found: dict[str, float]) -> Report:
-    etcd = next((name for name in found if name != "Oarlock"), "")
-    plot = Plot("failover", "Median time without writes after the leader is killed, in seconds", {"": found}, digits=2)
-    return Report([compare(NAME, found["Oarlock"], found.get(etcd), seconds, at_most(1), baseline=etcd)], [plot])
+def report(durations: dict[str, float]) -> Report:
+    etcd = next((name for name in durations if name != "Oarlock"), "")
+    plot = Plot(
+        "failover", "Median time without writes after the leader is killed, in seconds", {"": durations}, digits=2
+    )
+    return Report(
+        [compare(NAME, durations["Oarlock"], durations.get(etcd), seconds, at_most(1), baseline=etcd)], [plot]
+    )

@@ -10,7 +10,7 @@ from benchmarks.harness.scale import Scale
 from benchmarks.programs import Programs
 from benchmarks.report.table import Report, Row
 
-MOST = {  # the target for each workload
+CALL_LIMITS = {  # the target for each workload
     "http-put-1": 450,
     "http-put-64": 130,
     "grpc-put-1": 520,
@@ -22,15 +22,15 @@ MOST = {  # the target for each workload
 
 async def measure(scale: Scale, programs: Programs) -> Report:
     with tempfile.TemporaryDirectory() as root:
-        found = await calls_per_request(pathlib.Path(root), MOST)
-    return report({name: calls for name, (calls, _) in found.items()})
+        counts = await calls_per_request(pathlib.Path(root), CALL_LIMITS)
+    return report({name: calls for name, (calls, _) in counts.items()})
 
 
-def report(found: dict[str, float]) -> Report:
-    """`found` maps the name of a workload to its calls per request."""
-    made = Report()
-    for name, calls in found.items():
-        request, clients, most = WORKLOADS[name].request, WORKLOADS[name].clients, MOST[name]
+def report(counts: dict[str, float]) -> Report:
+    """`counts` maps the name of a workload to its calls per request."""
+    result = Report()
+    for name, calls in counts.items():
+        request, clients, limit = WORKLOADS[name].request, WORKLOADS[name].clients, CALL_LIMITS[name]
         title = f"Function calls per {request} on the leader, {clients} client{'s' * (clients > 1)}"
-        made.rows.append(Row(title, f"{calls:.0f}", target=f"≤ {most}", holds=calls <= most))
-    return made
+        result.rows.append(Row(title, f"{calls:.0f}", target=f"≤ {limit}", holds=calls <= limit))
+    return result

@@ -16,22 +16,22 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from benchmarks.harness.clusters import System, makers, running
+from benchmarks.harness.clusters import System, cluster_factories, running
 from benchmarks.harness.load_generators import Figure, rates
 from benchmarks.harness.prefill import fill_singly
-from benchmarks.harness.probes import all_accept, own_memory, settled
+from benchmarks.harness.probes import all_accept, own_memory, stable_disk_usage
 from benchmarks.harness.request_formats import Case
-from benchmarks.harness.rounds import in_turn, on_leader
+from benchmarks.harness.rounds import on_leader, run_rounds
 from benchmarks.harness.scale import Scale
 from benchmarks.programs import Programs
 from benchmarks.report.table import (
     Plot,
     Report,
     Target,
-    a_second,
     at_least,
     at_most,
     compare,
+    format_rate,
     megabytes,
     paired,
     seconds,
@@ -54,54 +54,54 @@ class Store:
 LOADED_SECONDS = 5  # the duration of the load before each SIGKILL
 REST_SECONDS = 2.0  # how long the disk usage must be constant before a load starts
 
-Found = dict[str, dict[int, Store]]  # by system name and number of keys
+Measurements = dict[str, dict[int, Store]]  # by system name and number of keys
 
 
 async def measure(scale: Scale, programs: Programs) -> Report:
     """Measures Oarlock and the newest etcd."""
-    systems = makers(programs.etcds[-1:])
+    systems = cluster_factories(programs.etcds[-1:])
     sizes = {**dict.fromkeys(systems, scale.keys[1:]), "Oarlock": scale.keys}
-    found: Found = {name: {keys: Store() for keys in sizes[name]} for name in systems}
+    measurements: Measurements = {name: {keys: Store() for keys in sizes[name]} for name in systems}
     async with contextlib.AsyncExitStack() as stack:
         clusters: dict[tuple[int, str], System] = {}
         for keys in scale.keys:
             for name, make in systems.items():
-                if keys not in found[name]:
+                if keys not in measurements[name]:
                     continue
                 began = time.monotonic()
                 system = clusters[keys, name] = await stack.enter_async_context(running(make))
                 await fill_singly(system, keys)
                 filled = time.monotonic() - began
                 directory = system.directory(await system.leader())
-                disk = await settled(directory)
+                disk = await stable_disk_usage(directory)
                 kill_all(system)
-                found[name][keys].disk.append(disk)
-                found[name][keys].plain.append(disk + saved_by_compression(directory))
+                measurements[name][keys].disk.append(disk)
+                measurements[name][keys].plain.append(disk + saved_by_compression(directory))
                 print(f"filled   {name:12} {keys:9,} keys in {filled:.0f} s", flush=True)
         for number in range(scale.rounds):
             for (keys, name), system in clusters.items():
-                store = found[name][keys]
-                await once(system, store, Case("puts", 64, keys=keys), LOADED_SECONDS)
-                told = f"{store.again[-1]:.2f} s, {store.memory[-1] / 1e6:.0f} MB"
-                print(f"round {number + 1}  {name:12} {keys:9,} keys {told}", flush=True)
+                store = measurements[name][keys]
+                await measure_round(system, store, Case("puts", 64, keys=keys), LOADED_SECONDS)
+                summary = f"{store.again[-1]:.2f} s, {store.memory[-1] / 1e6:.0f} MB"
+                print(f"round {number + 1}  {name:12} {keys:9,} keys {summary}", flush=True)
         for keys in scale.keys[1:]:
             some = [(keys, name) for name in systems]
             if keys == scale.most_keys:
                 some = [(scale.keys[0], "Oarlock"), *some]
-            for (size, name), puts in (await side_by_side({one: clusters[one] for one in some}, scale)).items():
-                found[name][size].puts = rates(puts)
-    return report(found)
+            for (size, name), puts in (await compare_puts({one: clusters[one] for one in some}, scale)).items():
+                measurements[name][size].puts = rates(puts)
+    return report(measurements)
 
 
-async def side_by_side(stores: dict[tuple[int, str], System], scale: Scale) -> dict[tuple[int, str], list[Figure]]:
+async def compare_puts(stores: dict[tuple[int, str], System], scale: Scale) -> dict[tuple[int, str], list[Figure]]:
     """Compares the put throughput of `stores`, which are keyed by number of keys and system name."""
     for system in stores.values():
         await restart(system)
     compared = {one: on_leader(system, Case("puts", 64, keys=one[0])) for one, system in stores.items()}
-    found = await in_turn("Puts by number of keys", compared, scale)
+    measurements = await run_rounds("Puts by number of keys", compared, scale)
     for system in stores.values():
         kill_all(system)
-    return found
+    return measurements
 
 
 def saved_by_compression(directory: Path) -> int:
@@ -121,42 +121,44 @@ async def restart(system: System) -> float:
     for name in system.names:
         system.start(name)
     taken = await all_accept(system) - began
-    await settled(system.directory(await system.leader()), REST_SECONDS)  # Snapshots are measured separately.
+    await stable_disk_usage(system.directory(await system.leader()), REST_SECONDS)  # Snapshots are measured separately.
     await asyncio.to_thread(os.sync)  # The writes of the restart must not count against the puts.
     return taken
 
 
-async def once(system: System, store: Store, case: Case, lasting: int) -> None:
+async def measure_round(system: System, store: Store, case: Case, duration_seconds: int) -> None:
     """Measures one round: restarts a killed cluster, loads it, records its memory and kills it again."""
     store.again.append(await restart(system))
-    await on_leader(system, case)(lasting)
+    await on_leader(system, case)(duration_seconds)
     store.memory.append(own_memory(system.pid(await system.leader())))
     kill_all(system)
 
 
-def report(found: Found) -> Report:
-    ours = found["Oarlock"]
-    newest = next((name for name in found if name != "Oarlock"), "")
-    theirs = found.get(newest)
+def report(measurements: Measurements) -> Report:
+    ours = measurements["Oarlock"]
+    newest = next((name for name in measurements if name != "Oarlock"), "")
+    theirs = measurements.get(newest)
     few, most = min(ours), max(ours)
-    made = Report()
+    growth_report = Report()
 
-    def beside(name: str, kind: str, told: Callable[[float], str], target: Target | None) -> None:
+    def add_comparison(name: str, kind: str, format_value: Callable[[float], str], target: Target | None) -> None:
         other = statistics.median(getattr(theirs[most], kind)) if theirs else None
         result = statistics.median(getattr(ours[most], kind))
-        made.rows.append(compare(name, result, other, told, target, baseline=newest))
+        growth_report.rows.append(compare(name, result, other, format_value, target, baseline=newest))
 
     name, baseline = f"Puts, 64 connections, Oarlock with {most:,} keys", f"Oarlock with {few:,} keys"
-    made.rows.append(paired(name, ours[most].puts, ours[few].puts, a_second, at_least(1), baseline=baseline))
+    growth_report.rows.append(
+        paired(name, ours[most].puts, ours[few].puts, format_rate, at_least(1), baseline=baseline)
+    )
     name = f"Disk usage of the leader, {most:,} keys with values of 256 bytes"
-    beside(name, "disk", megabytes, at_most(1.2))
-    beside(f"{name}, without snapshot compression", "plain", megabytes, None)
-    beside(f"Memory of the leader, {most:,} keys", "memory", megabytes, at_most(1))
+    add_comparison(name, "disk", megabytes, at_most(1.2))
+    add_comparison(f"{name}, without snapshot compression", "plain", megabytes, None)
+    add_comparison(f"Memory of the leader, {most:,} keys", "memory", megabytes, at_most(1))
     name = f"Time until all members accept writes after all are killed with SIGKILL, {most:,} keys"
-    beside(name, "again", seconds, at_most(0.45))
+    add_comparison(name, "again", seconds, at_most(0.45))
     for keys in sorted(ours)[1:]:
         name, others = f"Puts, 64 connections, {keys:,} keys", theirs[keys].puts if theirs else ()
-        made.rows.append(paired(name, ours[keys].puts, others, a_second, None, baseline=newest))
+        growth_report.rows.append(paired(name, ours[keys].puts, others, format_rate, None, baseline=newest))
     kinds = {
         "puts": ("keys-puts", "Puts per second by number of keys", 1, 0),
         "memory": ("keys-memory", "Memory of the leader by number of keys, in MB", 1e6, 0),
@@ -166,9 +168,11 @@ def report(found: Found) -> Report:
     for kind, (file, title, unit, digits) in kinds.items():
         groups = {
             f"{keys:,} keys": {
-                name: statistics.median(getattr(found[name][keys], kind)) / unit for name in ("Oarlock", newest) if name
+                name: statistics.median(getattr(measurements[name][keys], kind)) / unit
+                for name in ("Oarlock", newest)
+                if name
             }
             for keys in sorted(ours)[1:]
         }
-        made.plots.append(Plot(file, title, groups, digits))
-    return made
+        growth_report.plots.append(Plot(file, title, groups, digits))
+    return growth_report

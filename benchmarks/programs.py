@@ -30,34 +30,34 @@ class Programs:
     missing: tuple[str, ...]
 
 
-def built() -> pathlib.Path:
+def cached_path() -> pathlib.Path:
     """Returns the cache path of the program that is built from `SOURCES`. The file may not exist yet."""
     return CACHE / f"etcd-{go_build.source_key(sorted(SOURCES.iterdir()))}" / "etcd"
 
 
 def build() -> pathlib.Path:
-    return go_build.build(built().parent, SOURCES, {"etcd": "."}) / "etcd"
+    return go_build.build(cached_path().parent, SOURCES, {"etcd": "."}) / "etcd"
 
 
 def find() -> Programs:
     """Returns the programs that are available, without building any."""
     etcds, missing = [], []
     if debian := shutil.which("etcd"):
-        etcds.append(_named(pathlib.Path(debian)))
+        etcds.append(_identify(pathlib.Path(debian)))
     else:
         missing.append("etcd from the Debian package etcd-server")
     if not shutil.which("go"):
         missing.append("Go, which is needed to build the newer etcd")
-    elif built().exists():
-        etcds.append(_named(built()))
+    elif cached_path().exists():
+        etcds.append(_identify(cached_path()))
     else:
         missing.append("the newer etcd (run `python -m benchmarks.programs` to build it)")
     return Programs(tuple(etcds), tuple(missing))
 
 
-def _named(path: pathlib.Path) -> Program:
-    told = subprocess.run([path, "--version"], capture_output=True, text=True, check=True).stdout
-    return Program(f"etcd {told.splitlines()[0].rpartition(' ')[2]}", path)
+def _identify(path: pathlib.Path) -> Program:
+    output = subprocess.run([path, "--version"], capture_output=True, text=True, check=True).stdout
+    return Program(f"etcd {output.splitlines()[0].rpartition(' ')[2]}", path)
 
 
 if __name__ == "__main__":

@@ -8,7 +8,7 @@ import os
 from benchmarks.harness import load_generators
 from benchmarks.harness.clusters import Oarlock, running
 from benchmarks.harness.prefill import fill
-from benchmarks.harness.probes import settled
+from benchmarks.harness.probes import stable_disk_usage
 from benchmarks.harness.request_formats import Case
 from benchmarks.harness.scale import Scale
 from benchmarks.programs import Programs
@@ -29,7 +29,7 @@ async def measure(scale: Scale, programs: Programs) -> Report:
         for number in range(2 * scale.rounds - 1):
             # Take a snapshot on every member, so that none becomes due during the baseline load.
             await asyncio.gather(*[take_snapshot(system, name) for name in system.names])
-            await settled(system.directory(leader), 5)  # Wait until the older snapshot has been compressed.
+            await stable_disk_usage(system.directory(leader), 5)  # Wait until the older snapshot has been compressed.
             await asyncio.to_thread(os.sync)  # Neither load should wait for the dirty pages of the previous load.
             usual.append((await load_generators.http(url, script, case, USUAL_SECONDS)).p99_ms)
             await asyncio.to_thread(os.sync)

@@ -38,12 +38,12 @@ def conforms(manifests: str, kubernetes: str, crds: list[dict[str, Any]]) -> str
 
     Monitors are not its business (`monitors` reads those).
     """
-    with tempfile.TemporaryDirectory() as own:
+    with tempfile.TemporaryDirectory() as crd_directory:
         for crd in crds:
             file = f"{crd['spec']['names']['singular']}-oarlock-v1alpha1.json"
-            (Path(own) / file).write_text(json.dumps(schema_of(crd)))
+            (Path(crd_directory) / file).write_text(json.dumps(schema_of(crd)))
         command = [programs() / "kubeconform", "-strict", "-output=text", f"-skip={','.join(MONITORS)}"]
-        for folder in (f"{schemas()}/{{{{.NormalizedKubernetesVersion}}}}", own):
+        for folder in (f"{schemas()}/{{{{.NormalizedKubernetesVersion}}}}", crd_directory):
             command.append(f"-schema-location={folder}/{{{{.ResourceKind}}}}{{{{.KindSuffix}}}}.json")
         done = subprocess.run(
             [*map(str, command), f"-kubernetes-version={kubernetes}"], input=manifests, capture_output=True, text=True
@@ -61,18 +61,18 @@ def monitors(manifests: str) -> int:
 
 def schema_of(crd: dict[str, Any]) -> dict[str, Any]:
     """The JSON schema of a CRD's first version; a field that it does not name is an error."""
-    made: dict[str, Any] = _closed(crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"])
-    made["properties"]["metadata"] = {"type": "object"}
-    return made
+    schema: dict[str, Any] = _forbid_unknown_fields(crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"])
+    schema["properties"]["metadata"] = {"type": "object"}
+    return schema
 
 
-def _closed(node: Any) -> Any:
+def _forbid_unknown_fields(node: Any) -> Any:
     if isinstance(node, list):
-        return [_closed(child) for child in node]
+        return [_forbid_unknown_fields(child) for child in node]
     if not isinstance(node, dict):
         return node
-    made = {key: _closed(value) for key, value in node.items()}
-    return {**made, "additionalProperties": False} if isinstance(node.get("properties"), dict) else made
+    schema = {key: _forbid_unknown_fields(value) for key, value in node.items()}
+    return {**schema, "additionalProperties": False} if isinstance(node.get("properties"), dict) else schema
 
 
 def programs() -> Path:
@@ -83,8 +83,8 @@ def programs() -> Path:
 
 def schemas() -> Path:
     """The directory with a folder of JSON schemas for each of `KUBERNETES`. Raises CalledProcessError, ValueError."""
-    done = CACHE / f"schemas-{VERSION}-{SCHEMAS_KEY}"
-    with made_once(done) as partial:
+    directory = CACHE / f"schemas-{VERSION}-{SCHEMAS_KEY}"
+    with made_once(directory) as partial:
         if partial:
             download = ["download", "--quiet", "--no-deps", "--only-binary=:all:", "--dest", str(partial)]
             subprocess.run([*helm.pip(), *download, f"{WHEEL}=={VERSION}"], check=True)
@@ -93,7 +93,7 @@ def schemas() -> Path:
                 raise ValueError(f"{wheel.name} is not the one that was looked at: its hash differs")
             _unpack(wheel, partial)
             wheel.unlink()
-    return done
+    return directory
 
 
 def _unpack(wheel: Path, into: Path) -> None:

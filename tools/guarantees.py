@@ -26,25 +26,25 @@ ROTATING = "tests/e2e/scenarios"  # CI runs only one of these for each commit
 LONG_ONLY = "## Checked only by long tests"
 
 
-def judge(page: str, tiers: Collection[str]) -> tuple[list[str], int]:
+def check_page(page: str, tiers: Collection[str]) -> tuple[list[str], int]:
     """Returns the faults and the number of guarantees, given the page and the paths that CI runs on every commit."""
-    faults, promises, section = [], 0, ""
+    faults, guarantees, section = [], 0, ""
     for line in page.splitlines():
         section = line if line.startswith("## ") else section
         tokens = re.findall("`([^`]+)`", line)
         tests = [token for token in tokens if "::" in token]
-        gone = [test for test in tests if not exists(test)]
-        gone += [token for token in tokens if token.endswith(".py") and not (ROOT / token).is_file()]
-        faults += [f"there is no {name}" for name in gone]
+        missing = [test for test in tests if not exists(test)]
+        missing += [token for token in tokens if token.endswith(".py") and not (ROOT / token).is_file()]
+        faults += [f"there is no {name}" for name in missing]
         if not line.startswith("|") or line.startswith("|---") or line.endswith(("| Tests |", "| Long test |")):
             continue
         if section == LONG_ONLY:
             faults += [] if tests else [f"this row names no test: {line}"]
             continue
-        promises += 1
+        guarantees += 1
         if not any(in_a_tier(test, tiers) for test in tests):
             faults.append(f'CI runs no test of this row on every commit; add one, or move it to "{LONG_ONLY}": {line}')
-    return faults, promises
+    return faults, guarantees
 
 
 @functools.cache
@@ -71,18 +71,18 @@ def in_a_tier(test: str, tiers: Collection[str]) -> bool:
     """Does pytest find it below one of the tiers' paths, and run it each time?"""
     path, _, name = test.partition("::")
     file = pathlib.PurePosixPath(path)
-    found = any(file.is_relative_to(top) for top in tiers) and fnmatch.fnmatch(file.name, "test_*.py")
-    found = found and not file.is_relative_to(ROTATING)
-    return found and functions(path).get(name.partition("[")[0]) is False
+    collected = any(file.is_relative_to(top) for top in tiers) and fnmatch.fnmatch(file.name, "test_*.py")
+    collected = collected and not file.is_relative_to(ROTATING)
+    return collected and functions(path).get(name.partition("[")[0]) is False
 
 
 def main() -> int:
     from tools.ci.tiers import TIERS
 
     tiers = [path for tier in TIERS for path in tier.paths]
-    faults, promises = judge(PAGE.read_text(), tiers)
-    print(*faults, f"{promises} guarantees, {len(faults)} faults", sep="\n")
-    return 1 if faults or not promises else 0
+    faults, guarantees = check_page(PAGE.read_text(), tiers)
+    print(*faults, f"{guarantees} guarantees, {len(faults)} faults", sep="\n")
+    return 1 if faults or not guarantees else 0
 
 
 if __name__ == "__main__":

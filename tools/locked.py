@@ -28,14 +28,14 @@ def main() -> int:
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())
     core: list[str] = project["project"]["dependencies"]
     extras: dict[str, list[str]] = project["project"]["optional-dependencies"]
-    wanted = {
+    required = {
         "node.txt": core,
         "operator.txt": core + extras["operator"],
         "dev.txt": core + extras["operator"] + extras["dev"],
         "build.txt": project["build-system"]["requires"],
     }
     faults = 0
-    for file, requirements in wanted.items():
+    for file, requirements in required.items():
         versions = locked(file)
         for requirement in map(Requirement, requirements):
             name = requirement.name.lower().replace("_", "-")

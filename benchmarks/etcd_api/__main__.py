@@ -27,7 +27,7 @@ from benchmarks.etcd_api import clients, schedule
 from benchmarks.etcd_api.results import OARLOCK, Result, section, table, verdict
 from benchmarks.etcd_api.schedule import OarlockWithHistory, Plan
 from benchmarks.etcd_api.workloads import WORKLOADS, Kind
-from benchmarks.harness.clusters import DATA, Make, compile_sources, makers
+from benchmarks.harness.clusters import DATA, ClusterFactory, cluster_factories, compile_sources
 from benchmarks.report import page
 from tests.etcd import real_etcd
 from tests.etcd.suites.programs import etcdctl
@@ -39,7 +39,9 @@ MARKER = "etcd-api"
 STORED = DATA / "etcd_api.json"
 
 
-async def measure(names: Sequence[str], servers: Mapping[str, Make], plan: Plan) -> AsyncIterator[tuple[str, Result]]:
+async def measure(
+    names: Sequence[str], servers: Mapping[str, ClusterFactory], plan: Plan
+) -> AsyncIterator[tuple[str, Result]]:
     """Yields the result of each row. If a row exceeds its share of the time, the following rows run fewer rounds."""
     start = end = time.monotonic()
     for name in names:
@@ -57,9 +59,11 @@ async def measure(names: Sequence[str], servers: Mapping[str, Make], plan: Plan)
         yield name, result
 
 
-async def run(names: Sequence[str], servers: Mapping[str, Make], plan: Plan, file: pathlib.Path | None) -> bool:
+async def run(
+    names: Sequence[str], servers: Mapping[str, ClusterFactory], plan: Plan, file: pathlib.Path | None
+) -> bool:
     """Returns True if no row has failed or missed its target."""
-    about = page.facts(name for name in servers if name != OARLOCK) if file else ""
+    about = page.describe_environment(name for name in servers if name != OARLOCK) if file else ""
     published, results = _stored() if len(names) < len(WORKLOADS) else {}, {}
     async for name, result in measure(names, servers, plan):
         results[name] = published[name] = result
@@ -86,9 +90,9 @@ def build(names: Sequence[str]) -> None:
     compile_sources()
 
 
-def find_servers(selected: Sequence[str] | None) -> dict[str, Make]:
+def find_servers(selected: Sequence[str] | None) -> dict[str, ClusterFactory]:
     found = programs.find()
-    servers = {**makers(found.etcds), OARLOCK: OarlockWithHistory}
+    servers = {**cluster_factories(found.etcds), OARLOCK: OarlockWithHistory}
     if not selected and found.missing:
         raise SystemExit(f"Install {found.missing[0]}, or select the other servers with --servers.")
     for part in selected or ():

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 
 from benchmarks.etcd_api.clients import Sample
 from benchmarks.etcd_api.workloads import WORKLOADS, Kind, Workload
-from benchmarks.report.table import a_second, markdown, milliseconds, paired, seconds
+from benchmarks.report.table import format_rate, markdown, milliseconds, paired, seconds
 
 OARLOCK = "Oarlock"
 
@@ -44,8 +44,8 @@ def figure(kind: Kind, samples: Sequence[Sample]) -> str:
         return seconds(value)
     if kind is Kind.CHECK:
         passes = sum(sample.passed for sample in samples)
-        return f"Passed {passes} of {len(samples)}: {a_second(value)} (slowest {milliseconds(latency)})"
-    return f"{a_second(value)} (p99 {milliseconds(latency)})" if latency else a_second(value)
+        return f"Passed {passes} of {len(samples)}: {format_rate(value)} (slowest {milliseconds(latency)})"
+    return f"{format_rate(value)} (p99 {milliseconds(latency)})" if latency else format_rate(value)
 
 
 def table(results: Mapping[str, Result], servers: Sequence[str], *, targets: bool = False) -> str:

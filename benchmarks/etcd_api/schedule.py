@@ -11,8 +11,8 @@ from typing import TypeVar
 
 from benchmarks.etcd_api.results import OARLOCK, Result, figure
 from benchmarks.etcd_api.workloads import Kind, Workload
-from benchmarks.harness.clusters import Make, Oarlock, running
-from benchmarks.harness.rounds import at_rest, in_order
+from benchmarks.harness.clusters import ClusterFactory, Oarlock, running
+from benchmarks.harness.rounds import round_order, wait_for_idle_host
 from tests.etcd.kubernetes.control_plane import serving_etcd_api
 
 T = TypeVar("T")
@@ -38,7 +38,9 @@ class Plan:
     size: float = 1  # the factor for the number of requests in a load
 
 
-async def measure(workload: Workload, servers: Mapping[str, Make], plan: Plan, end: float, result: Result) -> None:
+async def measure(
+    workload: Workload, servers: Mapping[str, ClusterFactory], plan: Plan, end: float, result: Result
+) -> None:
     """Adds each sample to `result` as soon as it exists. Optional rounds run if they fit before the time `end`."""
     if workload.kind in (Kind.RATE, Kind.DURATION):
         await _in_rounds(workload, servers, plan, end, result)
@@ -48,7 +50,9 @@ async def measure(workload: Workload, servers: Mapping[str, Make], plan: Plan, e
             await _in_rounds(workload, {name: make}, Plan(1, 1, plan.size), end, result)
 
 
-async def _in_rounds(workload: Workload, servers: Mapping[str, Make], plan: Plan, end: float, result: Result) -> None:
+async def _in_rounds(
+    workload: Workload, servers: Mapping[str, ClusterFactory], plan: Plan, end: float, result: Result
+) -> None:
     async with contextlib.AsyncExitStack() as stack:
         systems = await _enter_all(stack, {name: running(make) for name, make in servers.items()})
         loads = await _enter_all(stack, {name: workload.prepare(system) for name, system in systems.items()})
@@ -57,8 +61,8 @@ async def _in_rounds(workload: Workload, servers: Mapping[str, Make], plan: Plan
                 await load(WARM_UP_SIZE * plan.size)
         for number in range(1, plan.most_rounds + 1):
             began = time.monotonic()
-            for name in in_order(loads, number - 1):
-                await at_rest(IDLE_WAIT_SECONDS)
+            for name in round_order(loads, number - 1):
+                await wait_for_idle_host(IDLE_WAIT_SECONDS)
                 sample = await loads[name](plan.size)
                 result.samples.setdefault(name, []).append(sample)
                 print(f"round {number}  {name:12} {figure(workload.kind, [sample])}", flush=True)

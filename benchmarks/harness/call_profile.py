@@ -47,52 +47,54 @@ WORKLOADS = {
 }
 
 
-async def counted(member: MemberProcess, file: pathlib.Path, work: Awaitable[object]) -> tuple[pstats.Stats, float]:
+async def profile_during(
+    member: MemberProcess, file: pathlib.Path, work: Awaitable[object]
+) -> tuple[pstats.Stats, float]:
     """Returns the profile of the member's event loop during `work`, and the duration in seconds."""
     began = time.monotonic()
     member.signal(signal.SIGUSR1)
     await work
     member.signal(signal.SIGUSR2)
     seconds = time.monotonic() - began
-    return await asyncio.to_thread(written, file), seconds
+    return await asyncio.to_thread(wait_for_profile, file), seconds
 
 
-def written(file: pathlib.Path) -> pstats.Stats:
+def wait_for_profile(file: pathlib.Path) -> pstats.Stats:
     while not file.exists():  # The file gets this name only when it is complete.
         time.sleep(0.02)
-    found = pstats.Stats(str(file))
+    result = pstats.Stats(str(file))
     file.unlink()
-    return found
+    return result
 
 
 async def calls_per_request(root: pathlib.Path, names: Iterable[str]) -> dict[str, tuple[float, pstats.Stats]]:
     """Returns the calls per request and the underlying profile for each of the named workloads."""
-    found = {}
+    result = {}
     program, file = pathlib.Path(__file__).with_name("call_counter.py"), root / "calls"
     async with cluster(root, "a", "b", "c", python=(sys.executable, str(program), str(file))) as running:
         elected = await running.leader()
         leader = running.members[elected]
         port = leader.ports[0]
         await http_puts(port, 1, 1000)
-        idle, idle_seconds = await counted(leader, file, asyncio.sleep(2))
+        idle, idle_seconds = await profile_during(leader, file, asyncio.sleep(2))
         for name in names:
             workload = WORKLOADS[name]
             await workload.send(port, 1, 3)  # The first requests fill caches.
-            stats, seconds = await counted(leader, file, workload.send(port, workload.clients, workload.each))
-            at_rest = idle.total_calls * seconds / idle_seconds
-            found[name] = ((stats.total_calls - at_rest) / workload.requests, stats)
+            stats, seconds = await profile_during(leader, file, workload.send(port, workload.clients, workload.each))
+            wait_for_idle_host = idle.total_calls * seconds / idle_seconds
+            result[name] = ((stats.total_calls - wait_for_idle_host) / workload.requests, stats)
         assert await running.leader() == elected, "the leader changed during the count, because the host is too busy"
-    return found
+    return result
 
 
 def profile_lines(stats: pstats.Stats, requests: int, top: int) -> list[str]:
     """Lists the functions that make the most calls. All figures are per request, and times include the profiler."""
     functions = stats.stats  # type: ignore[attr-defined]  # typeshed leaves it out
-    made: collections.Counter[tuple[str, int, str]] = collections.Counter()
+    calls_by_caller: collections.Counter[tuple[str, int, str]] = collections.Counter()
     for *_, callers in functions.values():
-        made.update({caller: times for caller, (times, *_) in callers.items()})
+        calls_by_caller.update({caller: times for caller, (times, *_) in callers.items()})
     lines = ["calls made  times called  own µs  total µs  function"]
-    for (file, line, function), calls in made.most_common(top):
+    for (file, line, function), calls in calls_by_caller.most_common(top):
         _, called, own, total, _ = functions.get((file, line, function), (0, 0, 0, 0, {}))
         counts = f"{calls / requests:10.1f}  {called / requests:12.2f}"
         times = f"{own * 1e6 / requests:6.1f}  {total * 1e6 / requests:8.1f}"
@@ -109,8 +111,8 @@ def main() -> None:
     if unknown := set(arguments.names) - WORKLOADS.keys():
         parser.error(f"no such workload: {', '.join(sorted(unknown))}; the workloads are {', '.join(WORKLOADS)}")
     with tempfile.TemporaryDirectory() as root:
-        found = asyncio.run(calls_per_request(pathlib.Path(root), arguments.names or WORKLOADS))
-    for name, (calls, stats) in found.items():
+        result = asyncio.run(calls_per_request(pathlib.Path(root), arguments.names or WORKLOADS))
+    for name, (calls, stats) in result.items():
         print(f"{name}: {calls:.0f} calls per request")
         if arguments.top:
             print(*profile_lines(stats, WORKLOADS[name].requests, arguments.top), "", sep="\n")

@@ -43,7 +43,7 @@ class System(Protocol):
     async def close(self) -> None: ...
 
 
-Make = Callable[[pathlib.Path, int], System]
+ClusterFactory = Callable[[pathlib.Path, int], System]
 
 
 @functools.cache
@@ -148,17 +148,17 @@ def compile_sources() -> None:
     subprocess.run([*python(), "-m", "compileall", "-q", str(tiers.ROOT / "node")], check=True)
 
 
-def makers(etcds: tuple[Program, ...]) -> dict[str, Make]:
+def cluster_factories(etcds: tuple[Program, ...]) -> dict[str, ClusterFactory]:
     """Returns a cluster factory for each system by name, with Oarlock first."""
 
-    def of(program: Program) -> Make:
+    def of(program: Program) -> ClusterFactory:
         return lambda root, members: Etcd(program, root, members)
 
     return {"Oarlock": Oarlock, **{program.name: of(program) for program in etcds}}
 
 
 @contextlib.asynccontextmanager
-async def running(make: Make, members: int = 3) -> AsyncIterator[System]:
+async def running(make: ClusterFactory, members: int = 3) -> AsyncIterator[System]:
     """Runs a new cluster with an empty store. If the block fails, the logs are copied to `FAILED_LOGS`."""
     DATA.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(dir=DATA) as root:

@@ -11,10 +11,10 @@ import httpx
 
 
 class Connection(asyncio.Protocol):
-    """A connection that passes all received data to the callback `heard`."""
+    """A connection that passes all received data to the callback `on_data`."""
 
-    def __init__(self, heard: Callable[[bytes], None] = lambda _: None) -> None:
-        self.heard = heard
+    def __init__(self, on_data: Callable[[bytes], None] = lambda _: None) -> None:
+        self.on_data = on_data
         self.transport: Any = None
         self.lost = False
 
@@ -22,36 +22,36 @@ class Connection(asyncio.Protocol):
         self.transport = transport
 
     def data_received(self, data: bytes) -> None:
-        self.heard(data)
+        self.on_data(data)
 
     def connection_lost(self, error: Exception | None) -> None:
         self.lost = True
 
 
-async def connect(url: str, heard: Callable[[bytes], None] = lambda _: None) -> Connection:
+async def connect(url: str, on_data: Callable[[bytes], None] = lambda _: None) -> Connection:
     place = httpx.URL(url)
     loop, client = asyncio.get_running_loop(), socket.socket()
     client.setblocking(False)
     client.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)  # The buffer fills quickly if the client stalls.
     await loop.sock_connect(client, (place.host, place.port))
-    _, made = await loop.create_connection(lambda: Connection(heard), sock=client)
-    return made
+    _, connection = await loop.create_connection(lambda: Connection(on_data), sock=client)
+    return connection
 
 
-async def watchers(urls: list[str], count: int, what: str, heard: Callable[[bytes], None]) -> list[Connection]:
-    """Opens `count` watches, spread over `urls`. `what` is the query string, with {} for the watcher's number."""
-    made: list[Connection] = []
+async def watchers(urls: list[str], count: int, template: str, on_data: Callable[[bytes], None]) -> list[Connection]:
+    """Opens `count` watches, spread over `urls`. `template` is the query string, with {} for the watcher's number."""
+    opened: list[Connection] = []
     for start in range(0, count, 200):
         some = await asyncio.gather(
-            *[connect(urls[n % len(urls)], heard) for n in range(start, min(start + 200, count))]
+            *[connect(urls[n % len(urls)], on_data) for n in range(start, min(start + 200, count))]
         )
         for number, one in enumerate(some, start):
-            query = what.format(number)
+            query = template.format(number)
             one.transport.write(
                 f"GET /v1/watch?{query} HTTP/1.1\r\nhost: m\r\naccept: application/x-ndjson\r\n\r\n".encode()
             )
-        made += some
-    return made
+        opened += some
+    return opened
 
 
 def close(connections: Iterable[Connection]) -> None:

@@ -68,7 +68,7 @@ done = function() print("wrk timed out before it had sent all requests"); os.exi
 
 
 def wrk(url: str, script: str, connections: int, seconds: int) -> Figure:
-    return of_wrk(_wrk(url, script, connections, seconds))
+    return parse_wrk(_wrk(url, script, connections, seconds))
 
 
 async def http(url: str, script: str, case: Case, seconds: int) -> Figure:
@@ -86,10 +86,10 @@ async def http_during(url: str, script: str, case: Case, work: Callable[[], Awai
             if load.returncode is None:
                 load.send_signal(signal.SIGINT)  # On SIGINT, wrk prints its results and exits.
             output, _ = await load.communicate()
-    return of_wrk(output.decode())
+    return parse_wrk(output.decode())
 
 
-def of_wrk(output: str) -> Figure:
+def parse_wrk(output: str) -> Figure:
     rate = re.search(r"Requests/sec:\s+([\d.]+)", output)
     if rate is None or not float(rate[1]) or "Non-2xx" in output or "Socket errors" in output:
         raise LoadFailed(output)
@@ -97,10 +97,10 @@ def of_wrk(output: str) -> Figure:
 
 
 def _milliseconds(output: str, percentile: str) -> float:
-    found = re.search(rf"{percentile}\s+([\d.]+)(us|ms|s)", output)
-    if found is None:
+    match = re.search(rf"{percentile}\s+([\d.]+)(us|ms|s)", output)
+    if match is None:
         raise LoadFailed(output)
-    return float(found[1]) * {"us": 0.001, "ms": 1.0, "s": 1000.0}[found[2]]
+    return float(match[1]) * {"us": 0.001, "ms": 1.0, "s": 1000.0}[match[2]]
 
 
 def _run(command: list[str]) -> str:

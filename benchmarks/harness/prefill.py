@@ -34,9 +34,9 @@ async def fill(system: System, keys: int) -> None:
 
     async with client(60) as http:
 
-        async def some(first: int) -> None:
+        async def fill_share(first: int) -> None:
             for at in range(first, keys, AT_ONCE * FILLERS):
                 put = system.dialect.put_all(key(n) for n in range(at, min(at + AT_ONCE, keys)))
                 (await http.request(put.method, f"{url}{put.path}", content=put.body)).raise_for_status()
 
-        await asyncio.gather(*[some(first) for first in range(0, AT_ONCE * FILLERS, AT_ONCE)])
+        await asyncio.gather(*[fill_share(first) for first in range(0, AT_ONCE * FILLERS, AT_ONCE)])

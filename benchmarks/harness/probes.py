@@ -78,7 +78,7 @@ def own_memory(pid: int) -> int:
     return next(int(line.split()[1]) * 1024 for line in lines if line.startswith("RssAnon"))
 
 
-def on_disk(directory: pathlib.Path) -> int:
+def disk_usage(directory: pathlib.Path) -> int:
     """Returns the bytes that are allocated to the files in `directory`. Holes in sparse files do not count."""
     total = 0
     for folder, _, files in os.walk(directory):
@@ -90,12 +90,12 @@ def on_disk(directory: pathlib.Path) -> int:
     return total
 
 
-async def settled(directory: pathlib.Path, seconds: float = 10, longest: float = 60) -> int:
+async def stable_disk_usage(directory: pathlib.Path, seconds: float = 10, longest: float = 60) -> int:
     """Returns the disk usage in bytes once it has been constant for `seconds`, or after `longest` seconds."""
     end = time.monotonic() + longest
-    since, last = time.monotonic(), on_disk(directory)
+    since, last = time.monotonic(), disk_usage(directory)
     while time.monotonic() < min(end, since + seconds):
         await asyncio.sleep(0.5)
-        if (now := on_disk(directory)) != last:
+        if (now := disk_usage(directory)) != last:
             since, last = time.monotonic(), now
     return last

@@ -35,24 +35,24 @@ def on_leader(system: System, case: Case) -> Load:
     return load
 
 
-async def in_turn(title: str, compared: Mapping[K, Load], scale: Scale) -> dict[K, list[Figure]]:
+async def run_rounds(title: str, compared: Mapping[K, Load], scale: Scale) -> dict[K, list[Figure]]:
     """Runs the rounds, and returns one figure per round for each load."""
-    found: dict[K, list[Figure]] = {name: [] for name in compared}
+    results: dict[K, list[Figure]] = {name: [] for name in compared}
     for number in range(scale.turns):
-        for name in in_order(compared, number):
-            await at_rest()
-            found[name].append(await compared[name](scale.seconds))
-        told = ", ".join(f"{name} {figures[-1].per_second:,.0f}/s" for name, figures in found.items())
-        print(f"round {number + 1}  {title}: {told}", flush=True)
-    return found
+        for name in round_order(compared, number):
+            await wait_for_idle_host()
+            results[name].append(await compared[name](scale.seconds))
+        summary = ", ".join(f"{name} {figures[-1].per_second:,.0f}/s" for name, figures in results.items())
+        print(f"round {number + 1}  {title}: {summary}", flush=True)
+    return results
 
 
-def in_order(names: Iterable[K], number: int) -> list[K]:
+def round_order(names: Iterable[K], number: int) -> list[K]:
     """Returns the order of the loads in the round with this number."""
     return list(names)[:: -1 if number % 2 else 1]
 
 
-async def at_rest(longest_seconds: float = LONGEST_SECONDS) -> None:
+async def wait_for_idle_host(longest_seconds: float = LONGEST_SECONDS) -> None:
     """Waits until the CPUs and the disk are idle."""
     await asyncio.to_thread(os.sync)  # Otherwise one system would wait for the dirty pages of another system.
     for _ in range(round(longest_seconds / LOOK_SECONDS)):

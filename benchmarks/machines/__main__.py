@@ -74,7 +74,7 @@ def main() -> int:
     if failed := [name for name in names if name not in reports]:
         raise SystemExit(f"These parts failed, so no page was updated: {', '.join(failed)}")
     if arguments.write:
-        about = page.facts([pysyncobj_install.name()])
+        about = page.describe_environment([pysyncobj_install.name()])
         page.replace_table(arguments.write, "machines", page.text(about, scale, reports, (), arguments.write.stem))
     return 0 if all(row.holds for report in reports.values() for row in report.rows) else 1
 

@@ -18,11 +18,11 @@ from collections.abc import AsyncIterator, Mapping
 
 from benchmarks.harness.clusters import DATA
 from benchmarks.harness.load_generators import Figure, Load, LoadFailed, rates
-from benchmarks.harness.rounds import in_turn
+from benchmarks.harness.rounds import run_rounds
 from benchmarks.harness.scale import Scale
 from benchmarks.machines import pysyncobj_install
 from benchmarks.machines.sample_cluster import COMMANDS, roles, sample_cluster, wrk_load
-from benchmarks.report.table import Report, a_second, paired
+from benchmarks.report.table import Report, format_rate, paired
 from tests.support.process_cluster import free_ports
 from tools.ci import tiers
 
@@ -43,21 +43,23 @@ async def measure(scale: Scale) -> Report:
     tried = [(await _pysyncobj(options, scale.seconds)).per_second for options in CONFIGURATIONS]
     fastest = CONFIGURATIONS[tried.index(max(tried))]
     for options, rate in zip(CONFIGURATIONS, tried, strict=True):
-        print(f"{baseline} with {_described(options)}: {a_second(rate)}", flush=True)
+        print(f"{baseline} with {_describe_options(options)}: {format_rate(rate)}", flush=True)
     async with sample_cluster("Counter") as members, processes("embedded_counter") as embedded:
         over_http = wrk_load((await roles(members))[0], SCRIPT)
         await over_http(1)
         ours: dict[str, Load] = {"over HTTP": over_http, "embedded": embedded}
-        found = await in_turn("Counter", {**ours, baseline: functools.partial(_pysyncobj, fastest)}, scale)
-    made, theirs = Report(), rates(found[baseline])
-    for how in ours:
-        name = f"Increments of a counter, {COMMANDS.connections} outstanding, {how}"
-        made.rows.append(paired(name, rates(found[how]), theirs, a_second, None, baseline=f"{baseline}, no sync"))
-    made.remarks.append(f"The fastest configuration of {baseline} was {_described(fastest)}.")
-    return made
+        results = await run_rounds("Counter", {**ours, baseline: functools.partial(_pysyncobj, fastest)}, scale)
+    report, theirs = Report(), rates(results[baseline])
+    for variant in ours:
+        name = f"Increments of a counter, {COMMANDS.connections} outstanding, {variant}"
+        report.rows.append(
+            paired(name, rates(results[variant]), theirs, format_rate, None, baseline=f"{baseline}, no sync")
+        )
+    report.remarks.append(f"The fastest configuration of {baseline} was {_describe_options(fastest)}.")
+    return report
 
 
-def _described(options: Options) -> str:
+def _describe_options(options: Options) -> str:
     return ", ".join(f"`{name}={value}`" for name, value in options.items())
 
 

@@ -47,9 +47,9 @@ async def main() -> None:
                     break
                 await asyncio.sleep(0.1)
         reply("ready")
-        while wanted := await asyncio.to_thread(next_load):
+        while request := await asyncio.to_thread(next_load):
             is_leader = any(peer.leader and peer.id == member.id for peer in member.members)
-            reply(await load(member, *wanted) if is_leader else None)
+            reply(await load(member, *request) if is_leader else None)
     server.should_exit = True
     await serving
 

@@ -11,7 +11,7 @@ import time
 
 from benchmarks.harness.load_generators import LoadFailed
 from benchmarks.harness.request_formats import VALUE
-from benchmarks.harness.rounds import at_rest, in_order
+from benchmarks.harness.rounds import round_order, wait_for_idle_host
 from benchmarks.harness.scale import Scale
 from benchmarks.machines.sample_cluster import connection, roles, sample_cluster
 from benchmarks.report.table import Report, at_most, paired
@@ -25,19 +25,19 @@ _serials = itertools.count()
 
 
 async def measure(scale: Scale) -> Report:
-    found: dict[str, list[float]] = {"compute": [], "put": []}
+    costs: dict[str, list[float]] = {"compute": [], "put": []}
     async with sample_cluster("Rows") as members:
         leader, followers = await roles(members)
         await _microseconds(leader, followers, "put", 1)
         for number in range(scale.turns):
-            for name in in_order(found, number):
-                await at_rest()
-                found[name].append(await _microseconds(leader, followers, name, scale.seconds))
+            for name in round_order(costs, number):
+                await wait_for_idle_host()
+                costs[name].append(await _microseconds(leader, followers, name, scale.seconds))
         if (await roles(members))[0] is not leader:
             raise LoadFailed("the leader changed during the measurement; repeat it on an idle host")
     name = f"CPU time of a follower per command that computes for 1 ms, {RATE} commands per second"
     return Report(
-        [paired(name, found["compute"], found["put"], "{:.0f} µs".format, TARGET, baseline="trivial command")]
+        [paired(name, costs["compute"], costs["put"], "{:.0f} µs".format, TARGET, baseline="trivial command")]
     )
 
 

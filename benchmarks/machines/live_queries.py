@@ -13,10 +13,10 @@ from collections.abc import AsyncIterator
 from urllib.parse import urlsplit
 
 from benchmarks.harness.load_generators import Figure, LoadFailed, rates
-from benchmarks.harness.rounds import at_rest, in_turn
+from benchmarks.harness.rounds import run_rounds, wait_for_idle_host
 from benchmarks.harness.scale import Scale
 from benchmarks.machines.sample_cluster import fill, roles, sample_cluster, wrk_load
-from benchmarks.report.table import Report, a_second, at_least, paired
+from benchmarks.report.table import Report, at_least, format_rate, paired
 
 QUERIES = 1000
 PREFIX = "watched"
@@ -42,16 +42,16 @@ async def measure(scale: Scale) -> Report:
                     writer.write(f"GET {target} HTTP/1.1\r\nhost: m\r\naccept: application/x-ndjson\r\n\r\n".encode())
                     streams.append(results(reader))
                 await expect(streams, value)
-                await at_rest()
+                await wait_for_idle_host()
                 figure = await commands(seconds)
                 await expect(streams, await change_rows())  # Every stream must still be open and deliver results.
             return figure
 
         await commands(1)
         name = f"Commands, 64 connections, with {QUERIES:,} live queries on other rows"
-        found = await in_turn(name, {"with": with_queries, "without": commands}, scale)
-    ours, theirs = rates(found["with"]), rates(found["without"])
-    return Report([paired(name, ours, theirs, a_second, TARGET, baseline="no live queries")])
+        figures = await run_rounds(name, {"with": with_queries, "without": commands}, scale)
+    ours, theirs = rates(figures["with"]), rates(figures["without"])
+    return Report([paired(name, ours, theirs, format_rate, TARGET, baseline="no live queries")])
 
 
 async def expect(streams: list[AsyncIterator[object]], value: str) -> None:

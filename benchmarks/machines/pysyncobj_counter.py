@@ -48,8 +48,8 @@ def main() -> None:
     node = SyncObj(f"127.0.0.1:{port}", others, configuration, consumers=[counter])
     counter.add(0, sync=True, timeout=60)
     reply("ready")
-    while wanted := next_load():
-        reply(load(counter, *wanted) if node.getStatus()["leader"] == node.selfNode else None)
+    while request := next_load():
+        reply(load(counter, *request) if node.getStatus()["leader"] == node.selfNode else None)
 
 
 if __name__ == "__main__":

@@ -7,7 +7,7 @@ import statistics
 import time
 
 from benchmarks.harness.load_generators import LoadFailed
-from benchmarks.harness.rounds import at_rest
+from benchmarks.harness.rounds import wait_for_idle_host
 from benchmarks.harness.scale import Scale
 from benchmarks.machines.sample_cluster import Send, connection, roles, sample_cluster
 from benchmarks.report.table import Report, Row, milliseconds
@@ -20,18 +20,18 @@ TARGET_MS = 20
 async def measure(scale: Scale) -> Report:
     async with sample_cluster("Rows") as members:
         leader, followers = await roles(members)
-        await at_rest()
+        await wait_for_idle_host()
         async with connection(leader) as producer, connection(leader) as near, connection(followers[0]) as far:
             workers = {"the leader": near, "a follower": far}
-            found: dict[str, list[float]] = {name: [] for name in workers}
+            latencies: dict[str, list[float]] = {name: [] for name in workers}
             for number in range(JOBS_PER_ROUND * scale.turns):
                 for name, worker in workers.items():
-                    found[name].append(await _milliseconds(producer, worker, f"job {number} on {name}"))
-    made = Report()
-    for name, taken in found.items():
+                    latencies[name].append(await _milliseconds(producer, worker, f"job {number} on {name}"))
+    report = Report()
+    for name, taken in latencies.items():
         median, title = statistics.median(taken), f"Median time until a worker that waits on {name} receives a new job"
-        made.rows.append(Row(title, milliseconds(median), target=f"≤ {TARGET_MS} ms", holds=median <= TARGET_MS))
-    return made
+        report.rows.append(Row(title, milliseconds(median), target=f"≤ {TARGET_MS} ms", holds=median <= TARGET_MS))
+    return report
 
 
 async def _milliseconds(producer: Send, worker: Send, job: str) -> float:

@@ -18,7 +18,7 @@ from benchmarks.report.table import Report, table
 from tools.ci import tiers
 
 
-def facts(baselines: Iterable[str]) -> str:
+def describe_environment(baselines: Iterable[str]) -> str:
     """Describes the date, this host and the software under test, in Markdown."""
     p50, p99 = sync_milliseconds()
     python = [*tiers.python_313(), "--version"]
@@ -55,7 +55,7 @@ def sync_milliseconds() -> tuple[float, float]:
 
 def text(about: str, scale: Scale, reports: Mapping[str, Report], missing: Iterable[str], folder: str) -> str:
     """Returns the generated section of the page. `folder` is the directory of the plots, relative to the page."""
-    how = (
+    method = (
         f"In each comparison, the workloads take turns for {scale.turns} rounds of {scale.seconds} s each."
         "\nFigures are medians. The ratio is the result divided by the baseline. If a range follows the ratio, a ratio"
         "\nwas computed for each round. The table then shows their median, and their 25th to 75th percentile."
@@ -63,7 +63,7 @@ def text(about: str, scale: Scale, reports: Mapping[str, Report], missing: Itera
     remarks = [f"Some rows are omitted, because this program was not available: {what}." for what in missing]
     remarks += [remark for one in reports.values() for remark in one.remarks]
     plots = [f"![{plot.title}]({folder}/{plot.file}.svg)" for one in reports.values() for plot in one.plots]
-    parts = [about, how, table(reports.values()), "\n".join(f"* {remark}" for remark in remarks), *plots]
+    parts = [about, method, table(reports.values()), "\n".join(f"* {remark}" for remark in remarks), *plots]
     return "\n\n".join(part for part in parts if part)
 
 

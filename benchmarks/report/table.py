@@ -62,16 +62,22 @@ def at_most(ratio: float) -> Target:
 
 
 def compare(
-    name: str, ours: float, theirs: float | None, told: Callable[[float], str], target: Target | None, *, baseline: str
+    name: str,
+    ours: float,
+    theirs: float | None,
+    format_value: Callable[[float], str],
+    target: Target | None,
+    *,
+    baseline: str,
 ) -> Row:
-    """Compares two values, which `told` formats. `theirs` is None if the baseline was not measured."""
+    """Compares two values, which `format_value` formats. `theirs` is None if the baseline was not measured."""
     if not theirs:
-        return Row(name, told(ours), "", "", str(target or ""))
+        return Row(name, format_value(ours), "", "", str(target or ""))
     ratio = ours / theirs
     return Row(
         name=name,
-        ours=told(ours),
-        theirs=told(theirs),
+        ours=format_value(ours),
+        theirs=format_value(theirs),
         found=f"{ratio:.2f}x",
         target=str(target or ""),
         holds=target is None or target.holds(ratio),
@@ -83,21 +89,21 @@ def paired(
     name: str,
     ours: Sequence[float],
     theirs: Sequence[float],
-    told: Callable[[float], str],
+    format_value: Callable[[float], str],
     target: Target | None,
     *,
     baseline: str,
 ) -> Row:
     """Compares two series round by round, and reports the median and the interquartile range of the ratios."""
     if not theirs:
-        return compare(name, statistics.median(ours), None, told, target, baseline=baseline)
+        return compare(name, statistics.median(ours), None, format_value, target, baseline=baseline)
     ratios = [one / other for one, other in zip(ours, theirs, strict=True)]
     ratio = statistics.median(ratios)
     found = f"{ratio:.2f}x"
     if len(ratios) > 1:
         low, _, high = statistics.quantiles(ratios, method="inclusive")
         found += f" ({low:.2f} to {high:.2f})"
-    result, reference = told(statistics.median(ours)), told(statistics.median(theirs))
+    result, reference = format_value(statistics.median(ours)), format_value(statistics.median(theirs))
     return Row(name, result, reference, found, str(target or ""), target is None or target.holds(ratio), baseline)
 
 
@@ -116,7 +122,7 @@ def markdown(header: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
     return "\n".join([first, "|---" * len(header) + "|", *others])
 
 
-def a_second(figure: float) -> str:
+def format_rate(figure: float) -> str:
     return f"{figure:,.0f}/s"
 
 

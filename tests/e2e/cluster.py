@@ -149,7 +149,7 @@ def next_images() -> list[pathlib.Path]:
     sys.path.insert(0, str(ROOT / "tools/images"))
     import build
 
-    return [build.reporting(target, NEXT) for target in IMAGES]
+    return [build.archive_with_version(target, NEXT) for target in IMAGES]
 
 
 def prepared() -> tuple[pathlib.Path, list[pathlib.Path]]:

@@ -50,9 +50,9 @@ def isolation() -> None:
     """Networks, mounts, processes and clocks of a process' own; file systems in files."""
     root()
     with tempfile.TemporaryDirectory() as place:
-        apart = ["unshare", "--mount", "--net", "--pid", "--uts", "--ipc", "--time", "--fork"]
-        _permitted([*apart, "mount", "-t", "tmpfs", "none", place], "namespaces")
-    _permitted(["losetup", "--find"], "loop devices")
+        unshare = ["unshare", "--mount", "--net", "--pid", "--uts", "--ipc", "--time", "--fork"]
+        _require_permission([*unshare, "mount", "-t", "tmpfs", "none", place], "namespaces")
+    _require_permission(["losetup", "--find"], "loop devices")
 
 
 @functools.cache
@@ -69,27 +69,27 @@ def cgroups() -> None:
         raise CannotRun(f"this machine permits no control groups: {error.strerror}") from None
 
 
-def _permitted(command: list[str], what: str) -> None:
+def _require_permission(command: list[str], what: str) -> None:
     try:
         done = subprocess.run(command, capture_output=True, text=True)
     except FileNotFoundError:
         raise CannotRun(f"needs {command[0]}, of Debian's package util-linux") from None
     if done.returncode:
-        said = (done.stderr.strip().splitlines() or [f"exit status {done.returncode}"])[-1]
-        raise CannotRun(f"this machine permits no {what}, as in an ordinary container: {said}")
+        message = (done.stderr.strip().splitlines() or [f"exit status {done.returncode}"])[-1]
+        raise CannotRun(f"this machine permits no {what}, as in an ordinary container: {message}")
 
 
 # -- Debian packages ---------------------------------------------------------------------------------------------------
 
 
-def obtainable(packages: Iterable[str]) -> list[str]:
+def missing_packages(packages: Iterable[str]) -> list[str]:
     """Those that are not installed. Raises CannotRun if nobody here may install them."""
     if not shutil.which("dpkg-query"):
         raise CannotRun("needs a Debian machine")
-    lacking = [package for package in packages if not _installed(package)]
-    if lacking and os.geteuid():
-        raise CannotRun(f"needs the Debian packages {' '.join(lacking)}, or root to install them")
-    return lacking
+    missing = [package for package in packages if not _installed(package)]
+    if missing and os.geteuid():
+        raise CannotRun(f"needs the Debian packages {' '.join(missing)}, or root to install them")
+    return missing
 
 
 def _installed(package: str) -> bool:
@@ -97,7 +97,7 @@ def _installed(package: str) -> bool:
     return subprocess.run(query, capture_output=True, text=True).stdout == "installed"
 
 
-def give_back(packages: Iterable[str]) -> None:
+def release_packages(packages: Iterable[str]) -> None:
     """After their installation: no service of theirs runs on, and `apt-get autoremove` offers to remove them."""
     subprocess.run(["apt-mark", "auto", *packages], check=True, stdout=subprocess.DEVNULL)
     if Path("/run/systemd/system").exists():

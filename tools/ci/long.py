@@ -64,7 +64,7 @@ def scenarios(part: str, hours: float, earlier: Mapping[str, Result]) -> Scenari
     if part == "e2e":
         tested = {name: partial(pytest, part, name, *chosen, **rotation.SLOW_DNS) for name, chosen in E2E.items()}
         built = {"cert-manager": partial(after_build, "tools.kube.cert_manager", tested["cert-manager"])}
-        return {**tested, **built, PERMISSIONS_CHECK: rights}
+        return {**tested, **built, PERMISSIONS_CHECK: check_permissions}
     if part == "chaos":
         return {name: partial(pytest, part, name, f"tests/chaos/test_{name}.py") for name in CHAOS}
     if part == "alerts":
@@ -104,7 +104,7 @@ def main() -> int:
         json.loads(progress.read_text())["commit"][:12],
         datetime.datetime.now(datetime.UTC).date().isoformat(),
         "passed" if all(result["passed"] for result in results.values()) else "failed",
-        summed(results),
+        summarize_results(results),
     )
     evidence.write(ended)
     if ended.outcome == "passed":
@@ -115,11 +115,11 @@ def main() -> int:
 
 def run(chosen: Scenarios, commit: str, progress: pathlib.Path, *, fixed: bool = False) -> dict[str, Result]:
     """Returns each scenario's result. Earlier results in `progress` are kept if they are of this commit, or `fixed`."""
-    kept = json.loads(progress.read_text()) if progress.exists() else {}
-    if fixed and not kept:
+    stored = json.loads(progress.read_text()) if progress.exists() else {}
+    if fixed and not stored:
         raise SystemExit(f"FIXED=1 needs the results of an earlier run, and {progress} does not exist")
-    first = kept["commit"] if fixed else commit
-    results: dict[str, Result] = kept["results"] if kept.get("commit") == first else {}
+    first = stored["commit"] if fixed else commit
+    results: dict[str, Result] = stored["results"] if stored.get("commit") == first else {}
     if results:
         print(f"{len(results)} scenarios have a result already; delete {progress} to run all of them", flush=True)
 
@@ -141,7 +141,7 @@ def run(chosen: Scenarios, commit: str, progress: pathlib.Path, *, fixed: bool =
     return results
 
 
-def summed(results: Mapping[str, Result]) -> str:
+def summarize_results(results: Mapping[str, Result]) -> str:
     """The figures of all scenarios together, in words."""
     counts: Counter[str] = Counter()
     for result in results.values():
@@ -174,10 +174,10 @@ def pytest(part: str, name: str, *arguments: str, **environment: str) -> Result:
     report, loads, audit = log_of(part, name, "xml"), log_of(part, name, "loads"), log_of(part, name, "audit")
     for old in (report, loads, audit):
         old.unlink(missing_ok=True)
-    kept = {"OARLOCK_LOADS": str(loads), "OARLOCK_AUDIT": str(audit)}
+    stored = {"OARLOCK_LOADS": str(loads), "OARLOCK_AUDIT": str(audit)}
     command = [sys.executable, "-m", "pytest", "-q", "-s", "--level=long", f"--junitxml={report}", *arguments]
     began = time.monotonic()
-    code = subprocess.run(command, env={**os.environ, **environment, **kept}, cwd=tiers.ROOT).returncode
+    code = subprocess.run(command, env={**os.environ, **environment, **stored}, cwd=tiers.ROOT).returncode
     seconds = time.monotonic() - began
     if code and (dumped := tiers.LOGS / part).exists():  # the next scenario writes to the same place
         shutil.copytree(dumped, log_of(part, name, "failed"), dirs_exist_ok=True)
@@ -188,7 +188,7 @@ def pytest(part: str, name: str, *arguments: str, **environment: str) -> Result:
     return {
         "passed": code == 0 and all(passed.values()),
         "seconds": seconds,
-        "tests": [test for test, well in passed.items() if well],
+        "tests": [test for test, succeeded in passed.items() if succeeded],
         "counts": counts,
         "pauses": pauses,
     }
@@ -202,19 +202,19 @@ def after_build(module: str, scenario: Callable[[], Result]) -> Result:
 
 def outcomes(report: pathlib.Path) -> dict[str, bool]:
     """Of each test of a JUnit report, as path::name[id]: has it passed?"""
-    told: dict[str, bool] = {}
+    passed_by_name: dict[str, bool] = {}
     for case in ElementTree.parse(report).iter("testcase") if report.exists() else ():
         name = f"{case.get('classname', '').replace('.', '/')}.py::{case.get('name')}"
         bad = any(child.tag in ("failure", "error", "skipped") for child in case)
-        told[name] = told.get(name, True) and not bad
-    return told
+        passed_by_name[name] = passed_by_name.get(name, True) and not bad
+    return passed_by_name
 
 
 def log_of(part: str, name: str, kind: str) -> pathlib.Path:
     return tiers.LOGS / f"long-{part}-{name.replace(', ', '-').replace(' ', '-')}.{kind}"
 
 
-def rights() -> Result:
+def check_permissions() -> Result:
     """Over all scenarios together: was the operator refused anything, and does it have a right that it never used?"""
     import yaml
     from tests.e2e import audit
@@ -223,12 +223,12 @@ def rights() -> Result:
     full_log = tiers.LOGS / "long-e2e.audit"
     full_log.write_text("".join(log.read_text() for log in logs))
     manifests = list(yaml.safe_load_all((tiers.ROOT / "manifests/install.yaml").read_text()))
-    found = audit.report(full_log, audit.rules_of(manifests))
+    report = audit.report(full_log, audit.rules_of(manifests))
     print(
-        f"{found.requests} requests of the operator in {len(logs)} of {len(E2E)} scenarios", *found.refusals, sep="\n"
+        f"{report.requests} requests of the operator in {len(logs)} of {len(E2E)} scenarios", *report.refusals, sep="\n"
     )
-    print(*(f"never used: {right}" for right in found.unused), sep="\n", flush=True)
-    passed = found.sound and len(logs) == len(E2E)
+    print(*(f"never used: {permission}" for permission in report.unused), sep="\n", flush=True)
+    passed = report.sound and len(logs) == len(E2E)
     return {"passed": passed, "seconds": 0, "counts": {}}
 
 
@@ -307,7 +307,7 @@ def mutants(group: list[str], earlier: Result) -> Result:
 
 def soak(hours: float) -> Result:
     """Stories of seeds that were never told, and beside them the recipes on members that are killed."""
-    from tests.simulation.soak import soak as tell
+    from tests.simulation.soak import soak as run_soak
 
     began = time.time()
     longer = {**os.environ, "OARLOCK_RECIPES_SECONDS": str(hours * 3600)}
@@ -315,11 +315,15 @@ def soak(hours: float) -> Result:
     recipes = subprocess.Popen(command, env=longer, cwd=tiers.ROOT)
     os.nice(10)  # the stories have no clock; the recipes' members must answer in time
     try:
-        told = tell(hours, began)
+        totals = run_soak(hours, began)
     finally:
         code = recipes.wait()
-    counts = {"simulation runs": told["seeds"], "failed": told["failed"], "writes acknowledged": told["acknowledged"]}
-    return {"passed": not told["failed"] and code == 0, "seconds": time.time() - began, "counts": counts}
+    counts = {
+        "simulation runs": totals["seeds"],
+        "failed": totals["failed"],
+        "writes acknowledged": totals["acknowledged"],
+    }
+    return {"passed": not totals["failed"] and code == 0, "seconds": time.time() - began, "counts": counts}
 
 
 if __name__ == "__main__":

@@ -32,16 +32,16 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 
 from tools.ci import rotation
-from tools.ci.host_capabilities import CannotRun, obtainable
+from tools.ci.host_capabilities import CannotRun, missing_packages
 from tools.ci.tiers import EXTRAS, LOGS, PYTHON, ROOT, TIERS, NotPrepared, Tier, install, prepare_tier
 
-FLOOR = "(at least "  # in a line of a log: how much happened, which is told also where all is well
-ENDING_SECONDS = 60  # for a tier to end what it started
-LOWEST = 19  # of priorities
+COVERAGE_MARKER = "(at least "  # in a line of a log: how much happened, which is told also where all is well
+SHUTDOWN_SECONDS = 60  # for a tier to end what it started
+LOWEST_PRIORITY = 19  # of priorities
 NAMED_FAILURES = 3  # The summary names this many failed tests of each tier, because a CI service may keep only the end.
 MESSAGE_CHARACTERS = 400
 
-WAITS_MINUTES = 15  # for the processor, at the most, where it gives way; a single test may do so, too
+CPU_WAIT_MINUTES = 15  # for the processor, at the most, where it gives way; a single test may do so, too
 
 interrupted = threading.Event()  # Ctrl-C reaches the main thread alone
 
@@ -61,29 +61,29 @@ class Result:
     failures: list[str] = field(default_factory=list)
 
 
-def refusal(tier: Tier) -> str:
+def skip_reason(tier: Tier) -> str:
     """Why this machine cannot run it; "" if nothing is known against it. Installs nothing."""
     try:
         for check_requirement in tier.requirements:
             check_requirement()
         if tier.packages:
-            obtainable(tier.packages)
+            missing_packages(tier.packages)
     except CannotRun as why:
         return str(why)
     return ""
 
 
-def plan(tiers: Collection[Tier], refusals: dict[str, str]) -> None:
+def print_plan(tiers: Collection[Tier], skip_reasons: dict[str, str]) -> None:
     """What will run, for how long, and what will not."""
-    minutes = {tier.name: tier.minutes for tier in tiers if not refusals[tier.name]}
-    computing = sum(minutes.get(tier.name, 0) for tier in tiers if tier.computes)
+    minutes = {tier.name: tier.minutes for tier in tiers if not skip_reasons[tier.name]}
+    computing = sum(minutes.get(tier.name, 0) for tier in tiers if tier.cpu_bound)
     others = sum(minutes.values()) - computing
     total = max(others, computing + others / 2)  # the others leave half of the processor time
     print(f"{len(minutes)} tiers, about {total:.0f} minutes on two cores:")
     for tier in tiers:
-        why = refusals[tier.name]
+        why = skip_reasons[tier.name]
         first = f"; the first time {tier.first_time}" if tier.first_time and not why else ""
-        beside = ", beside the others" if tier.computes and others else ""
+        beside = ", beside the others" if tier.cpu_bound and others else ""
         print(f"    {tier.name:<12} {f'not run: {why}' if why else f'{minutes[tier.name]:g} min{beside}{first}'}")
     print("A line follows when a tier has ended. Until then, its output is in build/test-logs/.\n", flush=True)
 
@@ -101,21 +101,21 @@ def run(tier: Tier) -> Result:
         return result
     result.prepared_seconds = time.monotonic() - began
 
-    limit_minutes = tier.limit_minutes + (WAITS_MINUTES if tier.computes else 0)
+    limit_minutes = tier.limit_minutes + (CPU_WAIT_MINUTES if tier.cpu_bound else 0)
     report = LOGS / f"{tier.name}.xml"
     report.unlink(missing_ok=True)
     if tier.command:
         command = tier.command(report)
     else:
         options = tier.options
-        if tier.computes:
-            options = (*options, f"--timeout={WAITS_MINUTES * 60}")
+        if tier.cpu_bound:
+            options = (*options, f"--timeout={CPU_WAIT_MINUTES * 60}")
         command = [PYTHON, "-m", "pytest", "-q", *options, f"--junitxml={report}", *tier.paths]
     began = time.monotonic()
     log = LOGS / f"{tier.name}.log"
-    code, result.processor_seconds = execute(command, log, limit_minutes * 60, gives_way=tier.computes)
+    code, result.processor_seconds = execute(command, log, limit_minutes * 60, low_priority=tier.cpu_bound)
     result.seconds = time.monotonic() - began
-    count(result, report)
+    count_tests(result, report)
     if code is None:
         result.state, result.why = "failed", f"ended after {limit_minutes:g} minutes"
     elif code or result.failed:
@@ -125,14 +125,14 @@ def run(tier: Tier) -> Result:
     return result
 
 
-def execute(command: list[str], log: pathlib.Path, seconds: float, *, gives_way: bool) -> tuple[int | None, float]:
+def execute(command: list[str], log: pathlib.Path, seconds: float, *, low_priority: bool) -> tuple[int | None, float]:
     """The exit status, or None if its time ran out; and the processor time of all that it ran."""
     with open(log, "w") as out:
         child = subprocess.Popen(command, cwd=ROOT, stdout=out, stderr=subprocess.STDOUT, start_new_session=True)
-    if gives_way:
-        os.setpriority(os.PRIO_PROCESS, child.pid, LOWEST)
+    if low_priority:
+        os.setpriority(os.PRIO_PROCESS, child.pid, LOWEST_PRIORITY)
         with contextlib.suppress(OSError):  # many kernels divide the time among sessions first
-            pathlib.Path(f"/proc/{child.pid}/autogroup").write_text(str(LOWEST))
+            pathlib.Path(f"/proc/{child.pid}/autogroup").write_text(str(LOWEST_PRIORITY))
     try:
         used = wait(child, seconds)
     except BaseException:
@@ -153,7 +153,7 @@ def wait(child: subprocess.Popen[bytes], seconds: float) -> float | None:
 def end(child: subprocess.Popen[bytes]) -> float:
     """It is asked first: what it started, it must end. Its processor time."""
     os.killpg(child.pid, signal.SIGINT)
-    kill = threading.Timer(ENDING_SECONDS, os.killpg, (child.pid, signal.SIGKILL))
+    kill = threading.Timer(SHUTDOWN_SECONDS, os.killpg, (child.pid, signal.SIGKILL))
     kill.start()
     try:
         return reap(child, 0) or 0.0
@@ -170,19 +170,19 @@ def reap(child: subprocess.Popen[bytes], options: int) -> float | None:
     return used.ru_utime + used.ru_stime
 
 
-def run_all(tiers: Collection[Tier], refusals: dict[str, str]) -> list[Result]:
+def run_all(tiers: Collection[Tier], skip_reasons: dict[str, str]) -> list[Result]:
     """Each is told once it has ended."""
 
     def run_one(tier: Tier) -> Result:
-        why = refusals[tier.name]
+        why = skip_reasons[tier.name]
         result = Result(tier, "cannot", why) if why else run(tier)
-        tell(result)
+        print_result(result)
         return result
 
     with ThreadPoolExecutor(1) as beside:
         try:
-            computing = {tier.name: beside.submit(run_one, tier) for tier in tiers if tier.computes}
-            others = {tier.name: run_one(tier) for tier in tiers if not tier.computes}
+            computing = {tier.name: beside.submit(run_one, tier) for tier in tiers if tier.cpu_bound}
+            others = {tier.name: run_one(tier) for tier in tiers if not tier.cpu_bound}
             return [others.get(tier.name) or computing[tier.name].result() for tier in tiers]
         except BaseException:
             interrupted.set()
@@ -190,7 +190,7 @@ def run_all(tiers: Collection[Tier], refusals: dict[str, str]) -> list[Result]:
             raise
 
 
-def count(result: Result, report: pathlib.Path) -> None:
+def count_tests(result: Result, report: pathlib.Path) -> None:
     if not report.exists():
         return
     for case in ElementTree.parse(report).iter("testcase"):
@@ -206,20 +206,20 @@ def count(result: Result, report: pathlib.Path) -> None:
             result.passed += 1
 
 
-def tell(result: Result) -> None:
+def print_result(result: Result) -> None:
     """One line now, and the end of the log where something is wrong."""
-    late = result.seconds > result.tier.minutes * 60 and not result.tier.computes
+    late = result.seconds > result.tier.minutes * 60 and not result.tier.cpu_bound
     took = f"{result.seconds:.1f} s of {result.tier.minutes:g} min{', longer than planned' if late else ''}"
     took += f", prepared in {result.prepared_seconds:.0f} s" if result.prepared_seconds >= 1 else ""
     counts = f"{result.passed} passed, {result.failed} failed, {result.skipped} skipped"
-    said = [f"{result.tier.name:<12} {result.state:<7} {counts}; {took} {result.why}".rstrip()]
+    lines = [f"{result.tier.name:<12} {result.state:<7} {counts}; {took} {result.why}".rstrip()]
     log = LOGS / f"{result.tier.name}.log"
-    told = log.read_text(errors="replace").splitlines() if log.exists() else []
+    log_lines = log.read_text(errors="replace").splitlines() if log.exists() else []
     if result.state == "ran":
-        said += [f"    {line}" for line in told if FLOOR in line]
+        lines += [f"    {line}" for line in log_lines if COVERAGE_MARKER in line]
     if result.state == "failed":
-        said += [f"    {line}" for line in told[-80:]]
-    print("\n".join(said), flush=True)  # at once: another tier may end at the same time
+        lines += [f"    {line}" for line in log_lines[-80:]]
+    print("\n".join(lines), flush=True)  # at once: another tier may end at the same time
 
 
 def summary(results: list[Result], must: Collection[str] = ()) -> int:
@@ -293,12 +293,12 @@ def main() -> int:
     chosen = [t for t in TIERS if t.name in arguments.tiers or "all" in arguments.tiers]
     if forgotten := set(must) - {t.name for t in chosen}:
         parser.error(f"--must names tiers that are not to run: {', '.join(sorted(forgotten))}")
-    refusals = {tier.name: refusal(tier) for tier in chosen}
+    skip_reasons = {tier.name: skip_reason(tier) for tier in chosen}
     os.environ["OARLOCK_ROTATION"] = str(rotation.number())  # a commit during the run must not change the choice
     print(rotation.describe(rotation.number()))
-    plan(chosen, refusals)
+    print_plan(chosen, skip_reasons)
     try:
-        results = run_all(chosen, refusals)
+        results = run_all(chosen, skip_reasons)
     except KeyboardInterrupt:
         print("\nInterrupted. Tiers without a line above have no result.")
         return 130

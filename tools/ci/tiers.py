@@ -47,14 +47,14 @@ class Tier:
     name: str
     minutes: float  # on two cores, once everything is prepared
     paths: tuple[str, ...]
-    computes: bool = False  # and hardly waits for anything, so it runs beside the others
+    cpu_bound: bool = False  # and hardly waits for anything, so it runs beside the others
     options: tuple[str, ...] = ()
     command: Callable[[pathlib.Path], list[str]] | None = None  # in place of pytest; given where the JUnit report goes
     first_time: str = ""  # what preparations add then
     packages: tuple[str, ...] = ()  # of Debian; without them it cannot run
-    helpful: tuple[str, ...] = ()  # of Debian; without them some tests are skipped
+    optional_packages: tuple[str, ...] = ()  # of Debian; without them some tests are skipped
     requirements: tuple[Callable[[], None], ...] = ()  # raise CannotRun at once
-    prepares: tuple[Callable[[], None], ...] = ()  # may take long
+    preparations: tuple[Callable[[], None], ...] = ()  # may take long
     limit_minutes: float = 25  # one that takes longer hangs, and is ended
 
 
@@ -76,11 +76,11 @@ def prepare(*command: object) -> str:
 
 def install(packages: tuple[str, ...]) -> None:
     """Those Debian packages that are missing. Raises CannotRun, NotPrepared."""
-    if packages and (lacking := host_capabilities.obtainable(packages)):
+    if packages and (missing := host_capabilities.missing_packages(packages)):
         os.environ["DEBIAN_FRONTEND"] = "noninteractive"
         prepare("apt-get", "update", "-q")
-        prepare("apt-get", "install", "-q", "-y", "--no-install-recommends", *lacking)
-        host_capabilities.give_back(lacking)
+        prepare("apt-get", "install", "-q", "-y", "--no-install-recommends", *missing)
+        host_capabilities.release_packages(missing)
 
 
 def prepare_tier(tier: Tier) -> None:
@@ -92,10 +92,10 @@ def prepare_tier(tier: Tier) -> None:
         check_requirement()
     install(tier.packages)
     with contextlib.suppress(CannotRun):  # the tests that need them say so
-        install(tier.helpful)
-    if tier.prepares:
+        install(tier.optional_packages)
+    if tier.preparations:
         print(f"{tier.name:<12} is being prepared; build/test-logs/prepare.log says how far it is", flush=True)
-    for make in tier.prepares:
+    for make in tier.preparations:
         make()
 
 
@@ -171,7 +171,7 @@ def python313_obtainable() -> None:
     if debian_root():
         try:
             host_capabilities.isolation()
-            host_capabilities.obtainable(("debootstrap",))
+            host_capabilities.missing_packages(("debootstrap",))
         except CannotRun as why:
             raise CannotRun(f"there is no Python 3.13 with venv here, and to make one: {why}") from None
 
@@ -191,13 +191,13 @@ def venv313() -> pathlib.Path:
 
 def in_313(*command: object) -> list[str]:
     """The command, where `python3` is Python 3.13."""
-    told = [str(c) for c in command]
+    arguments = [str(c) for c in command]
     if not debian_root():
-        return told
+        return arguments
     base = subprocess.run(
         [PYTHON, "tools/images/build.py", "base"], cwd=ROOT, check=True, capture_output=True, text=True
     )
-    return ["bash", "tools/images/in_base.sh", base.stdout.strip(), str(ROOT), str(CACHE), *told]
+    return ["bash", "tools/images/in_base.sh", base.stdout.strip(), str(ROOT), str(CACHE), *arguments]
 
 
 def benchmarks() -> None:
@@ -243,33 +243,33 @@ def pytest_313(report: pathlib.Path) -> list[str]:
     return [*python_313(), *pytest, "tests/unit", "tests/golden"]
 
 
-BOTH = ("-n", CORES, "--dist", "worksteal")  # tests of one process each, on all cores
+PARALLEL = ("-n", CORES, "--dist", "worksteal")  # tests of one process each, on all cores
 WAITING = ("-n", str(int(CORES) * 3 // 2), "--dist", "worksteal")  # tests that wait for half of their time
-COMPILED = "up to 25 min more, to compile a Kubernetes"
+COMPILE_NOTICE = "up to 25 min more, to compile a Kubernetes"
 ISOLATED = (host_capabilities.root, host_capabilities.isolation)
 TIERS = (
-    Tier("check", 1, ("tools/check.py",), computes=True, command=check),
-    Tier("unit", 1, ("tests/unit", "tests/golden"), options=BOTH),
-    Tier("property", 3, ("tests/property",), computes=True, options=BOTH),
-    Tier("simulation", 4, ("tests/simulation",), computes=True, options=("-s",)),
-    Tier("integration", 8, ("tests/integration",), options=WAITING, prepares=(proxies, s3_server)),
-    Tier("operator", 4, ("tests/operator",), computes=True, options=BOTH),
+    Tier("check", 1, ("tools/check.py",), cpu_bound=True, command=check),
+    Tier("unit", 1, ("tests/unit", "tests/golden"), options=PARALLEL),
+    Tier("property", 3, ("tests/property",), cpu_bound=True, options=PARALLEL),
+    Tier("simulation", 4, ("tests/simulation",), cpu_bound=True, options=("-s",)),
+    Tier("integration", 8, ("tests/integration",), options=WAITING, preparations=(proxies, s3_server)),
+    Tier("operator", 4, ("tests/operator",), cpu_bound=True, options=PARALLEL),
     Tier(
         name="unit-3.13",
         minutes=1.5,
         paths=("tests/unit", "tests/golden"),
         command=pytest_313,
         requirements=(python313_obtainable,),
-        prepares=(python313,),
+        preparations=(python313,),
     ),
     Tier(
         name="charts",
         minutes=1,
         paths=("tests/charts",),
-        computes=True,
-        options=BOTH,
-        helpful=("prometheus", "chromium"),
-        prepares=(conformance,),
+        cpu_bound=True,
+        options=PARALLEL,
+        optional_packages=("prometheus", "chromium"),
+        preparations=(conformance,),
     ),
     Tier(
         name="console",
@@ -277,15 +277,15 @@ TIERS = (
         paths=("tests/console",),
         command=console,
         packages=(*BROWSER, *PROXIES),
-        prepares=(console_tools,),
+        preparations=(console_tools,),
     ),
     Tier(
         name="apiserver",
         minutes=3,
         paths=("tests/apiserver",),
         requirements=(host_capabilities.go,),
-        prepares=(kubernetes, helm),
-        first_time=COMPILED,
+        preparations=(kubernetes, helm),
+        first_time=COMPILE_NOTICE,
     ),
     Tier(
         name="etcd",
@@ -294,15 +294,15 @@ TIERS = (
         options=WAITING,
         packages=(*NETWORKS, "etcd-server", "etcd-client", "prometheus", "jsonnet"),
         requirements=(*ISOLATED, host_capabilities.go),
-        prepares=(kubernetes, etcd_programs),
-        first_time=COMPILED,
+        preparations=(kubernetes, etcd_programs),
+        first_time=COMPILE_NOTICE,
     ),
     Tier(
         name="mutants",
         minutes=1,
         paths=("tests/mutants",),
-        options=BOTH,
-        prepares=(kubernetes_if_possible,),
+        options=PARALLEL,
+        preparations=(kubernetes_if_possible,),
     ),
     Tier("chaos", 3, ("tests/chaos",), options=("-s",), packages=CHAOS, requirements=ISOLATED),
     Tier(
@@ -312,8 +312,8 @@ TIERS = (
         options=("-s",),
         packages=(*E2E, *BROWSER),  # `make test-long PART=e2e` prepares this tier for all scenarios.
         requirements=(*ISOLATED, host_capabilities.go, host_capabilities.cgroups),
-        prepares=(kubernetes, images, restart_workload),
-        first_time=COMPILED,
+        preparations=(kubernetes, images, restart_workload),
+        first_time=COMPILE_NOTICE,
     ),
     Tier(
         name="e2e-long",
@@ -322,8 +322,8 @@ TIERS = (
         command=long_scenario,
         packages=(*E2E, *BROWSER),
         requirements=(*ISOLATED, host_capabilities.go, host_capabilities.cgroups),
-        prepares=(kubernetes, images, restart_workload, next_images),
-        first_time=COMPILED,
+        preparations=(kubernetes, images, restart_workload, next_images),
+        first_time=COMPILE_NOTICE,
     ),
 )
 ALERTS = Tier(  # in the long tests alone
@@ -332,8 +332,8 @@ ALERTS = Tier(  # in the long tests alone
     paths=("tests/alerts",),
     packages=(*CHAOS, "prometheus"),
     requirements=(*ISOLATED, host_capabilities.go),
-    prepares=(kubernetes,),
-    first_time=COMPILED,
+    preparations=(kubernetes,),
+    first_time=COMPILE_NOTICE,
 )
 KUBERNETES_STORE = Tier(  # Only the long tests run it.
     name="kubernetes",
@@ -341,8 +341,8 @@ KUBERNETES_STORE = Tier(  # Only the long tests run it.
     paths=("tests/etcd/kubernetes",),
     packages=E2E,
     requirements=(*ISOLATED, host_capabilities.go, host_capabilities.cgroups),
-    prepares=(kubernetes, images, etcd_programs, kubernetes_integration_tests),
-    first_time=COMPILED,
+    preparations=(kubernetes, images, etcd_programs, kubernetes_integration_tests),
+    first_time=COMPILE_NOTICE,
 )
 EXTRAS = {  # The Debian packages and the preparation of the Make targets that are not tiers.
     "bench": (("wrk",), benchmarks),

@@ -47,7 +47,7 @@ def run(*command: object) -> str:
     return subprocess.run([str(c) for c in command], check=True, stdout=subprocess.PIPE, text=True).stdout.strip()
 
 
-def content(paths: Iterable[str], root: pathlib.Path = ROOT) -> str:
+def content_key(paths: Iterable[str], root: pathlib.Path = ROOT) -> str:
     """A key of the files' names and bytes."""
     digest = hashlib.sha256()
     for name in paths:
@@ -62,7 +62,7 @@ def content(paths: Iterable[str], root: pathlib.Path = ROOT) -> str:
 
 
 @contextmanager
-def only_one() -> Iterator[None]:
+def build_lock() -> Iterator[None]:
     """Two builds at once would race for buildah's storage and for the cache."""
     CACHE.mkdir(parents=True, exist_ok=True)
     with open(CACHE / "build.lock", "w") as lock:
@@ -76,9 +76,9 @@ def base_key() -> str:
 
 def base_directory() -> pathlib.Path:
     """A root file system of Debian `SUITE`; about half a minute the first time."""
-    done = CACHE / f"{SUITE}-{base_key()}"
-    if not done.exists():
-        partial = done.with_suffix(".partial")
+    output = CACHE / f"{SUITE}-{base_key()}"
+    if not output.exists():
+        partial = output.with_suffix(".partial")
         shutil.rmtree(partial, ignore_errors=True)
         log = subprocess.run(["debootstrap", "--variant=minbase", f"--include={PACKAGES}", SUITE, str(partial)],
                              stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)  # fmt: skip
@@ -87,8 +87,8 @@ def base_directory() -> pathlib.Path:
         for name in UNNEEDED:
             shutil.rmtree(partial / name, ignore_errors=True)
             (partial / name).mkdir()
-        partial.rename(done)
-    return done
+        partial.rename(output)
+    return output
 
 
 def base_image() -> str:
@@ -104,45 +104,45 @@ def base_image() -> str:
     return name
 
 
-def reporting(target: str, version: str, name: str | None = None) -> pathlib.Path:
+def archive_with_version(target: str, version: str, name: str | None = None) -> pathlib.Path:
     """An OCI archive like `archive`'s, of a program that says it is `version`: what an upgrade goes to."""
     name = name or f"{NAMES[target].rpartition(':')[0]}:{version}"
     of = archive(target)
-    with only_one():
+    with build_lock():
         key = hashlib.sha256(f"{of.name} {name} {version}".encode()).hexdigest()[:16]
-        done = CACHE / f"image-{target}-next-{key}.tar"
-        if not done.exists():
+        output = CACHE / f"image-{target}-next-{key}.tar"
+        if not output.exists():
             container = run(*BUILDAH, "from", "--pull-never", f"oci-archive:{of}")
             image = run(*BUILDAH, "inspect", "--format", "{{.FromImageID}}", container)
             try:
-                tell_version(pathlib.Path(run(*BUILDAH, "mount", container)), version)
+                set_version(pathlib.Path(run(*BUILDAH, "mount", container)), version)
                 run(*BUILDAH, "umount", container)
-                save(done, container, name)
+                save(output, container, name)
             finally:
                 run(*BUILDAH, "rm", container)
                 run(*BUILDAH, "rmi", image)
-            keep_last(f"image-{target}-next-*.tar")
-        return done
+            prune_archives(f"image-{target}-next-*.tar")
+        return output
 
 
-def of_user(directory: pathlib.Path, name: str) -> pathlib.Path:
+def user_archive(directory: pathlib.Path, name: str) -> pathlib.Path:
     """An OCI archive of the Dockerfile in `directory`, which begins `FROM oarlock/node:0.3.0`: a user's own image."""
     of = archive("node")
-    done = directory / "image.tar"
-    with only_one():
+    output = directory / "image.tar"
+    with build_lock():
         base = run(*BUILDAH, "pull", "--quiet", f"oci-archive:{of}")
         run(*BUILDAH, "tag", base, NAMES["node"])
         tag = f"localhost/oarlock-user:{hashlib.sha256(name.encode()).hexdigest()[:16]}"
         try:
             run(*BUILDAH, "bud", "--quiet", "--isolation=chroot", "--pull-never", f"--tag={tag}", directory)
-            run(*BUILDAH, "push", "--quiet", tag, f"oci-archive:{done}:{name}")
+            run(*BUILDAH, "push", "--quiet", tag, f"oci-archive:{output}:{name}")
             run(*BUILDAH, "rmi", tag)
         finally:
             run(*BUILDAH, "rmi", NAMES["node"])
-    return done
+    return output
 
 
-def tell_version(root: pathlib.Path, version: str) -> None:
+def set_version(root: pathlib.Path, version: str) -> None:
     """Change the version in the packages of the image whose files are at `root`."""
     packages = next(root.glob("opt/oarlock/lib/python3*/site-packages"))
     for file, before, after in (
@@ -156,17 +156,17 @@ def tell_version(root: pathlib.Path, version: str) -> None:
         stale.unlink()
 
 
-def save(done: pathlib.Path, container: str, name: str) -> None:
+def save(output: pathlib.Path, container: str, name: str) -> None:
     """What the working container holds, as an archive that appears whole."""
-    partial = done.with_suffix(".partial")
+    partial = output.with_suffix(".partial")
     partial.unlink(missing_ok=True)
     image = run(*BUILDAH, "commit", "--quiet", container)
     run(*BUILDAH, "push", "--quiet", image, f"oci-archive:{partial}:{name}")
     run(*BUILDAH, "rmi", image)
-    partial.rename(done)
+    partial.rename(output)
 
 
-def keep_last(pattern: str) -> None:
+def prune_archives(pattern: str) -> None:
     """The last few archives are enough."""
     for old in sorted(CACHE.glob(pattern), key=os.path.getmtime)[:-3]:
         old.unlink()
@@ -175,24 +175,24 @@ def keep_last(pattern: str) -> None:
 def archive(target: str, name: str | None = None, root: pathlib.Path = ROOT) -> pathlib.Path:
     """An OCI archive of the Dockerfile's `target`, holding the image under `name`. `root`: other sources than these."""
     name, kind = name or NAMES[target], target if root == ROOT else f"{target}-other"
-    with only_one():
-        key = hashlib.sha256(f"{base_key()} {content(SOURCES, root)} {target} {name}".encode()).hexdigest()[:16]
-        done = CACHE / f"image-{kind}-{key}.tar"
-        if not done.exists():
+    with build_lock():
+        key = hashlib.sha256(f"{base_key()} {content_key(SOURCES, root)} {target} {name}".encode()).hexdigest()[:16]
+        output = CACHE / f"image-{kind}-{key}.tar"
+        if not output.exists():
             base = base_image()
             mounts = [f"--volume={p}:{p}:ro" for p in ("/etc/ssl/certs", "/etc/pip.conf") if pathlib.Path(p).exists()]
             tag = f"localhost/oarlock-build-{target}:{key}"
-            how = ["--quiet", "--layers", "--isolation=chroot", "--pull-never", f"--build-arg=BASE={base}", *mounts]
-            run(*BUILDAH, "bud", *how, f"--target={target}", f"--tag={tag}", root)
-            partial = done.with_suffix(".partial")
+            options = ["--quiet", "--layers", "--isolation=chroot", "--pull-never", f"--build-arg=BASE={base}", *mounts]
+            run(*BUILDAH, "bud", *options, f"--target={target}", f"--tag={tag}", root)
+            partial = output.with_suffix(".partial")
             partial.unlink(missing_ok=True)
             run(*BUILDAH, "push", "--quiet", tag, f"oci-archive:{partial}:{name}")
             run(*BUILDAH, "rmi", tag)
             if len(run(*BUILDAH, "images", "--all", "--quiet").split()) > KEPT_LAYERS:
                 run(*BUILDAH, "rmi", "--prune")
-            partial.rename(done)
-            keep_last(f"image-{kind}-[0-9a-f]*.tar")
-        return done
+            partial.rename(output)
+            prune_archives(f"image-{kind}-[0-9a-f]*.tar")
+        return output
 
 
 def main() -> None:
@@ -202,10 +202,10 @@ def main() -> None:
     parser.add_argument("--version", help="let the program report this version")
     arguments = parser.parse_args()
     if arguments.what == "base":
-        with only_one():
+        with build_lock():
             print(base_directory())
     elif arguments.version:
-        print(reporting(arguments.what, arguments.version, arguments.name))
+        print(archive_with_version(arguments.what, arguments.version, arguments.name))
     else:
         print(archive(arguments.what, arguments.name))
 

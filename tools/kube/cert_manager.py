@@ -23,11 +23,11 @@ SOURCES = Path(__file__).with_name("certmanager")
 MODULE = "github.com/cert-manager/cert-manager"
 
 
-def built() -> Path:
+def build_controllers() -> Path:
     """Returns a directory with the program `cert-manager` and the directory `crds`. Raises CalledProcessError."""
     key = go_build.source_key(SOURCES / name for name in ("go.mod", "go.sum", "main.go"))
-    done, environment = KUBERNETES_CACHE / f"cert-manager-{key}", {**os.environ, **go_build.ENVIRONMENT}
-    with made_once(done) as partial:
+    directory, environment = KUBERNETES_CACHE / f"cert-manager-{key}", {**os.environ, **go_build.ENVIRONMENT}
+    with made_once(directory) as partial:
         if partial:
             build = [sys.executable, SOURCES.with_name("progress.py"), "cert-manager", partial / "cert-manager"]
             flags = ["-p", "2", "-tags", "grpcnotrace", "-ldflags", "-s -w"]
@@ -35,13 +35,13 @@ def built() -> Path:
             find = ["go", "list", "-m", "-f", "{{.Dir}}", MODULE]
             module = Path(subprocess.check_output(find, cwd=SOURCES, env=environment, text=True).strip())
             shutil.copytree(module / "deploy/crds", partial / "crds")
-    return done
+    return directory
 
 
 @contextlib.contextmanager
 def running(kube: Kubernetes) -> Iterator[None]:
     """Installs the CRDs, and runs the controllers as a process of the host until the block ends."""
-    directory = built()
+    directory = build_controllers()
     kube.kubectl("apply", "--server-side", "-f", directory / "crds")
     kube.kubectl("wait", "--for=condition=established", "-f", directory / "crds", "--timeout=60s")
     with (kube.state / "node-0/log/cert-manager.log").open("wb") as log:  # A failed test keeps this directory's logs.
@@ -55,4 +55,4 @@ def running(kube: Kubernetes) -> Iterator[None]:
 
 
 if __name__ == "__main__":
-    print(built())
+    print(build_controllers())

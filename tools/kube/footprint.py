@@ -23,10 +23,10 @@ from tools.ci.host_capabilities import CannotRun
 from tools.ci.tiers import IMAGES, ISOLATED, KUBERNETES
 
 HERE = Path(__file__).resolve().parent
-MADE = ("kube", "containers", "trixie-*", "image-*", "build.lock")  # in CACHE, beside what tests keep there
+CACHE_PATTERNS = ("kube", "containers", "trixie-*", "image-*", "build.lock")  # in CACHE, beside what tests keep there
 PACKAGES = (*KUBERNETES, *IMAGES)
 GIGABYTES = 7
-STAYS = f"""\
+FOOTPRINT_NOTICE = f"""\
 Its nodes, pods and services take 10.213.0.0/24, 10.244.0.0/16, 10.96.0.0/16 and fd6f:6172:6c6b::/48,
 which lead nowhere else until a reboot.
 Up to {GIGABYTES} GB stay below {KUBERNETES_CACHE} and {CACHE}, so that the next start takes a minute or two.
@@ -42,22 +42,22 @@ LOCKS = {
 def plan() -> None:
     """Say what is to come. Raises CannotRun."""
     try:
-        for permit in (*ISOLATED, host_capabilities.go, host_capabilities.cgroups):
-            permit()
+        for check_requirement in (*ISOLATED, host_capabilities.go, host_capabilities.cgroups):
+            check_requirement()
     except CannotRun as why:
         raise CannotRun(
             f"{why}\ndocs/getting-started/kubernetes.md describes an alternative that uses Docker"
         ) from None
-    lacking = host_capabilities.obtainable(PACKAGES)
+    missing = host_capabilities.missing_packages(PACKAGES)
     print("This runs a Kubernetes of three nodes on this machine, with Oarlock's operator in it, until Ctrl-C.")
-    if lacking:
-        print(f"It installs the Debian packages {' '.join(lacking)}, and what they need. No service of theirs runs on.")
+    if missing:
+        print(f"It installs the Debian packages {' '.join(missing)}, and what they need. No service of theirs runs on.")
     if subprocess.run(["bash", HERE / "build.sh", "--built"]).returncode:
         KUBERNETES_CACHE.mkdir(parents=True, exist_ok=True)
         if shutil.disk_usage(KUBERNETES_CACHE).free < GIGABYTES * 10**9:
             raise CannotRun(f"needs {GIGABYTES} GB of disk, and {KUBERNETES_CACHE} has less")
         print("It downloads and compiles Kubernetes, this first time: 10 to 25 minutes on two cores.")
-    print(STAYS, flush=True)
+    print(FOOTPRINT_NOTICE, flush=True)
 
 
 def clean() -> None:
@@ -67,7 +67,7 @@ def clean() -> None:
         if shutil.which("ip"):
             subprocess.run(["bash", HERE / "host.sh", "forget", CACHE / "kube"], check=True)
         free = shutil.disk_usage(Path.home()).free
-        for path in (KUBERNETES_CACHE, *(path for pattern in MADE for path in CACHE.glob(pattern))):
+        for path in (KUBERNETES_CACHE, *(path for pattern in CACHE_PATTERNS for path in CACHE.glob(pattern))):
             _remove(path)
         with contextlib.suppress(OSError):
             CACHE.rmdir()  # where tests keep nothing in it
@@ -100,11 +100,11 @@ def _remove(path: Path) -> None:
 
 
 def _offer_packages() -> None:
-    """Those that were installed for us (`machine.give_back`) and that nothing else needs."""
+    """Those that were installed for us (`release_packages`) and that nothing else needs."""
     if not shutil.which("apt-get"):
         return
-    told = subprocess.run(["apt-get", "--simulate", "autoremove"], check=True, capture_output=True, text=True).stdout
-    removable = {line.split()[1] for line in told.splitlines() if line.startswith("Remv ")}
+    output = subprocess.run(["apt-get", "--simulate", "autoremove"], check=True, capture_output=True, text=True).stdout
+    removable = {line.split()[1] for line in output.splitlines() if line.startswith("Remv ")}
     if ours := [package for package in PACKAGES if package in removable]:
         print(f"Nothing needs these Debian packages any more: {' '.join(ours)}. `apt-get autoremove` removes them.")
         if sys.stdin.isatty():

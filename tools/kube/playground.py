@@ -14,7 +14,7 @@ from tools.ci.tiers import LOGS, NotPrepared, install
 from tools.kube.footprint import PACKAGES
 from tools.kube.progress import Progress
 
-SAYING = """
+INSTRUCTIONS = """
 In another terminal, in this directory, as root:
 
   export KUBECONFIG={kubeconfig}
@@ -37,7 +37,7 @@ def main() -> None:
         LOGS.mkdir(parents=True, exist_ok=True)
         with Progress("Debian packages"):
             install(PACKAGES)
-        play(*prepared(), store)
+        run_cluster(*prepared(), store)
     except KeyboardInterrupt:
         print("ended", flush=True)
     except (CannotRun, NotPrepared) as why:
@@ -46,7 +46,7 @@ def main() -> None:
         sys.exit(f"{' '.join(map(str, failed.cmd[:4]))} failed; what it said is above")
 
 
-def play(binaries: pathlib.Path, archives: list[pathlib.Path], store: str) -> None:
+def run_cluster(binaries: pathlib.Path, archives: list[pathlib.Path], store: str) -> None:
     kube = Kubernetes(binaries, store=store)
     try:
         kube.start()
@@ -54,7 +54,7 @@ def play(binaries: pathlib.Path, archives: list[pathlib.Path], store: str) -> No
             kube.load(*archives)
             kube.kubectl("apply", "-f", ROOT / "manifests/install.yaml")
             kube.kubectl("wait", "--for=condition=established", "crd/raftclusters.oarlock.dev", "--timeout=60s")
-        print(SAYING.format(kubeconfig=kube.kubeconfig, binaries=binaries), flush=True)
+        print(INSTRUCTIONS.format(kubeconfig=kube.kubeconfig, binaries=binaries), flush=True)
         signal.pause()
     finally:
         print("ending it", flush=True)

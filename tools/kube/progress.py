@@ -35,9 +35,9 @@ class Progress:
     def __exit__(self, *_: object) -> None:
         self._ended.set()
         self._thread.join()
-        self.say(self._line())
+        self.print_line(self._line())
 
-    def say(self, line: str) -> None:
+    def print_line(self, line: str) -> None:
         """A line that stays."""
         print(f"\r\033[K{line}" if self._terminal else line, file=sys.stderr, flush=True)
 
@@ -47,7 +47,7 @@ class Progress:
                 line = self._line()[: shutil.get_terminal_size().columns - 1]
                 print(f"\r\033[K{line}", end="", file=sys.stderr, flush=True)
             else:
-                self.say(self._line())
+                self.print_line(self._line())
 
     def _line(self) -> str:
         minutes, seconds = divmod(int(time.monotonic() - self._began), 60)
@@ -70,7 +70,7 @@ def go_build(name: str, out: str, flags: list[str]) -> int:
                             f"{name}: downloading module {downloaded} of at most {modules}: {line.split()[2]}"
                         )
                     else:
-                        progress.say(line.rstrip())
+                        progress.print_line(line.rstrip())
             if go.returncode:
                 return go.returncode
             listed.seek(0)
@@ -85,7 +85,7 @@ def go_build(name: str, out: str, flags: list[str]) -> int:
                     if compiled == len(packages):
                         progress.text = f"{name}: {compiled} packages compiled, linking"
                 else:
-                    progress.say(line.rstrip())
+                    progress.print_line(line.rstrip())
         progress.text = f"{name}: built, {compiled} packages compiled" if not go.returncode else f"{name}: failed"
         return go.returncode
 

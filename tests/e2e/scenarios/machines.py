@@ -55,7 +55,7 @@ def image(kube: Kubernetes, home: pathlib.Path, version: int) -> str:
     (home / "Dockerfile").write_text(DOCKERFILE)
     (home / "job_queue.py").write_text(source(version))
     name = f"docker.io/shop/jobs:{version}"
-    kube.load(build.of_user(home, name))
+    kube.load(build.user_archive(home, name))
     return name
 
 

@@ -8,14 +8,14 @@ from xml.etree import ElementTree
 
 import pytest
 from benchmarks import coordination, function_calls, growth, puts
-from benchmarks.harness.load_generators import Figure, LoadFailed, of_wrk
+from benchmarks.harness.load_generators import Figure, LoadFailed, parse_wrk
 from benchmarks.harness.request_formats import EtcdDialect, OarlockDialect, key
 from benchmarks.harness.scale import QUICK
 from benchmarks.machines import live_queries
 from benchmarks.machines.counter_process import Increments
 from benchmarks.report import page
 from benchmarks.report.svg import svg
-from benchmarks.report.table import Plot, Report, a_second, at_least, at_most, compare, paired, table
+from benchmarks.report.table import Plot, Report, at_least, at_most, compare, format_rate, paired, table
 
 WRK = """  Thread Stats   Avg      Stdev     Max   +/- Stdev
   Latency Distribution
@@ -27,28 +27,28 @@ Requests/sec:   4908.25
 
 
 def test_wrk_output_is_parsed() -> None:
-    assert of_wrk(WRK) == Figure(4908.25, 0.812, 1200)
+    assert parse_wrk(WRK) == Figure(4908.25, 0.812, 1200)
     with pytest.raises(LoadFailed):
-        of_wrk("unable to connect")
+        parse_wrk("unable to connect")
     with pytest.raises(LoadFailed):
-        of_wrk(WRK.replace("4908.25", "0.00"))
+        parse_wrk(WRK.replace("4908.25", "0.00"))
 
 
 def test_ratios_are_computed_within_each_round() -> None:
     """The machine slows down between the two loads of the second round: the medians would say 4x."""
-    row = paired("puts", [200, 200, 100], [100, 50, 50], a_second, at_least(2.5), baseline="etcd")
+    row = paired("puts", [200, 200, 100], [100, 50, 50], format_rate, at_least(2.5), baseline="etcd")
     assert (row.ours, row.theirs, row.found, row.holds) == ("200/s", "50/s", "2.00x (2.00 to 3.00)", False)
 
 
 def test_missed_target_is_reported() -> None:
     targets = (at_least(1.5), at_least(2), at_most(1), None)
-    rows = [compare("puts", 150, 100, a_second, target, baseline="etcd") for target in targets]
+    rows = [compare("puts", 150, 100, format_rate, target, baseline="etcd") for target in targets]
     assert [row.holds for row in rows] == [True, False, False, True]
     assert "| puts | 150/s | 100/s (etcd) | 1.50x | ≥ 2.00x MISSED |" in table([Report(rows)], targets=True)
 
 
 def test_page_tables_omit_targets() -> None:
-    report = Report([compare("puts", 150, 100, a_second, at_least(2), baseline="etcd")])
+    report = Report([compare("puts", 150, 100, format_rate, at_least(2), baseline="etcd")])
     assert page.text("facts", QUICK, {"puts": report}, [], "performance").splitlines()[-3:] == [
         "| Workload | Result | Baseline | Ratio |",
         "|---|---|---|---|",
@@ -64,7 +64,7 @@ def test_too_many_function_calls_miss_the_target() -> None:
 
 
 def test_missing_baseline_leaves_the_comparison_empty() -> None:
-    row = compare("puts", 150, None, a_second, at_least(2), baseline="etcd")
+    row = compare("puts", 150, None, format_rate, at_least(2), baseline="etcd")
     assert "| puts | 150/s |  |  | ≥ 2.00x |" in table([Report([row])], targets=True)
 
 

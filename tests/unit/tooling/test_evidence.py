@@ -95,10 +95,10 @@ def test_failed_scenarios_are_repeated_only_on_a_later_commit(tmp_path: pathlib.
     assert not long.run(outcomes(a=True, b=False), "second", progress, fixed=True)["b"]["passed"]
     assert not long.run(outcomes(a=True, b=True), "second", progress, fixed=True)["b"]["passed"]
     results = long.run(outcomes(a=False, b=True), "third", progress, fixed=True)
-    assert long.summed(results) == '2 minutes; "b" failed at first, and passed on `third` after a fix'
+    assert long.summarize_results(results) == '2 minutes; "b" failed at first, and passed on `third` after a fix'
     assert not long.run(outcomes(a=True, c=False), "third", progress, fixed=True)["c"]["passed"]
     results = long.run(outcomes(a=True, c=True, d=True, rights=True), "third", progress, fixed=True)
-    assert long.summed(results).endswith("; 2 of the scenarios ran on `third`; failed: c")
+    assert long.summarize_results(results).endswith("; 2 of the scenarios ran on `third`; failed: c")
 
 
 def test_every_mutant_is_in_exactly_one_scenario() -> None:

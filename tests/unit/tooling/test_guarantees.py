@@ -13,7 +13,7 @@ SCENARIO = "tests/e2e/scenarios/scaling.py::test_scaling_with_retained_volumes_n
 
 
 def faults(page: str) -> list[str]:
-    return guarantees.judge(page, ["tests/unit", "tests/chaos", "tests/e2e"])[0]
+    return guarantees.check_page(page, ["tests/unit", "tests/chaos", "tests/e2e"])[0]
 
 
 @pytest.mark.parametrize(
@@ -42,7 +42,7 @@ def test_recorded_long_run_does_not_count_as_coverage_of_a_guarantee(
 
 def test_rows_with_only_long_tests_are_listed_separately_and_not_counted() -> None:
     row = f"| promise | `{SCENARIO}` |"
-    assert guarantees.judge(f"{guarantees.LONG_ONLY}\n{row}", ["tests/e2e"]) == ([], 0)
+    assert guarantees.check_page(f"{guarantees.LONG_ONLY}\n{row}", ["tests/e2e"]) == ([], 0)
     assert len(faults(f"{guarantees.LONG_ONLY}\n| promise | |")) == 1
     assert len(faults(f"{guarantees.LONG_ONLY}\n## The next section\n{row}")) == 1
 

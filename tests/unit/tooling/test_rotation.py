@@ -47,7 +47,7 @@ def test_the_tier_runs_a_scenario_as_the_long_tests_do(number: int, monkeypatch:
     command = tier.command(Path("report.xml"))
     assert tuple(command[-len(arguments) :]) == arguments
     assert "OARLOCK_DNS_SECONDS=30" in command
-    assert tier.prepares == (*TIERS["e2e"].prepares, tiers.next_images)
+    assert tier.preparations == (*TIERS["e2e"].preparations, tiers.next_images)
 
 
 def test_consecutive_commits_run_every_test_of_the_etcd_suites_once() -> None:

@@ -24,8 +24,8 @@ def logs(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> pathlib.Pat
     return tmp_path
 
 
-def tier(*command: str, prepares=(), **others) -> Tier:
-    return Tier("t", 1, (), prepares=prepares, command=lambda report: [*command, str(report)], **others)
+def tier(*command: str, preparations=(), **others) -> Tier:
+    return Tier("t", 1, (), preparations=preparations, command=lambda report: [*command, str(report)], **others)
 
 
 def pytest_of(path: pathlib.Path, text: str, name: str = "t", **others) -> Tier:
@@ -75,8 +75,8 @@ def refuse(error: Exception):
 
 
 def test_failed_preparation_fails_the_run_and_an_unsupported_tier_is_reported(capsys: pytest.CaptureFixture) -> None:
-    failed = run.run(tier("true", prepares=(refuse(NotPrepared("the build broke")),)))
-    absent = run.run(tier("true", prepares=(refuse(CannotRun("needs root")),)))
+    failed = run.run(tier("true", preparations=(refuse(NotPrepared("the build broke")),)))
+    absent = run.run(tier("true", preparations=(refuse(CannotRun("needs root")),)))
     assert (failed.state, absent.state) == ("failed", "cannot")
     good = Result(tier(), passed=3)
     assert run.summary([good, absent]) == 0
@@ -102,10 +102,10 @@ def test_required_tier_fails_the_run_if_it_skips_tests_or_cannot_run(result: dic
 
 def test_host_capabilities_are_checked_before_anything_is_installed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(tiers, "prepare", lambda *_: pytest.fail("something was installed"))
-    assert run.refusal(tier(requirements=(refuse(CannotRun("no namespaces")),), packages=("no-such-package",))) == (
+    assert run.skip_reason(tier(requirements=(refuse(CannotRun("no namespaces")),), packages=("no-such-package",))) == (
         "no namespaces"
     )
-    assert run.refusal(tier()) == ""
+    assert run.skip_reason(tier()) == ""
 
 
 def test_hanging_tier_is_terminated() -> None:
@@ -122,7 +122,7 @@ def test_compute_only_tier_runs_concurrently_at_low_priority(tmp_path: pathlib.P
             tmp_path,
             f"{meeting}def test_it():\n    open({here!r}, 'w')\n    wait({there!r})\n    assert os.nice(0) == 19\n",
             "computes",
-            computes=True,
+            cpu_bound=True,
         ),
         pytest_of(tmp_path, f"{meeting}def test_it():\n    wait({here!r})\n    open({there!r}, 'w')\n", "reacts"),
     ]
@@ -140,10 +140,10 @@ def test_interrupt_terminates_running_tiers(tmp_path: pathlib.Path, monkeypatch:
             time.sleep(0.01)
         raise KeyboardInterrupt
 
-    computes = Tier("computes", 1, (), computes=True, command=lambda _: [sys.executable, "-c", script])
+    cpu_bound = Tier("computes", 1, (), cpu_bound=True, command=lambda _: [sys.executable, "-c", script])
     ended: list[int] = []
     monkeypatch.setattr(run, "end", lambda child, end=run.end: ended.append(child.pid) or end(child))
     with pytest.raises(KeyboardInterrupt):
-        run.run_all([computes, tier(prepares=(interrupt,))], {"computes": "", "t": ""})
+        run.run_all([cpu_bound, tier(preparations=(interrupt,))], {"computes": "", "t": ""})
     with pytest.raises(ProcessLookupError):
         os.kill(ended[0], 0)
