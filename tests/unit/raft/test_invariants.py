@@ -32,7 +32,7 @@ def leading() -> Solo:
         ("uncommitted_bytes", 5, "uncommitted bytes"),
         ("peers", {}, "a progress for each member"),
         ("term", 1, "terms never decrease, nor pass"),
-        ("asked", {1: 0.0}, "only a follower asks"),
+        ("forwarded_reads", {1: 0.0}, "only a follower asks"),
     ],
 )
 def test_invalid_state_is_detected(field: str, value: object, what: str) -> None:
