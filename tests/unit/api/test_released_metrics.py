@@ -1,0 +1,82 @@
+"""Every released metric keeps its name, type, labels and buckets, because dashboards and alerts depend on them.
+
+released_metrics.txt is the output of `describe` for the member and the operator of release 0.3.0. Only add to it.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import datetime
+import sys
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+
+from prometheus_client.core import Metric
+from tests.support.in_process_member import running_member
+from tests.support.tls_files import read_credentials
+
+from oarlock import Machine, command
+from oarlock.api.prometheus import Exposition
+from oarlock.cli.commands.dev_ca import DevCa
+from oarlock.typed import TypedMachine
+from oarlock_operator.metrics import Metrics
+
+VARYING_LABELS = ("node_id", "version")
+
+
+class Empty(Machine):
+    @command
+    def add(self) -> None: ...
+
+
+async def member_families(directory: Path) -> list[Metric]:
+    """Scrapes a member that exports all optional metrics."""
+    async with running_member(directory / "data", machine=TypedMachine(Empty)) as member:
+        node, counts = member.node, member.counts
+        node.settings = dataclasses.replace(node.settings, etcd_metrics=True)
+        files = DevCa(directory, datetime.datetime.now(datetime.UTC)).issue("m1", ["127.0.0.1"])
+        node.credentials = read_credentials(files)
+        counts.add("other", 404, 0.1)
+        counts.add_rpc("/etcdserverpb.KV/Range", 4, 0.1)
+        counts.port("client")["malformed"] = 1
+        node.transport.counters.dropped["window"] += 1
+        return list(Exposition(node, counts)._registry.collect())
+
+
+def operator_families() -> list[Metric]:
+    metrics = Metrics()
+    metrics.introduce("default", "demo")
+    metrics.seen.labels("default", "demo").set(0)
+    metrics.note_served("default", "demo", True)
+    metrics.backups("default", {("demo", "daily"): (0.0, 0.0)})
+    return list(metrics.registry.collect())
+
+
+def describe(families: Iterable[Metric]) -> Iterator[str]:
+    """Yields a line for each metric: its name, its type, and each label with its values. `le` has the buckets."""
+    for family in families:
+        labels: dict[str, list[str]] = {label: [] for label in getattr(family, "_labelnames", ())}
+        for sample in family.samples:
+            for label, value in sample.labels.items():
+                if label not in VARYING_LABELS and value not in labels.setdefault(label, []):
+                    labels[label].append(value)
+        name = f"{family.name}_total" if family.type == "counter" else family.name
+        yield "; ".join([name, family.type, *(f"{label}={','.join(values)}" for label, values in labels.items())])
+
+
+def facts(lines: Iterable[str]) -> Iterator[tuple[str, ...]]:
+    """Splits the lines so that a new metric or label value adds facts, and any other change removes a fact."""
+    for line in lines:
+        name, kind, *rest = line.split("; ")
+        labels = dict(label.split("=") for label in rest)
+        yield name, kind, *sorted(labels)
+        yield from ((name, label, value) for label, values in labels.items() for value in values.split(",") if value)
+
+
+async def test_every_released_name_type_label_and_bucket_is_exported(tmp_path: Path) -> None:
+    released = Path(__file__).with_name("released_metrics.txt").read_text().splitlines()
+    if sys.platform != "linux":  # The process metrics are read from /proc.
+        released = [line for line in released if not line.startswith("process_")]
+    families = [*await member_families(tmp_path), *operator_families()]
+    assert len({family.name for family in families}) == len(families)
+    assert sorted(set(facts(released)) - set(facts(describe(families)))) == []
