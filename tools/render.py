@@ -42,6 +42,7 @@ from oarlock_operator import crd, names  # noqa: E402
 NAMESPACE = "oarlock-system"
 CHART = ROOT / "charts/oarlock-operator"
 REFERENCE = ROOT / "docs/reference"
+ETCD_ALERTS = ROOT / "docs/guides/etcd-alerts.md"
 KUBE_VERSION = "1.36.3"
 UNINSTALL = (
     f"kubectl -n {NAMESPACE} delete deployment,service,serviceaccount,clusterrole,clusterrolebinding "
@@ -116,6 +117,7 @@ def main(arguments: list[str]) -> int:
         updated("http-api.md", route_reference.render),
         updated("errors.md", error_reference.render),
         (REFERENCE / "metrics.md", metrics.render),
+        (ETCD_ALERTS, lambda: metrics.fill_etcd_table(ETCD_ALERTS.read_text())),
         (REFERENCE / "oarlock-command.md", cli_reference.oarlock_page),
         (REFERENCE / "kubectl-raft-command.md", cli_reference.kubectl_page),
         (REFERENCE / "python-api.md", python_reference.render),

@@ -6,12 +6,14 @@ The number of series is bounded by the number of clusters and backup schedules.
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
+from typing import Any, TypeVar
 
 from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram
-from prometheus_client.core import CounterMetricFamily, Metric
+from prometheus_client.core import CounterMetricFamily
 from prometheus_client.registry import Collector
 
 from oarlock import stdio
+from oarlock.metric_declarations import FLAG, Metric, MetricType
 
 from .planner import actions
 
@@ -38,95 +40,120 @@ ACTION_LABELS: dict[type, str] = {
     actions.KeepRights: "KeepRights",
 }
 
+LOG_LINES_DROPPED: Metric[None] = Metric(
+    "oarlock_operator_log_lines_dropped_total",
+    "counter",
+    "Number of log lines that the operator dropped because its output was not being read or the disk was full.",
+    unit="lines",
+)
 
-class MetricsOutput(Collector):
-    def collect(self) -> Iterator[Metric]:
-        text = "Operator log lines that were dropped because the output was not being read or the disk was full."
-        yield CounterMetricFamily("oarlock_operator_log_lines_dropped", text, value=stdio.dropped_lines())
+Instrument = TypeVar("Instrument", Counter, Gauge, Histogram)
+_TYPES: Mapping[type, MetricType] = {Counter: "counter", Gauge: "gauge", Histogram: "histogram"}
+
+
+class DroppedLinesCollector(Collector):
+    def collect(self) -> Iterator[CounterMetricFamily]:
+        yield CounterMetricFamily(LOG_LINES_DROPPED.name, LOG_LINES_DROPPED.help, value=stdio.dropped_lines())
 
 
 class Metrics:
     def __init__(self, registry: CollectorRegistry | None = None):
         self.registry = registry if registry is not None else CollectorRegistry()
-        where = ("namespace", "cluster")
-        self.reconciles = Counter(
+        self.declarations: list[Metric[None]] = [LOG_LINES_DROPPED]  # The manual is generated from this list.
+        self.reconciles = self._declare(
+            Counter,
             "oarlock_operator_reconciles_total",
-            "Number of reconciles of the cluster, by result.",
-            (*where, "result"),
-            registry=self.registry,
+            "Number of reconciles of the cluster, by result: `ok`, `error` or `standby`. The result `standby` means "
+            "that the operator could not acquire the cluster's Lease.",
+            unit="reconciles",
+            labels=("namespace", "cluster", "result"),
         )
-        self.failures = Counter(
+        self.failures = self._declare(
+            Counter,
             "oarlock_operator_reconcile_failures_total",
             "Number of failed reconciles of the cluster.",
-            where,
-            registry=self.registry,
+            unit="reconciles",
+            labels=("namespace", "cluster"),
         )
-        self.duration = Histogram(
+        self.duration = self._declare(
+            Histogram,
             "oarlock_operator_reconcile_duration_seconds",
             "Duration of a reconcile of the cluster.",
-            where,
+            labels=("namespace", "cluster"),
             buckets=(0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30),
-            registry=self.registry,
         )
-        self.membership = Counter(
+        self.membership = self._declare(
+            Counter,
             "oarlock_operator_membership_changes_total",
-            "Number of members that were added, promoted, demoted or removed, as seen in committed configurations.",
-            (*where, "kind"),
-            registry=self.registry,
+            "Members that were added, promoted, demoted or removed, by kind of change.",
+            unit="members",
+            labels=("namespace", "cluster", "kind"),
         )
-        self.actions = Counter(
+        self.actions = self._declare(
+            Counter,
             "oarlock_operator_actions_total",
-            "Actions that the operator performed on the cluster, by type.",
-            (*where, "action"),
-            registry=self.registry,
+            "Actions that the operator performed on the cluster.",
+            unit="actions",
+            labels=("namespace", "cluster", "action"),
         )
-        self.clusters = Gauge(
-            "oarlock_operator_clusters", "RaftClusters that this operator manages.", registry=self.registry
+        self.clusters = self._declare(
+            Gauge, "oarlock_operator_clusters", "Number of RaftClusters that the operator manages.", unit="clusters"
         )
-        self.seen = Gauge(
+        self.seen = self._declare(
+            Gauge,
             "oarlock_operator_cluster_seen_timestamp_seconds",
-            "Unix time at which the operator last read the cluster's objects.",
-            where,
-            registry=self.registry,
+            "Time when the operator last read the cluster's Kubernetes objects.",
+            labels=("namespace", "cluster"),
         )
-        self.available = Gauge(
+        self.available = self._declare(
+            Gauge,
             "oarlock_operator_cluster_available",
-            "1 if the cluster's Available condition is True, 0 if it is False. Absent while the condition is Unknown, "
-            "and while the cluster is bootstrapping, hibernated, paused or being deleted.",
-            where,
-            registry=self.registry,
+            "Whether the cluster's `Available` condition is True. The series is absent while the condition is "
+            "Unknown. It is also absent while the cluster is bootstrapping, hibernated, paused or being deleted.",
+            unit=FLAG,
+            labels=("namespace", "cluster"),
         )
-        of_schedule = (*where, "schedule")
-        self.backup_success = Gauge(
+        self.backup_success = self._declare(
+            Gauge,
             "oarlock_operator_backup_last_success_timestamp_seconds",
-            "Unix time at which the last successful backup of a RaftBackupSchedule started.",
-            of_schedule,
-            registry=self.registry,
+            "Start time of a RaftBackupSchedule's last successful backup.",
+            labels=("namespace", "cluster", "schedule"),
         )
-        self.backup_due = Gauge(
+        self.backup_due = self._declare(
+            Gauge,
             "oarlock_operator_backup_due_timestamp_seconds",
-            "Unix time of the first scheduled backup after the last successful backup. It may be in the past. Absent "
-            "while the RaftBackupSchedule is suspended or otherwise inactive.",
-            of_schedule,
-            registry=self.registry,
+            "Scheduled time of the first backup after the last successful backup. If this time is in the past, a "
+            "backup is running or overdue. The series is absent while the schedule is suspended or invalid. It is "
+            "also absent while the schedule's cluster is missing, hibernated, paused or being deleted.",
+            labels=("namespace", "cluster", "schedule"),
         )
         self._schedules: dict[tuple[int, str], frozenset[tuple[str, str, str]]] = {}  # labels of the existing series
-        self.registry.register(MetricsOutput())
+        self.registry.register(DroppedLinesCollector())
 
-    def backups(self, namespace: str, found: Mapping[tuple[str, str], tuple[float | None, float | None]]) -> None:
+    def _declare(
+        self, cls: type[Instrument], name: str, help: str, unit: str = "", labels: tuple[str, ...] = (), **options: Any
+    ) -> Instrument:
+        self.declarations.append(Metric(name, _TYPES[cls], help, unit, labels))
+        return cls(name, help, labels, registry=self.registry, **options)
+
+    def backups(self, namespace: str, schedules: Mapping[tuple[str, str], tuple[float | None, float | None]]) -> None:
         """Replaces all backup series of a namespace.
 
-        `found` maps (cluster, schedule) to two times: when the last successful backup started, and when the first
+        `schedules` maps (cluster, schedule) to two times: when the last successful backup started, and when the first
         backup after that one is due.
         """
-        for place, gauge in enumerate((self.backup_success, self.backup_due)):
-            told = {(namespace, *labels): value for labels, both in found.items() if (value := both[place]) is not None}
-            for labels, value in told.items():
+        for position, gauge in enumerate((self.backup_success, self.backup_due)):
+            series = {
+                (namespace, *labels): value
+                for labels, times in schedules.items()
+                if (value := times[position]) is not None
+            }
+            for labels, value in series.items():
                 gauge.labels(*labels).set(value)
-            before = self._schedules.get((place, namespace), frozenset())
-            for labels in before - told.keys():
+            previous = self._schedules.get((position, namespace), frozenset())
+            for labels in previous - series.keys():
                 gauge.remove(*labels)
-            self._schedules[place, namespace] = frozenset(told)
+            self._schedules[position, namespace] = frozenset(series)
 
     def introduce(self, namespace: str, cluster: str) -> None:
         """Initializes a cluster's counters to zero, so that Prometheus sees their first increase."""

@@ -1,23 +1,19 @@
-"""Every exported metric has a description in docs/reference/metrics.md, and every described metric is exported."""
+"""docs/reference/metrics.md is generated from the declared metrics."""
 
 from __future__ import annotations
 
 import pytest
-from tools.metrics import Exported, Row, page
+from tools.metrics import page
 
-FOUND = {"oarlock_a_seconds": Exported("histogram", ("route",))}
-DESCRIBED = {"Topic": {"oarlock_a_seconds": Row("Duration.")}}
+from oarlock.metric_declarations import Metric, Section
 
 
 def test_page_has_a_table_row_for_each_metric() -> None:
-    assert "| `oarlock_a_seconds` | Duration. | seconds | histogram | `route` |\n" in page(FOUND, DESCRIBED)
+    text = page([(Section.HTTP, Metric("oarlock_a_seconds", "histogram", "Duration.", labels=("route",)))])
+    assert "| `oarlock_a_seconds` | Duration. | seconds | histogram | `route` |\n\n## Peer connections" in text
 
 
-def test_a_metric_without_a_description_is_found() -> None:
-    with pytest.raises(ValueError, match=r"have no description .* oarlock_b$"):
-        page({**FOUND, "oarlock_b": Exported("gauge", ())}, DESCRIBED)
-
-
-def test_a_description_without_its_metric_is_found() -> None:
-    with pytest.raises(ValueError, match="not exported: oarlock_a_seconds"):
-        page({}, DESCRIBED)
+@pytest.mark.parametrize(("name", "message"), [("oarlock_a_total", "needs `unit`"), ("oarlock_a_bytes", "with _total")])
+def test_an_invalid_declaration_is_rejected(name: str, message: str) -> None:
+    with pytest.raises(ValueError, match=message):
+        page([(Section.HTTP, Metric(name, "counter", "Events."))])

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from collections import Counter
-from dataclasses import dataclass, field
+from dataclasses import dataclass
+
+from oarlock.metric_declarations import Section, metric_field
 
 TLS_TIMEOUT_FACTOR = 5  # Opening a stream with TLS may take this many dial timeouts after the TCP connection is made.
 
@@ -48,12 +50,64 @@ class PeerCounters:
     bytes_received: int = 0
     streams_opened: int = 0  # opened by this member, to receive from a peer
     streams_accepted: int = 0  # opened by a peer, to receive from this member
-    streams_silent: int = 0  # closed because a peer sent nothing
-    streams_stalled: int = 0  # closed because a peer read nothing
-    reconnects: int = 0  # by this member, after an established stream ended
-    dial_failures: int = 0
     snapshot_bytes_sent: int = 0
     snapshot_bytes_received: int = 0
-    dropped: Counter[str] = field(default_factory=Counter)
-    rejected: Counter[str] = field(default_factory=Counter)
-    refused: Counter[str] = field(default_factory=Counter)
+    streams_silent: int = metric_field(
+        int,
+        Section.PEERS,
+        "oarlock_peer_streams_silent_total",
+        "counter",
+        "Number of streams that the member closed because the peer stopped sending.",
+        unit="streams",
+    )
+    streams_stalled: int = metric_field(
+        int,
+        Section.PEERS,
+        "oarlock_peer_streams_stalled_total",
+        "counter",
+        "Number of streams that the member closed because the peer stopped reading.",
+        unit="streams",
+    )
+    reconnects: int = metric_field(
+        int,
+        Section.PEERS,
+        "oarlock_peer_reconnects_total",
+        "counter",
+        "Number of times that an established peer stream ended and had to be reopened.",
+        unit="streams",
+    )
+    dial_failures: int = metric_field(
+        int,
+        Section.PEERS,
+        "oarlock_peer_dial_failures_total",
+        "counter",
+        "Number of connection attempts that failed because the peer was unreachable.",
+        unit="attempts",
+    )
+    dropped: Counter[str] = metric_field(
+        Counter,
+        Section.PEERS,
+        "oarlock_peer_messages_dropped_total",
+        "counter",
+        "Number of outgoing peer messages that the member dropped instead of sending, by reason.",
+        unit="messages",
+        labels=("reason",),
+    )
+    rejected: Counter[str] = metric_field(
+        Counter,
+        Section.PEERS,
+        "oarlock_peer_rejected_total",
+        "counter",
+        "Number of incoming peer connections and frames that the member rejected, by reason.",
+        unit="connections, frames",
+        labels=("reason",),
+    )
+    refused: Counter[str] = metric_field(
+        Counter,
+        Section.PEERS,
+        "oarlock_peer_refused_total",
+        "counter",
+        "Number of outgoing connections that were rejected by a peer, by error code.",
+        unit="connections",
+        labels=("code",),
+    )

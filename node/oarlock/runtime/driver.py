@@ -93,7 +93,7 @@ class Driver:
         self.started_at = self.now()
         self.replay_target = recovered.hard_state.commit
         self.cut_bytes = recovered.cut_bytes
-        self.snapshots = Snapshotter(self, recovered.store, recovered.snapshot)
+        self.snapshots: Snapshotter = Snapshotter(self, recovered.store, recovered.snapshot)
         self.state_repair = StateRepair(self)
         self._leader_requests = LeaderRequests(self, machine.leader_state())
         self._transport, self._callbacks = transport, callbacks
@@ -120,7 +120,7 @@ class Driver:
         self._changes = ChangeNotifier(transport, metrics, callbacks, host.monotonic, self.history)
         core = self._create_core(recovered.hard_state, recovered.entries, recovered.snapshot)
         self.last_index_at_start = core.last_index
-        self.replica = self._create_replica(core)
+        self.replica: Replica = self._create_replica(core)
         self.execution: ExecutionCoordinator | None = None
         if machine.executes_since:
             self.execution = ExecutionCoordinator(self, cast(ExecutingMachine, machine).executor)

@@ -10,6 +10,9 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Sequence
+from dataclasses import dataclass
+
+from oarlock.metric_declarations import Section, metric_field
 
 FAST_SECONDS = (0.0001, 0.0002, 0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 5.0)
 """Bucket bounds for operations that take one disk write or one round trip."""
@@ -54,58 +57,189 @@ class Histogram:
         return pairs
 
 
+@dataclass(slots=True)
 class Counters:
     """The metrics of one member since its process started."""
 
-    __slots__ = (
-        "apply_seconds",
-        "commands_forwarded",
-        "commands_proposed",
-        "commands_refused",
-        "commit_latency",
-        "election_duration",
-        "live_queries",
-        "live_queries_cut_off",
-        "live_queries_distinct",
-        "live_query_evaluations",
-        "live_query_results",
-        "live_query_seconds",
-        "reads",
-        "snapshot_bytes",
-        "snapshot_failures",
-        "snapshot_seconds",
-        "snapshots_installed",
-        "snapshots_taken",
-        "wal_bytes_written",
-        "wal_fsync",
-        "watchers",
-        "watchers_cut_off",
-        "watchers_rejected",
-        "watchers_stalled",
+    election_duration: Histogram = metric_field(
+        lambda: Histogram(SLOW_SECONDS),
+        Section.QUORUM,
+        "oarlock_raft_election_duration_seconds",
+        "histogram",
+        "Duration of each period in which the member knew of no leader. Such a period begins when the member starts "
+        "or loses its leader.",
     )
-
-    def __init__(self) -> None:
-        self.election_duration = Histogram(SLOW_SECONDS)  # from startup or the loss of a leader until a leader is known
-        self.commit_latency = Histogram()  # from proposal to commit on the leader, one observation per command
-        self.wal_fsync = Histogram()  # one write including its fdatasync
-        self.apply_seconds = Histogram()  # applying one batch
-        self.snapshot_seconds = Histogram(SLOW_SECONDS)  # copy, digest and publish
-        self.snapshots_taken = 0
-        self.snapshots_installed = 0
-        self.snapshot_failures = 0
-        self.snapshot_bytes = 0  # the total size of the snapshots taken
-        self.wal_bytes_written = 0
-        self.commands_proposed = 0  # proposed by this member as the leader
-        self.commands_forwarded = 0  # forwarded to the leader by this member
-        self.commands_refused = 0  # rejected with the outcome not_applied
-        self.reads = 0  # linearizable reads requested from this member
-        self.watchers = 0  # open watches, and requests that wait for a change or a lock
-        self.watchers_cut_off = 0  # watches that were closed because the client read too slowly
-        self.watchers_rejected = 0  # watches that were rejected because the member had reached its limit
-        self.watchers_stalled = 0  # open watches that wait for their client to read
-        self.live_queries = 0  # open subscriptions
-        self.live_queries_distinct = 0  # Equal subscriptions count once.
-        self.live_queries_cut_off = 0
-        self.live_query_evaluations = 0
-        self.live_query_seconds = 0.0
-        self.live_query_results = 0
+    commit_latency: Histogram = metric_field(
+        Histogram,
+        Section.REPLICATION,
+        "oarlock_raft_commit_latency_seconds",
+        "histogram",
+        "Time from the proposal of a command until the command is committed. It covers the commands that the member "
+        "proposed as leader.",
+    )
+    apply_seconds: Histogram = metric_field(
+        Histogram,
+        Section.REPLICATION,
+        "oarlock_apply_seconds",
+        "histogram",
+        "Time spent applying one batch of log entries to the state machine.",
+    )
+    commands_proposed: int = metric_field(
+        int,
+        Section.COMMANDS,
+        "oarlock_commands_proposed_total",
+        "counter",
+        "Number of committed commands that the member proposed as leader.",
+        unit="commands",
+    )
+    commands_forwarded: int = metric_field(
+        int,
+        Section.COMMANDS,
+        "oarlock_commands_forwarded_total",
+        "counter",
+        "Number of commands that the member forwarded to the leader.",
+        unit="commands",
+    )
+    commands_refused: int = metric_field(
+        int,
+        Section.COMMANDS,
+        "oarlock_commands_refused_total",
+        "counter",
+        "Number of commands that were rejected without being applied.",
+        unit="commands",
+    )
+    reads: int = metric_field(
+        int,
+        Section.COMMANDS,
+        "oarlock_reads_total",
+        "counter",
+        "Linearizable reads that the member has received.",
+        unit="reads",
+    )
+    wal_fsync: Histogram = metric_field(
+        Histogram,
+        Section.DISK,
+        "oarlock_wal_fsync_seconds",
+        "histogram",
+        "Time for one write to the Raft log, including the sync to disk.",
+    )
+    wal_bytes_written: int = metric_field(
+        int, Section.DISK, "oarlock_wal_written_bytes_total", "counter", "Bytes written to the Raft log."
+    )
+    snapshot_seconds: Histogram = metric_field(
+        lambda: Histogram(SLOW_SECONDS),
+        Section.SNAPSHOTS,
+        "oarlock_snapshot_seconds",
+        "histogram",
+        "Time spent taking one snapshot.",
+    )
+    snapshots_taken: int = metric_field(
+        int,
+        Section.SNAPSHOTS,
+        "oarlock_snapshot_count_total",
+        "counter",
+        "Snapshots that the member has taken.",
+        unit="snapshots",
+    )
+    snapshots_installed: int = metric_field(
+        int,
+        Section.SNAPSHOTS,
+        "oarlock_snapshot_installed_total",
+        "counter",
+        "Snapshots that the member has received from a leader and installed.",
+        unit="snapshots",
+    )
+    snapshot_failures: int = metric_field(
+        int,
+        Section.SNAPSHOTS,
+        "oarlock_snapshot_failures_total",
+        "counter",
+        "Failed attempts to take or fetch a snapshot.",
+        unit="attempts",
+    )
+    snapshot_bytes: int = metric_field(
+        int,
+        Section.SNAPSHOTS,
+        "oarlock_snapshot_written_bytes_total",
+        "counter",
+        "Total size of the snapshots that the member has taken.",
+    )
+    watchers: int = metric_field(
+        int,
+        Section.HTTP,
+        "oarlock_watchers",
+        "gauge",
+        "Number of open watches, plus the number of requests that are waiting for a change or a lock.",
+        unit="requests",
+    )
+    watchers_cut_off: int = metric_field(
+        int,
+        Section.HTTP,
+        "oarlock_watchers_cut_off_total",
+        "counter",
+        "Number of watches that the member closed because the client stopped reading.",
+        unit="watches",
+    )
+    watchers_rejected: int = metric_field(
+        int,
+        Section.HTTP,
+        "oarlock_watchers_rejected_total",
+        "counter",
+        "Number of watches that the member rejected because it had reached its limit of 100,000.",
+        unit="watches",
+    )
+    watchers_stalled: int = metric_field(
+        int,
+        Section.HTTP,
+        "oarlock_watchers_stalled",
+        "gauge",
+        "Number of open watches that are waiting for their client to read.",
+        unit="watches",
+    )
+    live_queries: int = metric_field(
+        int,
+        Section.HTTP,
+        "oarlock_live_queries",
+        "gauge",
+        "Number of open live queries of a custom state machine.",
+        unit="queries",
+    )
+    live_queries_distinct: int = metric_field(
+        int,
+        Section.HTTP,
+        "oarlock_live_queries_distinct",
+        "gauge",
+        "Number of open live queries that differ in their name or arguments, and are evaluated separately.",
+        unit="queries",
+    )
+    live_queries_cut_off: int = metric_field(
+        int,
+        Section.HTTP,
+        "oarlock_live_queries_cut_off_total",
+        "counter",
+        "Number of live queries that the member closed because the client stopped reading.",
+        unit="queries",
+    )
+    live_query_evaluations: int = metric_field(
+        int,
+        Section.HTTP,
+        "oarlock_live_query_evaluations_total",
+        "counter",
+        "Number of evaluations of live queries.",
+        unit="evaluations",
+    )
+    live_query_seconds: float = metric_field(
+        float,
+        Section.HTTP,
+        "oarlock_live_query_seconds_total",
+        "counter",
+        "Total time that the member spent evaluating live queries.",
+    )
+    live_query_results: int = metric_field(
+        int,
+        Section.HTTP,
+        "oarlock_live_query_results_total",
+        "counter",
+        "Number of results that live queries have sent.",
+        unit="results",
+    )

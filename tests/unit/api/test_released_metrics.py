@@ -14,8 +14,10 @@ from pathlib import Path
 from prometheus_client.core import Metric
 from tests.support.in_process_member import running_member
 from tests.support.tls_files import read_credentials
+from tools.metrics import declared_metrics
 
 from oarlock import Machine, command
+from oarlock.api.metrics.etcd import ETCD_METRICS
 from oarlock.api.prometheus import Exposition
 from oarlock.cli.commands.dev_ca import DevCa
 from oarlock.typed import TypedMachine
@@ -80,3 +82,12 @@ async def test_every_released_name_type_label_and_bucket_is_exported(tmp_path: P
     families = [*await member_families(tmp_path), *operator_families()]
     assert len({family.name for family in families}) == len(families)
     assert sorted(set(facts(released)) - set(facts(describe(families)))) == []
+
+
+async def test_the_manual_describes_exactly_the_exported_metrics(tmp_path: Path) -> None:
+    families = [*await member_families(tmp_path), *operator_families()]
+    described = [*ETCD_METRICS, *(metric for _, metric in declared_metrics())]
+    if sys.platform != "linux":
+        described = [metric for metric in described if not metric.name.startswith("process_")]
+    exported = sorted(line.split("; ")[:2] for line in describe(families))
+    assert exported == sorted([metric.name, metric.type] for metric in described)

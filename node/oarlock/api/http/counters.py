@@ -6,31 +6,90 @@ safety rule 33 (bounded resources).
 
 from __future__ import annotations
 
+from dataclasses import dataclass, field
+
+from oarlock.metric_declarations import Section, metric_field
 from oarlock.runtime.metrics import Histogram
 
 OTHER = "other"
 """The route label of a request that matches no route."""
 
 
+@dataclass(slots=True)
 class GrpcTransportCounts:
     """The counters behind the metrics for gRPC on the client port."""
 
-    def __init__(self) -> None:
-        self.connections = 0
-        self.streams = 0
-        self.queued_bytes = 0  # The size of the responses that wait for a client to accept them.
-        self.rejected: dict[str, int] = {}  # Calls that the transport has ended, by reason.
+    connections: int = metric_field(
+        int,
+        Section.HTTP,
+        "oarlock_grpc_connections",
+        "gauge",
+        "Open HTTP/2 connections on the client port.",
+        unit="connections",
+    )
+    streams: int = metric_field(
+        int,
+        Section.HTTP,
+        "oarlock_grpc_streams",
+        "gauge",
+        "Open gRPC calls, including watch and keepalive streams.",
+        unit="calls",
+    )
+    queued_bytes: int = metric_field(
+        int,
+        Section.HTTP,
+        "oarlock_grpc_queued_bytes",
+        "gauge",
+        "Memory used by gRPC responses that their clients have not accepted yet.",
+    )
+    rejected: dict[str, int] = metric_field(
+        dict,
+        Section.HTTP,
+        "oarlock_grpc_calls_rejected_total",
+        "counter",
+        "gRPC calls that the member ended because of a limit or a malformed request, by reason.",
+        unit="calls",
+        labels=("reason",),
+    )
 
 
+@dataclass(slots=True)
 class HttpCounts:
-    def __init__(self) -> None:
-        self.requests: dict[tuple[str, int], int] = {}
-        self.seconds: dict[str, Histogram] = {}
-        self.reading_bytes = 0  # The size of the large request bodies that are still being received.
-        self.rejected: dict[str, dict[str, int]] = {}  # Rejected connections, by port name and then by reason.
-        self.rpcs: dict[tuple[str, int], int] = {}  # Calls of etcd's API, by path and gRPC status code.
-        self.rpc_seconds: dict[str, Histogram] = {}
-        self.grpc_transport = GrpcTransportCounts()
+    requests: dict[tuple[str, int], int] = metric_field(
+        dict,
+        Section.HTTP,
+        "oarlock_http_requests_total",
+        "counter",
+        "Completed HTTP requests, by route and status code.",
+        unit="requests",
+        labels=("route", "code"),
+    )
+    seconds: dict[str, Histogram] = metric_field(
+        dict,
+        Section.HTTP,
+        "oarlock_http_request_seconds",
+        "histogram",
+        "Time until the response to an HTTP request was sent, by route.",
+        labels=("route",),
+    )
+    reading_bytes: int = metric_field(
+        int,
+        Section.HTTP,
+        "oarlock_http_reading_bytes",
+        "gauge",
+        "Memory used by large request bodies that are still being received.",
+    )
+    rpc_seconds: dict[str, Histogram] = metric_field(
+        dict,
+        Section.HTTP,
+        "oarlock_etcd_call_seconds",
+        "histogram",
+        "Time until a call of etcd's API ended, by method.",
+        labels=("method",),
+    )
+    rejected: dict[str, dict[str, int]] = field(default_factory=dict)  # Rejected connections, by port and by reason.
+    rpcs: dict[tuple[str, int], int] = field(default_factory=dict)  # Calls of etcd's API, by path and status code.
+    grpc_transport: GrpcTransportCounts = field(default_factory=GrpcTransportCounts)
 
     def add_rpc(self, path: str, code: int, seconds: float) -> None:
         try:

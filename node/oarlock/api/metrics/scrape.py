@@ -1,0 +1,25 @@
+"""The sources from which one scrape reads a member's metrics."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from oarlock.api.http.counters import HttpCounts
+from oarlock.runtime.node import Node
+from oarlock.wire.admin_models import Role
+
+NO_SERIES: Mapping[str, float] = {}
+"""The value of a metric that cannot be measured at the moment."""
+
+
+class Scrape:
+    """A scrape is valid only in the event loop iteration that created it."""
+
+    def __init__(self, node: Node, counts: HttpCounts) -> None:
+        self.node = node
+        self.counts = counts
+        self.status = node.status()
+        self.driver = node.driver  # None until Raft has started
+        # These two attributes are the driver if it has not halted and if it is the leader, and otherwise None.
+        self.running = self.driver if self.driver is not None and not self.driver.halted else None
+        self.leader = self.driver if self.status.role == Role.LEADER else None
