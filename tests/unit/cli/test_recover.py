@@ -41,13 +41,13 @@ def test_error_names_the_member_that_blocks_recovery_and_the_remedy() -> None:
     models = three()
     models[member("b").peer_url].up = False
     with pytest.raises(CallError, match=f"or start it. If its data is permanently lost, add --gone {member('b').id}"):
-        cluster_recover._recover(admin_of(models), CLUSTER, [], start_over=False, ask=False)
+        cluster_recover._recover(admin_of(models), CLUSTER, [], start_over=False, confirm=False)
     with pytest.raises(CallError, match=f"{member('c').id}, which responded: omit --gone"):
         cluster_recover._recover(
-            admin_of(models), CLUSTER, [member("b").id, member("c").id], start_over=False, ask=False
+            admin_of(models), CLUSTER, [member("b").id, member("c").id], start_over=False, confirm=False
         )
     with pytest.raises(CallError, match="stop it permanently, and name it with --gone"):
-        cluster_recover._recover(admin_of(models, old="c"), CLUSTER, [member("b").id], start_over=False, ask=False)
+        cluster_recover._recover(admin_of(models, old="c"), CLUSTER, [member("b").id], start_over=False, confirm=False)
     assert {model.cluster for model in models.values()} == {CLUSTER}
 
 
@@ -57,8 +57,8 @@ def test_recovery_asks_for_confirmation_and_uses_the_newest_data(monkeypatch: py
     admin, gone = admin_of(models), [member("a").id]
     monkeypatch.setattr("typer.confirm", lambda question, err: member("b").id not in question)
     with pytest.raises(CallError, match="nothing was recovered"):
-        cluster_recover._recover(admin, CLUSTER, gone, start_over=False, ask=True)
-    done = cluster_recover._recover(admin, CLUSTER, gone, start_over=False, ask=False)
+        cluster_recover._recover(admin, CLUSTER, gone, start_over=False, confirm=True)
+    done = cluster_recover._recover(admin, CLUSTER, gone, start_over=False, confirm=False)
     assert done.node_id == "b-new"
     assert [model.cluster == CLUSTER for model in models.values()] == [True, False, True]
 
@@ -66,5 +66,5 @@ def test_recovery_asks_for_confirmation_and_uses_the_newest_data(monkeypatch: py
 def test_revision_options_are_an_error_if_the_survivor_does_not_support_them() -> None:
     models = three()
     with pytest.raises(CallError, match="supports no revision bump"):
-        cluster_recover._recover(admin_of(models), CLUSTER, [], RevisionJump(bump=5), start_over=False, ask=False)
+        cluster_recover._recover(admin_of(models), CLUSTER, [], RevisionJump(bump=5), start_over=False, confirm=False)
     assert {model.cluster for model in models.values()} == {CLUSTER}

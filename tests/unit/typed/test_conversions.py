@@ -40,7 +40,7 @@ class UpgradedMember(LocalMember):
             super()._apply(EntryKind.MACHINE, self._machine.declaration(1))
             super()._apply(kind, data)
             self._settle()
-            return self._round()
+            return self._run_round()
         return super()._apply(kind, data)
 
 

@@ -46,7 +46,7 @@ def test_recursion_limit_is_independent_of_the_callers_stack_depth() -> None:
 
 
 def test_equal_values_encode_to_equal_bytes_in_every_process() -> None:
-    code = "from oarlock.codec import pack\n"
+    code = "from oarlock.codec.legacy.encoding import pack\n"
     code += "print(pack([{'b', 'a', 'c', 'd'}, {3: {'x', 'y', 'z'}, 1: 2}]).hex())"
     said = {
         subprocess.run(
