@@ -28,7 +28,7 @@ assert {Error, Machine, MachineError, Member, Rejected, Table, Value, command, p
 from oarlock.etcd_messages import etcdserverpb
 assert etcdserverpb.PutRequest(key=b"a").SerializeToString()
 assert oarlock.client.Client and oarlock.client.AsyncClient
-from oarlock.api.console.files import read_files
+from oarlock.api.console.app import read_files
 assert {"", "main.js", "lib/api.js", "styles/base.css", "icon.svg"} <= read_files().keys()
 print(pathlib.Path(oarlock.__file__).parents[1])
 """

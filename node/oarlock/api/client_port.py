@@ -62,7 +62,7 @@ class ClientApp:
             return client_app(node, limits, self._raw_app.common)
 
         def console() -> App:
-            from oarlock.api.console.member import member_console
+            from oarlock.api.console.app import member_console
 
             return member_console(node)
 

@@ -19,6 +19,7 @@ from tests.support.models.etcd_watch import History, StreamChecker
 from tests.support.state_machine_driver import apply
 
 from oarlock.api.etcd import watch_output, watch_responses, watch_stream, watch_subscriber
+from oarlock.api.etcd.watch_stream import WatchStream
 from oarlock.api.rpc import Code
 from oarlock.etcd_messages import etcdserverpb as pb
 from oarlock.kv.commands import DeleteKeys, PutKey, Txn, encode, encode_compact
@@ -218,10 +219,10 @@ async def run_seed(directory: Path, seed: int, seen: Counter[str], monkeypatch: 
         run = Run(member.node, directory, seed, seen)
 
         def recorded_stream(*arguments):
-            run.streams.append(watch_stream.WatchStream(*arguments))
+            run.streams.append(WatchStream(*arguments))
             return run.streams[-1]
 
-        monkeypatch.setattr("oarlock.api.etcd.watch.WatchStream", recorded_stream)
+        monkeypatch.setattr("oarlock.api.etcd.watch_stream.WatchStream", recorded_stream)
         for _ in range(STEPS):
             run.step()
             await run.advance(run.rng.choice((0, 1, 1, 2, 5, 30)))

@@ -3,20 +3,25 @@
 * The responses contain no cluster data, so they need no token. The page gets all data from the public API.
 * Every response has a Content-Security-Policy that restricts the page's files and requests to its own origin. The
   policy also prevents the page from interpreting strings as HTML or as code.
+* Files are served from a dictionary, so no part of a URL is ever used as a file path.
 * Redirects are relative, because a proxy may add a path prefix.
 """
 
 from __future__ import annotations
 
+import hashlib
+import pathlib
 from collections.abc import Callable
-from typing import Final
+from typing import Final, NamedTuple
 
 import msgspec
 
-from oarlock.api.console.files import read_files
 from oarlock.api.framework.middleware import RouteName
-from oarlock.api.http.asgi import JSON, NO_STORE, Receive, Scope, Send, respond
+from oarlock.api.http.asgi import CERTIFICATE_NAME, JSON, NO_STORE, Receive, Scope, Send, respond
 from oarlock.api.http.errors import ApiError, Headers
+from oarlock.runtime.node import Node
+from oarlock.typed import TypedMachine
+from oarlock.version import __version__
 
 PREFIX: Final = "/console/"
 POLICY: Final = (
@@ -29,6 +34,31 @@ SECURITY_HEADERS: Final = (
     (b"referrer-policy", b"same-origin"),
     (b"x-content-type-options", b"nosniff"),
 )
+STATIC: Final = pathlib.Path(__file__).parent / "static"
+CONTENT_TYPES: Final = {
+    ".css": b"text/css; charset=utf-8",
+    ".html": b"text/html; charset=utf-8",
+    ".js": b"text/javascript; charset=utf-8",
+    ".svg": b"image/svg+xml",
+}
+
+
+class StaticFile(NamedTuple):
+    content: bytes
+    content_type: bytes
+    etag: bytes
+
+
+def read_files() -> dict[str, StaticFile]:
+    """Returns the files by their path below /console/. This function blocks, so call it in a thread."""
+    files = {}
+    for path in STATIC.rglob("*"):
+        if path.suffix in CONTENT_TYPES:
+            content = path.read_bytes()
+            etag = b'"%s"' % hashlib.sha256(content).hexdigest()[:32].encode()
+            files[path.relative_to(STATIC).as_posix()] = StaticFile(content, CONTENT_TYPES[path.suffix], etag)
+    files[""] = files.pop("index.html")
+    return files
 
 
 class PageSettings(msgspec.Struct, frozen=True):
@@ -73,3 +103,12 @@ class ConsoleApp:
         if (b"if-none-match", file.etag) in scope["headers"]:
             return 304, headers, b""
         return 200, [*headers, (b"content-type", file.content_type)], file.content
+
+
+def member_console(node: Node) -> ConsoleApp:
+    machine = node.machine.name if isinstance(node.machine, TypedMachine) else None
+
+    def settings(scope: Scope) -> PageSettings:
+        return PageSettings(__version__, machine, needs_token=node.auth.state.on and not scope.get(CERTIFICATE_NAME))
+
+    return ConsoleApp(settings)

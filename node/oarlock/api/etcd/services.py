@@ -18,7 +18,7 @@ from oarlock.api.etcd.leases import LeaseService
 from oarlock.api.etcd.locks import LockService
 from oarlock.api.etcd.request import Procedure, Rpc
 from oarlock.api.etcd.snapshot import SnapshotService
-from oarlock.api.etcd.watch import WatchService
+from oarlock.api.etcd.watch_stream import WatchService
 from oarlock.api.http.limits import Limits
 from oarlock.api.rpc import Code
 from oarlock.etcd_messages import FILES

@@ -1,4 +1,4 @@
-"""Serves the requests of one Watch stream, in the order of their arrival.
+"""Implements etcd's Watch service, which serves the requests of each stream in the order of their arrival.
 
 The order matters because etcd's Go client matches `created` responses to its requests by their order.
 
@@ -15,12 +15,13 @@ from typing import Final, NamedTuple
 
 from oarlock.api.etcd.errors import to_status
 from oarlock.api.etcd.headers import Headers
-from oarlock.api.etcd.request import Rpc
+from oarlock.api.etcd.request import Procedure, Rpc
 from oarlock.api.etcd.watch_output import WatchOutput
 from oarlock.api.etcd.watch_subscriber import EtcdSubscriber
 from oarlock.etcd_messages import etcdserverpb as pb
 from oarlock.kv import history
 from oarlock.kv.key_ranges import NO_END, ONE_KEY
+from oarlock.runtime.client_lifecycle import Kind
 from oarlock.runtime.errors import RequestError
 from oarlock.service.errors import WatchCompacted
 from oarlock.service.store import Store
@@ -34,6 +35,17 @@ FINAL_PROGRESS_SECONDS: Final = 5.0  # A client that does not read delays the en
 RECHECK_SECONDS: Final = 0.1
 
 _REJECTIONS: Final = frozenset({"forbidden", "overloaded"})  # These errors concern only the new watcher.
+
+
+class WatchService:
+    def __init__(self, store: Store, headers: Headers) -> None:
+        self._store, self._headers = store, headers
+
+    def procedures(self) -> list[Procedure]:
+        return [Procedure("/etcdserverpb.Watch/Watch", pb.WatchRequest, self.watch, kind=Kind.STREAM)]
+
+    async def watch(self, rpc: Rpc, request: pb.WatchRequest) -> None:
+        await WatchStream(rpc, self._store, self._headers).run()
 
 
 class _Watch(NamedTuple):
