@@ -206,7 +206,10 @@ def token_of(headers: Mapping[bytes, bytes]) -> int:
 
 NAME = path_parameter("name", "The name of the lock or election. Encode a slash as `%2F`.")
 NAME_B64 = query_parameter(
-    "name_b64", {"type": "string", "minLength": 1}, "The name of the lock or election, in base64.", required=True
+    "name_b64",
+    {"type": "string", "minLength": 1, "examples": ["am9icy9iYWNrdXA="]},
+    "The name of the lock or election, in base64.",
+    required=True,
 )
 """Every route with the parameter `NAME` accepts this parameter instead of that path segment."""
 
