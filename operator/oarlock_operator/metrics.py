@@ -136,7 +136,9 @@ class Metrics:
         self.declarations.append(Metric(name, _TYPES[cls], help, unit, labels))
         return cls(name, help, labels, registry=self.registry, **options)
 
-    def backups(self, namespace: str, schedules: Mapping[tuple[str, str], tuple[float | None, float | None]]) -> None:
+    def set_backup_times(
+        self, namespace: str, schedules: Mapping[tuple[str, str], tuple[float | None, float | None]]
+    ) -> None:
         """Replaces all backup series of a namespace.
 
         `schedules` maps (cluster, schedule) to two times: when the last successful backup started, and when the first
@@ -155,7 +157,7 @@ class Metrics:
                 gauge.remove(*labels)
             self._schedules[position, namespace] = frozenset(series)
 
-    def introduce(self, namespace: str, cluster: str) -> None:
+    def initialize_cluster(self, namespace: str, cluster: str) -> None:
         """Initializes a cluster's counters to zero, so that Prometheus sees their first increase."""
         self.failures.labels(namespace, cluster)
         self.duration.labels(namespace, cluster)
@@ -166,16 +168,16 @@ class Metrics:
         for action in ACTION_LABELS.values():
             self.actions.labels(namespace, cluster, action)
 
-    def note_served(self, namespace: str, cluster: str, served: bool | None) -> None:
+    def set_available(self, namespace: str, cluster: str, is_available: bool | None) -> None:
         """Records whether a cluster is available.
 
         None means that the availability is unknown, or that the cluster is not expected to be available. The series is
         then removed, so that no alert fires.
         """
-        if served is None:
+        if is_available is None:
             self.available.remove_by_labels({"namespace": namespace, "cluster": cluster})
         else:
-            self.available.labels(namespace, cluster).set(served)
+            self.available.labels(namespace, cluster).set(is_available)
 
     def forget(self, namespace: str, cluster: str) -> None:
         """Removes the time series of a deleted cluster. If the cluster is re-created, its counters start at zero."""

@@ -353,7 +353,7 @@ class Node(NodeState):
             self.metrics.commands_refused += 1
             raise
 
-    def ask(self, payload: bytes, by: int = MEMBER) -> asyncio.Future[Result]:
+    def ask_leader(self, payload: bytes, by: int = MEMBER) -> asyncio.Future[Result]:
         """Sends a leader-only request, such as a keepalive, which the current leader serves from memory.
 
         The future resolves to the Result or raises RequestError.
@@ -366,7 +366,7 @@ class Node(NodeState):
         return future
 
     def ask_leader_for(self, payload: bytes, waiter: ResultWaiter, by: int = MEMBER) -> None:
-        """Like `ask`, but `waiter` receives the result. If this raises RequestError, `waiter` is never called."""
+        """Like `ask_leader`, but `waiter` gets the result. If this raises RequestError, `waiter` is not called."""
         self.active_driver().submit_leader_request(payload, waiter, by)
 
     @property

@@ -112,12 +112,12 @@ class Consensus:
 
     async def ask_leader(self, request: LeaseRequest) -> Result:
         """Sends a lease request to the leader on the member's own behalf, rather than with a client's token."""
-        return await self.deadlines.wait(self.node.ask(encode_lease_request(request), MEMBER))
+        return await self.deadlines.wait(self.node.ask_leader(encode_lease_request(request), MEMBER))
 
     async def keep_alive(self, context: RequestContext, request: bytes) -> Result:
         """Sends a client's keepalive. A keepalive that times out may still renew the lease."""
         try:
-            result = await self.deadlines.wait(self.node.ask(request, context.caller.number))
+            result = await self.deadlines.wait(self.node.ask_leader(request, context.caller.number))
         except DeadlineExceeded:
             context.took_effect = True
             raise

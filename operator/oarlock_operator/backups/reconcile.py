@@ -231,7 +231,7 @@ class BackupReconciler:
                 last.timestamp() if last is not None else None,
                 due.timestamp() if due is not None else None,
             )
-        self._metrics.backups(self._namespace, found)
+        self._metrics.set_backup_times(self._namespace, found)
 
 
 async def act(step: final_backup.FinalStep, kube: Kube) -> None:

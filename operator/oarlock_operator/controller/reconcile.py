@@ -94,7 +94,7 @@ class Reconciler:
         self._failing_since: float | None = None
         self._reported: Exception | None = None  # the last exception that `_write` has already reported in the status
         self._told: tuple[Status, Status] | None = None  # the last status as written, and as the API server stored it
-        metrics.introduce(namespace, name)
+        metrics.initialize_cluster(namespace, name)
 
     async def one_pass(self, *, woken: bool) -> float | None:
         """Runs one reconcile. Returns the seconds until the next reconcile, or None if the cluster does not exist.
@@ -125,13 +125,13 @@ class Reconciler:
             brief = began - self._failing_since < reconcile_errors.LASTING_SECONDS
             if brief or not (self._lease.held or error.status == 403):  # Another operator may have taken over.
                 return
-        self._metrics.note_served(self._namespace, self._name, None)
+        self._metrics.set_available(self._namespace, self._name, None)
         await reconcile_errors.report(self._kube, self._namespace, self._name, self._uid, error, self._wall())
 
     async def _pass(self, woken: bool) -> float | None:
         if not await self._lease.ensure():
             self._metrics.reconciles.labels(self._namespace, self._name, "standby").inc()
-            self._metrics.note_served(self._namespace, self._name, None)  # The Lease holder reports this metric.
+            self._metrics.set_available(self._namespace, self._name, None)  # The Lease holder reports this metric.
             return QUIET_SECONDS
         fresh = woken or self._read is None or self._monotonic() - self._read.at > REREAD_SECONDS
         while True:
@@ -253,7 +253,7 @@ class Reconciler:
             log.warning("reconcile_failed", cluster=self._name, why=error)
         self._metrics.reconciles.labels(self._namespace, self._name, "error" if error else "ok").inc()
         if world.cluster.deleting:
-            self._metrics.note_served(self._namespace, self._name, None)
+            self._metrics.set_available(self._namespace, self._name, None)
         else:
             await self._write_status(world, diagnosis, decision, error)
         if steps or acted or error:
@@ -308,7 +308,7 @@ class Reconciler:
         now = self._wall()
         live = world.cluster.status
         wanted, before = self._status(world, diagnosis, decision, error), self._known(live)
-        self._metrics.note_served(self._namespace, self._name, cluster_status.served(wanted, world.cluster))
+        self._metrics.set_available(self._namespace, self._name, cluster_status.served(wanted, world.cluster))
         if wanted == before:
             return
         found = cluster_status.status_changes(before, wanted)

@@ -123,7 +123,7 @@ async def test_keepalive_follows_the_leadership(tmp_path) -> None:
             await to_thread(client.call, "LeaseGrant", ID=1, TTL=300)
         # The follower loses the messages that would confirm the keepalive in the old term.
         member.node.driver.receive = lambda message: None
-        keepalive = leader.node.ask(encode_lease_request(Renew(1)))
+        keepalive = leader.node.ask_leader(encode_lease_request(Renew(1)))
         await eventually(lambda: not leader.node.leader)
         leader.node.driver.core._state.election_deadline += 60
         del member.node.driver.receive

@@ -104,7 +104,7 @@ def get(port: int, path: str) -> tuple[int, str]:
 
 def test_port_serves_metrics_and_reports_liveness_failures() -> None:
     metrics, why = Metrics(CollectorRegistry()), [""]
-    metrics.introduce("default", "demo")
+    metrics.initialize_cluster("default", "demo")
     port, stop = serve("127.0.0.1", 0, metrics.registry, lambda: why[0], lambda: "")
     try:
         assert get(port, "/healthz") == (200, "ok\n")
@@ -182,11 +182,11 @@ def test_a_deleted_cluster_leaves_no_series_behind() -> None:
 
     clusters = [("default", "demo"), ("default", "other"), ("other", "demo")]
     for one in clusters:
-        metrics.introduce(*one)
+        metrics.initialize_cluster(*one)
         metrics.reconciles.labels(*one, "a result of its own").inc()
         metrics.duration.labels(*one).observe(1)
         metrics.seen.labels(*one).set(1)
-        metrics.note_served(*one, False)
+        metrics.set_available(*one, False)
     before = of("default", "demo")
     assert before > 30
     metrics.forget("default", "demo")

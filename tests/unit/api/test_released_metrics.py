@@ -47,10 +47,10 @@ async def member_families(directory: Path) -> list[Metric]:
 
 def operator_families() -> list[Metric]:
     metrics = Metrics()
-    metrics.introduce("default", "demo")
+    metrics.initialize_cluster("default", "demo")
     metrics.seen.labels("default", "demo").set(0)
-    metrics.note_served("default", "demo", True)
-    metrics.backups("default", {("demo", "daily"): (0.0, 0.0)})
+    metrics.set_available("default", "demo", True)
+    metrics.set_backup_times("default", {("demo", "daily"): (0.0, 0.0)})
     return list(metrics.registry.collect())
 
 

@@ -108,7 +108,7 @@ async def test_a_keepalive_waits_for_a_revoke_at_the_end_of_a_long_backlog(membe
     for _ in range(3):
         await heavy.commit(Command(encode_put(b"large", bytes(PREVIEW_BYTES))))
     await heavy.commit(Command(encode(RevokeLease(lease))))
-    asked = member.node.ask(encode_lease_request(Renew(lease)))
+    asked = member.node.ask_leader(encode_lease_request(Renew(lease)))
     await heavy.assert_waits(asked)
     heavy.finish()
     assert (await asked).status == Status.LEASE_NOT_FOUND
@@ -122,7 +122,7 @@ async def test_a_keepalive_waits_for_a_permission_change_of_an_earlier_term(
     enable = auth.SwitchAuth(True, auth.IssueToken("root", bytes(32), Permissions(admin=True)))
     await heavy.commit(Command(auth.encode_change(enable), by=MEMBER, of_access=True))
     await heavy.elect_again()
-    asked = member.node.ask(encode_lease_request(Renew(lease)), by=99)
+    asked = member.node.ask_leader(encode_lease_request(Renew(lease)), by=99)
     await heavy.assert_waits(asked)
     heavy.finish()
     assert (await asked).status == Status.UNAUTHORIZED
@@ -137,7 +137,7 @@ async def test_waiting_reads_and_writes_do_not_crowd_out_keepalives(member: Runn
     for rejected in (node.read(), node.propose(encode_put(b"k", b""))):
         with pytest.raises(RequestError, match="retry at a lower rate"):
             await rejected
-    assert (await node.ask(encode_lease_request(Renew(lease)))).status == Status.OK
+    assert (await node.ask_leader(encode_lease_request(Renew(lease)))).status == Status.OK
 
 
 class OlderRenew(msgspec.Struct, array_like=True, tag=1):
