@@ -12,6 +12,7 @@ from typing import Final
 
 from oarlock.admin.client import SEARCH_SECONDS, AdminClient
 from oarlock.errors import CallError
+from oarlock.transfer_target import choose_transfer_target
 from oarlock.wire.admin_models import Drain, DrainResponse, StatusResponse, TransferResponse
 
 DRAIN_SECONDS: Final = 10.0  # The removal waits at most this long for the member's clients to leave.
@@ -30,7 +31,7 @@ def drained(admin: AdminClient, node_id: str) -> Iterator[None]:
         return
     try:
         with contextlib.suppress(CallError):
-            if leader.node_id == node_id and (target := _successor(leader)) is not None:
+            if leader.node_id == node_id and (target := _choose_next_leader(leader)) is not None:
                 admin.post(url, "/admin/transfer", {"target": target}, TransferResponse, what="the leadership transfer")
         with contextlib.suppress(CallError):
             _request_drain(admin, url, node_id, TTL_SECONDS)
@@ -63,14 +64,8 @@ def _request_drain(admin: AdminClient, url: str, node_id: str, ttl_seconds: floa
     admin.post(url, "/admin/drain", {"node_id": node_id, "ttl_seconds": ttl_seconds}, DrainResponse, what="the drain")
 
 
-def _successor(leader: StatusResponse) -> str | None:
+def _choose_next_leader(leader: StatusResponse) -> str | None:
     """Returns the most up-to-date of the other voters that respond to the leader."""
     voters = {member.id for member in leader.configuration.voters} if leader.configuration else set()
-    candidates = [
-        (peer.match_index, node_id)
-        for node_id, peer in leader.peers.items()
-        if node_id in voters - {leader.node_id}
-        and peer.contact_age_seconds is not None
-        and peer.contact_age_seconds < RECENT_CONTACT_SECONDS
-    ]
-    return max(candidates)[1] if candidates else None
+    peers = [(node_id, peer.match_index, peer.contact_age_seconds) for node_id, peer in leader.peers.items()]
+    return choose_transfer_target(peers, voters, RECENT_CONTACT_SECONDS)

@@ -13,6 +13,7 @@ from oarlock.event_logging import log
 from oarlock.raft.state import Role
 from oarlock.raft.types import NOBODY
 from oarlock.runtime.driver import Driver
+from oarlock.transfer_target import choose_transfer_target
 
 POLL_SECONDS = 0.01  # Polling is acceptable because it happens only once, at shutdown.
 
@@ -22,17 +23,16 @@ async def transfer_leadership(driver: Driver, timeout_seconds: float) -> None:
     core, settings, now = driver.core, driver.settings, driver.now()
     if core.role is not Role.LEADER or driver.halted:
         return
-    voters = {member.id for member in core.placed.configuration.voters} - {core.node_id}
-    candidates = [
-        (peer.match, peer.contact_at, node_id)
-        for node_id, peer in core.peers.items()
-        if node_id in voters and peer.contact_at is not None
+    voters = {member.id for member in core.placed.configuration.voters}
+    peers = [
+        (peer.id, peer.match, None if peer.contact_at is None else now - peer.contact_at)
+        for peer in core.peers.values()
     ]
-    if not candidates:
+    target = choose_transfer_target(peers, voters)
+    if target is None:
         return
     try:
-        # In a quiet cluster, a stopped follower is as up to date as the others, so the latest contact decides.
-        core.transfer(max(candidates)[2], now)
+        core.transfer(target, now)
     except Exception as e:
         log.warning("leadership_not_transferred", why=str(e))
         return
