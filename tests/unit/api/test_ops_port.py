@@ -14,6 +14,8 @@ from tests.support.in_process_member import PATIENCE_SECONDS, RunningMember, run
 
 from oarlock.api.client_port import ClientApp
 from oarlock.api.http.limits import Limits
+from oarlock.api.prometheus import Exposition
+from oarlock.raft.state import Role
 from oarlock.runtime.metrics import FAST_SECONDS, Histogram
 from oarlock.runtime.snapshots.snapshotter import MAX_READERS
 
@@ -231,3 +233,12 @@ def test_histogram_counts_each_observation_once() -> None:
 
 def test_histogram_buckets_are_strictly_increasing() -> None:
     assert list(FAST_SECONDS) == sorted(set(FAST_SECONDS))
+
+
+async def test_the_role_metric_shows_a_pre_candidate(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async with running_member(tmp_path / "data", bootstrap=False) as member:
+        assert member.node.driver is not None
+        with monkeypatch.context() as patch:
+            patch.setattr(member.node.driver.core._state, "role", Role.PRE_CANDIDATE)
+            text = Exposition(member.node, member.counts).render()
+        assert b'oarlock_raft_role{role="pre-candidate"} 1.0' in text

@@ -96,7 +96,7 @@ MEMBER_METRICS: Mapping[Section, Sequence[Metric[Scrape]]] = {
             "The member's Raft role. The series for the current role is 1, and the others are 0.",
             unit=FLAG,
             labels=("role",),
-            read=lambda scrape: {role: role == scrape.status.role for role in Role},
+            read=lambda scrape: {role: role == scrape.status.role.replace("_", "-") for role in Role},
         ),
         Metric(
             "oarlock_raft_term",
