@@ -32,7 +32,7 @@ def test_run_replaces_only_its_own_section_of_the_page(page: pathlib.Path) -> No
     assert evidence.read() == {"chaos": CHAOS, "soak": SOAK}
     before = page.read_text()
     evidence.write(evidence.Run("soak", "000000000000", "2026-01-04", "passed", "8 scenarios, 0 failed"))
-    assert page.read_text() == before.replace("0123456789ab", "0" * 12).replace("-02 ", "-04 ").replace("7 st", "8 st")
+    assert page.read_text() == before.replace("0123456789ab", "0" * 12).replace("-02 ", "-04 ").replace("7 sc", "8 sc")
 
 
 def test_commit_is_returned_only_if_the_run_passed_and_git_has_the_commit(page: pathlib.Path, monkeypatch) -> None:
