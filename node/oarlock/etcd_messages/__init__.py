@@ -1,4 +1,4 @@
-"""Holds the protobuf messages of etcd's v3 API, with one module for each file in proto/.
+"""Holds the protobuf messages of etcd's v3 API and snapshot files, with one module for each file in proto/.
 
 tools/render.py generates descriptors.binpb and the type stubs from those files.
 """

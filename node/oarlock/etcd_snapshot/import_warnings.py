@@ -3,19 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Final
 
+from oarlock.etcd_messages import etcdserverpb as pb
 from oarlock.etcd_snapshot import layout
 from oarlock.etcd_snapshot.bbolt_reader import SnapshotReader
-from oarlock.etcd_snapshot.decoding import Message
+from oarlock.etcd_snapshot.decoding import decode_message
 from oarlock.etcd_snapshot.importer import ImportSummary, stored_compact_revision
-
-_CORRUPT: Final = 2
 
 
 def import_warnings(reader: SnapshotReader, summary: ImportSummary) -> Iterator[str]:
     """Yields a warning for each problem. Raises UnusableSnapshot or OSError."""
-    if any(Message(alarm).number(2) == _CORRUPT for alarm in reader.keys(layout.ALARM_BUCKET)):
+    if any(decode_message(pb.AlarmMember, alarm).alarm == pb.CORRUPT for alarm in reader.keys(layout.ALARM_BUCKET)):
         yield (
             "etcd had a CORRUPT alarm, so its members had different data, and this snapshot may have wrong keys despite"
             " its valid checksum; compare the members with `etcdctl endpoint hashkv --cluster`, and use a snapshot of a"

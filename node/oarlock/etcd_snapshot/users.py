@@ -12,9 +12,10 @@ from collections import Counter
 from collections.abc import Iterator, Mapping
 from typing import Final
 
+from oarlock.etcd_messages import authpb, snapshotpb
 from oarlock.etcd_snapshot import layout
 from oarlock.etcd_snapshot.bbolt_reader import SnapshotReader
-from oarlock.etcd_snapshot.decoding import Message, quoted
+from oarlock.etcd_snapshot.decoding import decode_message, quoted
 from oarlock.kv.encoding import MAX_KEY_BYTES, prefix_end
 
 MAX_BYTES: Final = 8 << 20
@@ -49,8 +50,8 @@ def token_commands(reader: SnapshotReader) -> list[str]:
     lines = [_RENAME_FIRST_TOKEN] if _FIRST_TOKEN in reader.keys(layout.USERS_BUCKET) else []
     size = 0
     for name, record in reader.items(layout.USERS_BUCKET):
-        user = Message(record)
-        size += len(name) + len(record) + sum(len(roles.get(role, b"")) for role in user.repeated(3))
+        user = decode_message(snapshotpb.User, record)
+        size += len(name) + len(record) + sum(len(roles.get(role, b"")) for role in user.roles)
         if size > MAX_BYTES:
             return [*lines, _TOO_MANY]
         for line in _lines_for(name, user, roles):
@@ -61,15 +62,15 @@ def token_commands(reader: SnapshotReader) -> list[str]:
     return lines
 
 
-def _lines_for(name: bytes, user: Message, roles: Mapping[bytes, bytes]) -> Iterator[str]:
+def _lines_for(name: bytes, user: snapshotpb.User, roles: Mapping[bytes, bytes]) -> Iterator[str]:
     options: dict[str, None] = {}  # This is an ordered set.
-    if _ROOT_ROLE in user.repeated(3):
+    if _ROOT_ROLE in user.roles:
         options["--admin"] = None
     else:
-        for role in user.repeated(3):
-            for permission in map(Message, Message(roles.get(role, b"")).repeated(2)):
-                granted = _OPTIONS.get(permission.number(1), ())
-                key, end = permission.string(2), permission.string(3)
+        for role in user.roles:
+            for permission in decode_message(authpb.Role, roles.get(role, b"")).keyPermission:
+                granted = _OPTIONS.get(permission.permType, ())
+                key, end = permission.key, permission.range_end
                 if (prefix := _prefix(key, end)) is not None:
                     options |= {f"{option} {shlex.quote(prefix)}": None for option in granted}
                 else:
@@ -78,7 +79,7 @@ def _lines_for(name: bytes, user: Message, roles: Mapping[bytes, bytes]) -> Iter
     if not options:
         yield f"# The user {quoted(name)} has no permission for a prefix."
         return
-    if Message(user.string(4)).number(1):  # A user without a password is identified by a client certificate.
+    if user.options.no_password:  # A user without a password is identified by a client certificate.
         options["--certificate"] = None
     arguments = " ".join(options)
     if not _TOKEN_NAME.fullmatch(name):

@@ -82,7 +82,8 @@ def definitions(scope: str, messages: Iterable[Any], enums: Iterable[Any]) -> It
 
 
 def test_messages_enums_and_methods_equal_the_originals(originals: list[FileDescriptorProto]) -> None:
-    ours = facts(FileDescriptorProto.FromString(file.serialized_pb) for file in FILES)
+    api_files = [file for file in FILES if file.package != "snapshotpb"]
+    ours = facts(FileDescriptorProto.FromString(file.serialized_pb) for file in api_files)
     assert len(ours) > 400
     assert ours == {fact for fact in facts(originals) if fact[0] not in INTERNAL_MESSAGES}
 

@@ -23,7 +23,7 @@ from typer.testing import CliRunner
 from oarlock.cli.app import build_app
 from oarlock.cli.backup_file import open_backup
 from oarlock.cli.output import FAILED, USAGE
-from oarlock.etcd_messages import authpb, etcdserverpb
+from oarlock.etcd_messages import authpb, etcdserverpb, snapshotpb
 from oarlock.etcd_snapshot import layout, users
 
 
@@ -67,6 +67,13 @@ def test_a_raised_compaction_revision_causes_a_warning() -> None:
     meta = [(layout.FINISHED_COMPACTION, layout.revision_key(5))]
     snapshot = etcd_snapshot([], meta=meta, cluster=[(b"clusterVersion", b"3.4.0")])
     assert "revision 6 becomes the compaction revision" in run("snapshot", "inspect", "-", stdin=snapshot).stderr
+
+
+def test_a_role_name_need_not_be_utf_8() -> None:
+    users = [(b"web", snapshotpb.User(roles=[b"\xff"]).SerializeToString())]
+    snapshot = etcd_snapshot([], auth=AUTH_ON, authUsers=users, authRoles=[role(b"\xff", ("READ", b"a", b"b"))])
+    commands = json.loads(run("snapshot", "inspect", "-", stdin=snapshot).stdout)["token_commands"]
+    assert commands == ["oarlock token create web --read a"]
 
 
 def test_a_user_called_admin_does_not_collide_with_the_first_token() -> None:
