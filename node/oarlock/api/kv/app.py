@@ -36,6 +36,7 @@ RESOURCES: Final = frozenset(route.path.split("/")[2].encode() for route in ROUT
 _PREFIX_BYTES: Final = len(PREFIX)
 _LEASES: Final = b"/v1/leases/"
 _KEEPALIVE: Final = b"/keepalive"
+_LEASE_ID: Final = slice(len(_LEASES), -len(_KEEPALIVE))
 _PLACEHOLDERS: Final = {
     segments[2]: segments[3] for route in ROUTES if len(segments := route.path.encode().split(b"/")) > 3
 }
@@ -103,7 +104,8 @@ class KvApp(RawApp):
             if method == "GET":
                 return not scope["query_string"] and path != PREFIX and has_no_body(scope)
             return method == "PUT" and is_small(scope)
-        return method == "POST" and path.startswith(_LEASES) and path.endswith(_KEEPALIVE) and is_small(scope)
+        is_keepalive = method == "POST" and path.startswith(_LEASES) and path.endswith(_KEEPALIVE)
+        return is_keepalive and path[_LEASE_ID].isalnum() and is_small(scope)
 
     def prepare_fast(self, scope: Scope, headers: RequestHeaders, body: bytes, request: FastRequest) -> PreparedCall:
         method = scope["method"]
@@ -114,8 +116,7 @@ class KvApp(RawApp):
             request.route, request.writes = keys.GET_KEY.label, False
             return self._keys.prepare_get(scope, headers)
         request.route = leases.KEEP_ALIVE.label
-        name = unescape(scope["raw_path"][len(_LEASES) : -len(_KEEPALIVE)], "the lease")
-        return self._leases.prepare_keepalive(name, headers)
+        return self._leases.prepare_keepalive(scope["raw_path"][_LEASE_ID], headers)
 
 
 def _take_name(scope: Scope) -> bytes:
