@@ -102,7 +102,7 @@ def finish_releases(should_end: Callable[[RenewalThread], bool]) -> None:
 
 # If a daemon thread still holds a lock at exit, the lock is left to expire. It is not released, because that thread may
 # still be doing protected work.
-atexit.register(finish_releases, lambda keeper: keeper.claim.ending or not keeper.claim.acquired)
+atexit.register(finish_releases, lambda renewer: renewer.claim.ending or not renewer.claim.acquired)
 
 
 class Lease(LeaseBlock):
