@@ -167,7 +167,9 @@ def test_three_members_are_recovered_three_times(survivors: tuple[int, ...]) -> 
     """The other members are reset and join again. A lock and an access token outlast all recoveries."""
     with running_cluster(0) as cluster:
         token = cluster.call(cluster.leader, "POST", "/v1/locks/job", {"ttl_seconds": 600}).json["token"]
-        admin = cluster.on(cluster.leader, lambda node: TokenAdmin(node, Limits()).switch(AuthRequest(enabled=True)))
+        admin = cluster.on(
+            cluster.leader, lambda node: TokenAdmin(node, Limits()).switch_auth(AuthRequest(enabled=True))
+        )
         call = partial(cluster.call, authorization=f"Bearer {admin.token}")
         cluster.sleep(0.3)
         for number, survivor in enumerate(cluster.members[at] for at in survivors):

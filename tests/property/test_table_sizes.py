@@ -88,15 +88,15 @@ def test_stored_results_count_against_their_limit_until_they_expire(
 
 def test_more_request_heads_than_the_cache_holds_are_never_confused() -> None:
     heads, rng, hits = header_cache.HeaderCache(), random.Random(0), 0
-    for _ in range(8 * header_cache.MAX_HEADS):
-        header = (b"authorization", b"Bearer %d" % rng.randrange(2 * header_cache.MAX_HEADS))
+    for _ in range(8 * header_cache.MAX_ENTRIES):
+        header = (b"authorization", b"Bearer %d" % rng.randrange(2 * header_cache.MAX_ENTRIES))
         request = b"GET /v1/kv/a HTTP/1.1\r\n%s: %s\r\n\r\n" % header
         if heads.find(request) is None:
             heads.remember(request, {"headers": [header]})
         else:
             hits += 1
         assert heads.find(request) == ({"headers": [header], "raw_path": b"/v1/kv/a"}, b"")
-    assert header_cache.MAX_HEADS < hits < 4 * header_cache.MAX_HEADS, "the cache must be used, and must evict"
+    assert header_cache.MAX_ENTRIES < hits < 4 * header_cache.MAX_ENTRIES, "the cache must be used, and must evict"
 
 
 async def test_if_match_accepts_etags_up_to_the_limit_and_checks_the_last(tmp_path: Path) -> None:

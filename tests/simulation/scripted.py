@@ -64,7 +64,7 @@ class Call:
     def write(self, data: bytes) -> None:
         self.lines += [msgspec.json.decode(line) for line in data.splitlines() if line]
 
-    def end(self, *, whole: bool = True) -> None:
+    def end(self, *, complete: bool = True) -> None:
         self.finished_at = self.world.now
 
 

@@ -32,7 +32,7 @@ class UnaryCall:
         self._finished = asyncio.Event()
 
     @property
-    def has_room(self) -> bool:
+    def is_writable(self) -> bool:
         if self._slow and self.parts:
             self.stalled.set()
         return not (self._slow and self.parts)
@@ -55,7 +55,7 @@ class UnaryCall:
 
     def resume(self) -> None:
         self._slow = False
-        self.listener.on_room()
+        self.listener.on_writable()
 
     def disconnect(self) -> None:
         self.ended = True

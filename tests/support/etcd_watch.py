@@ -63,9 +63,9 @@ class WatchCall:
         return taken
 
     def read(self, window: float = float("inf")) -> None:
-        was_full, self.window = not self.has_room, window
-        if was_full and self.has_room and not self.ended:
-            self.listener.on_room()
+        was_full, self.window = not self.is_writable, window
+        if was_full and self.is_writable and not self.ended:
+            self.listener.on_writable()
 
     def disconnect(self) -> None:
         if not self.ended:
@@ -75,7 +75,7 @@ class WatchCall:
     # -- for the member ---------------------------------------------------------------------------------------------
 
     @property
-    def has_room(self) -> bool:
+    def is_writable(self) -> bool:
         return self.window > 0
 
     def send(self, message: bytes) -> None:

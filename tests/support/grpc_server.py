@@ -38,8 +38,8 @@ class Recorded:
     def on_requests_end(self) -> None:
         self.events.append("end")
 
-    def on_room(self) -> None:
-        self.events.append("room")
+    def on_writable(self) -> None:
+        self.events.append("writable")
 
     def on_cancel(self) -> None:
         self.events.append("cancel")

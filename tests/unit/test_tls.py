@@ -274,7 +274,7 @@ async def test_pending_tls_handshakes_are_limited_in_time_and_number(
             assert await asyncio.wait_for(reader.read(), 10) == b""
             writer.close()
         assert refused == [1, 1, 1]
-    monkeypatch.setattr(accepting, "MAX_AT_THE_DOOR", 2)
+    monkeypatch.setattr(accepting, "MAX_PENDING", 2)
     async with listening(files, Mode.REQUIRED, seconds=60) as (port, _):
         first, *others = [await asyncio.open_connection("127.0.0.1", port) for _ in range(3)]
         assert await asyncio.wait_for(first[0].read(), 10) == b"", "the first one makes room"

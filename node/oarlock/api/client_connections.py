@@ -54,10 +54,10 @@ class ClientConnections:
             self._node.drain.finish()
 
     def _start(self) -> asyncio.Task[None]:
-        leaving = set(self._connections)
-        for connection in leaving:
+        connections = set(self._connections)
+        for connection in connections:
             connection.drain()
-        self._draining = self._node.loop.create_task(self._wait_until_closed(leaving))
+        self._draining = self._node.loop.create_task(self._wait_until_closed(connections))
         return self._draining
 
     def _cancel(self) -> None:
@@ -65,14 +65,14 @@ class ClientConnections:
             self._draining.cancel()
             self._draining = None
 
-    async def _wait_until_closed(self, leaving: set[Drainable]) -> None:
+    async def _wait_until_closed(self, connections: set[Drainable]) -> None:
         loop = self._node.loop
         deadline = loop.time() + self._timeout_seconds
-        while (leaving := leaving & self._connections) and loop.time() < deadline:  # noqa: ASYNC110
+        while (connections := connections & self._connections) and loop.time() < deadline:  # noqa: ASYNC110
             await asyncio.sleep(POLL_SECONDS)
-        if leaving:
+        if connections:
             effect = "their requests fail; raise --drain-timeout-ms if requests need more time"
-            log.warning("drain_timed_out", connections=len(leaving), effect=effect)
-        for connection in leaving:
+            log.warning("drain_timed_out", connections=len(connections), effect=effect)
+        for connection in connections:
             connection.abort()
         self._node.drain.finish()

@@ -33,7 +33,7 @@ from oarlock.service.auth import CERTIFICATE_REQUIRED, Caller, check_certificate
 from oarlock.typed import TypedMachine
 
 OVERVIEW = "/v1/overview"
-FOR_EVERYBODY = ("/v1/status", "/v1/cluster", OVERVIEW)
+NON_ADMIN_PATHS = ("/v1/status", "/v1/cluster", OVERVIEW)
 """The FastAPI routes that accept any valid token. All other FastAPI routes require an administrator's token."""
 
 
@@ -47,31 +47,33 @@ class ClientApp:
         self._wait_seconds = min(limits.request_seconds, ReplicaLimits().leaderless_seconds)
         self._raw_app: RawApp
         if isinstance(machine, TypedMachine):
-            self._raw_app, self._is_ours = MachineApp(node, machine, limits, counts), is_machine_path
+            self._raw_app, self._is_raw_path = MachineApp(node, machine, limits, counts), is_machine_path
         else:
-            self._raw_app, self._is_ours = KvApp(node, limits, counts), _is_key
+            self._raw_app, self._is_raw_path = KvApp(node, limits, counts), _is_store_path
         store = self._raw_app.store if isinstance(self._raw_app, KvApp) else None
         self.etcd = EtcdAdapter(self._raw_app.consensus, store, limits, counts)
         self._gateway = Gateway(self.etcd.methods, limits, counts)
         self._probes = probes.Probes(self._raw_app.consensus, counts)
         self.serve_fast = self._raw_app.serve_fast
 
-        def framework() -> App:
+        def load_fastapi() -> App:
             from oarlock.api.client_routes import client_app
 
-            return client_app(node, limits, self._raw_app.common)
+            return client_app(node, limits, self._raw_app.common_headers)
 
-        def console() -> App:
+        def load_console() -> App:
             from oarlock.api.console.app import member_console
 
             return member_console(node)
 
-        self._console = RequestGuard(LazyApp(console), counts, limits.max_admin_body_bytes)
-        self._rest = RequestGuard(RequireCaller(LazyApp(framework), self._raw_app), counts, limits.max_admin_body_bytes)
+        self._console = RequestGuard(LazyApp(load_console), counts, limits.max_admin_body_bytes)
+        self._fastapi = RequestGuard(
+            RequireCaller(LazyApp(load_fastapi), self._raw_app), counts, limits.max_admin_body_bytes
+        )
 
     def has_fast_path(self, scope: Scope) -> bool:
         """Returns True if `serve_fast` can serve this request once its body has arrived."""
-        if not self._is_ours(scope["raw_path"]) or not self._raw_app.has_fast_path(scope):
+        if not self._is_raw_path(scope["raw_path"]) or not self._raw_app.has_fast_path(scope):
             return False
         for name, _ in scope["headers"]:
             if name == b"origin":  # Only the ASGI path checks a browser's request.
@@ -90,13 +92,13 @@ class ClientApp:
             return True
         if auth.has_client_ca and self._certificate_error(scope) is not None:
             return False
-        given = None
+        authorization = None
         for name, value in scope["headers"]:
             if name == b"authorization":
-                given = value
+                authorization = value
                 break
         try:
-            return self._raw_app.authenticator.find(given, scope.get(CERTIFICATE_NAME)) is not None
+            return self._raw_app.authenticator.find(authorization, scope.get(CERTIFICATE_NAME)) is not None
         except RequestError:
             return False
 
@@ -121,14 +123,14 @@ class ClientApp:
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         node = self._node
         if not node.clients.is_open:  # This comes first, because the other checks depend on the permissions.
-            kind = self._raw_app.kind_of(scope) if self._is_ours(scope["raw_path"]) else _kind_of_other(scope)
+            kind = self._raw_app.kind_of(scope) if self._is_raw_path(scope["raw_path"]) else _kind_of_other(scope)
             await node.clients.wait(kind, self._wait_seconds)
         requires_token = node.auth.state.on and node.auth.state is not UNKNOWN
         if node.auth.has_client_ca and (error := self._certificate_error(scope)) is not None:
             await self._reject(scope, send, error, Code.UNAUTHENTICATED, CERTIFICATE_REQUIRED)
         elif error := browser_write_error(scope, node.settings.client_url, authentication=requires_token):
             await self._reject(scope, send, error, Code.PERMISSION_DENIED, error.detail)
-        elif self._is_ours(scope["raw_path"]):
+        elif self._is_raw_path(scope["raw_path"]):
             await self._raw_app(scope, receive, send)
         elif scope["raw_path"].startswith(routes.PREFIXES):
             await self._gateway(scope, receive, send)
@@ -137,7 +139,7 @@ class ClientApp:
         elif node.settings.console and _is_console(scope):
             await self._console(scope, receive, send)
         else:
-            await self._rest(scope, receive, send)
+            await self._fastapi(scope, receive, send)
 
     async def _reject(self, scope: Scope, send: Send, error: ApiError, code: Code, message: str) -> None:
         """Sends an error response. etcd's JSON gateway uses `code` and `message`, and all other routes use `error`."""
@@ -168,12 +170,12 @@ class RequireCaller:
                 await raw_app.authenticate_without_leader(headers, scope.get(CERTIFICATE_NAME))
                 return headers.context.caller
             await raw_app.authenticate(headers, scope.get(CERTIFICATE_NAME))
-            if scope["path"] not in FOR_EVERYBODY:
+            if scope["path"] not in NON_ADMIN_PATHS:
                 headers.context.caller.check_admin()
             return headers.context.caller
         except Exception as raised:
             error = to_problem(raised)
-        error.headers = [*error.headers, *raw_app.common()]
+        error.headers = [*error.headers, *raw_app.common_headers()]
         raise error
 
 
@@ -184,7 +186,7 @@ def _kind_of_other(scope: Scope) -> Kind:
     return Kind.CALL if scope["path"].startswith("/v1/tokens") else Kind.STATUS
 
 
-def _is_key(raw_path: bytes) -> bool:
+def _is_store_path(raw_path: bytes) -> bool:
     if raw_path.startswith(PREFIX):
         return raw_path[len(PREFIX) : len(PREFIX) + 1] in (b"/", b"")
     return raw_path.startswith(b"/v1/") and raw_path.split(b"/", 3)[2] in RESOURCES

@@ -55,11 +55,11 @@ def client_app(node: Node, limits: Limits, common: Callable[[], Headers]) -> Fas
     app = make_app(title, description, (MACHINE_TAGS if typed else KV_TAGS) | TAGS, docs=True)
     add_token_routes(app, TokenAdmin(node, limits), "/v1", client_caller, lambda: _as_text(common()))
 
-    async def elsewhere(path: str = "") -> Response:
-        raise ApiError("no_such_route", other_machine(typed.name if typed else ""))
+    async def reject_other_machine(path: str = "") -> Response:
+        raise ApiError("no_such_route", other_machine_message(typed.name if typed else ""))
 
     for path in ("/v1/kv", "/v1/kv/{path:path}") if typed else ("/v1/commands/{path:path}", "/v1/queries/{path:path}"):
-        app.add_api_route(path, elsewhere, methods=["GET", "PUT", "POST", "DELETE"], include_in_schema=False)
+        app.add_api_route(path, reject_other_machine, methods=["GET", "PUT", "POST", "DELETE"], include_in_schema=False)
 
     @app.head(
         "/v1/status",
@@ -166,7 +166,7 @@ def client_app(node: Node, limits: Limits, common: Callable[[], Headers]) -> Fas
     return app
 
 
-def other_machine(name: str) -> str:
+def other_machine_message(name: str) -> str:
     """Returns the error message for a route that the cluster's state machine does not provide.
 
     `name` is the name of that state machine. It is empty if the cluster runs the key-value store.

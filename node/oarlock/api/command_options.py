@@ -41,26 +41,26 @@ class CommandOptions(NamedTuple):
 def command_options(query: bytes) -> CommandOptions:
     """Parses the query string. Raises ApiError with status 400 if a parameter is unknown, repeated or invalid."""
     pairs = parse_qsl(query.decode("ascii", "replace"), keep_blank_values=True)
-    given = dict(pairs)
-    if not given.keys() <= set(_NAMES):
+    parameters = dict(pairs)
+    if not parameters.keys() <= set(_NAMES):
         raise bad_request(
             f"the only query parameters of a command are {', '.join(_NAMES)}; send the arguments as JSON in the body"
         )
-    if len(given) < len(pairs):
+    if len(parameters) < len(pairs):
         raise bad_request("a query parameter is given twice")
     try:
-        seconds = float(given.get("wait_seconds", 0))
+        seconds = float(parameters.get("wait_seconds", 0))
     except ValueError:
         seconds = -1.0
     if not 0 <= seconds <= MAX_WAIT_SECONDS:
         raise bad_request(
             f"wait_seconds must be a number from 0 to {MAX_WAIT_SECONDS:g}; for a longer wait, use several requests"
         )
-    order, last = given.get("wait_order", "0"), given.get("last_attempt", "false")
+    order, last_attempt = parameters.get("wait_order", "0"), parameters.get("last_attempt", "false")
     if not (order.isascii() and order.isdigit() and len(order) <= _ORDER_DIGITS):
         raise bad_request("wait_order must be the wait_order value from an earlier not_yet response")
-    if last not in ("true", "false"):
+    if last_attempt not in ("true", "false"):
         raise bad_request("last_attempt must be true or false")
-    if last == "true" and seconds:
+    if last_attempt == "true" and seconds:
         raise bad_request("wait_seconds cannot be used with last_attempt=true; remove one of them")
-    return CommandOptions(seconds, int(order), last == "true")
+    return CommandOptions(seconds, int(order), last_attempt == "true")

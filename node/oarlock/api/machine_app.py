@@ -86,7 +86,7 @@ class MachineApp(RawApp):
     def find(self, scope: Scope) -> tuple[Endpoint, bytes]:
         path, method = scope["raw_path"], scope["method"]
         if path.startswith(COMMANDS):
-            call = self._call(path[len(COMMANDS) :], self._machine.cls._commands, "command")
+            call = self._find_call(path[len(COMMANDS) :], self._machine.cls._commands, "command")
             if method != COMMAND.method:
                 raise method_not_allowed([COMMAND.method], "commands support only POST")
             return Endpoint(COMMAND, partial(COMMAND.handler, self, call), f"POST /v1/commands/{call.name}"), b""
@@ -99,7 +99,7 @@ class MachineApp(RawApp):
         return methods[method], path[len(_TABLES) :] if is_table else b""
 
     def _find_query(self, scope: Scope) -> Endpoint:
-        call = self._call(scope["raw_path"][len(QUERIES) :], self._machine.cls._queries, "query")
+        call = self._find_call(scope["raw_path"][len(QUERIES) :], self._machine.cls._queries, "query")
         method = scope["method"]
         if method not in _QUERY_ROUTES:
             raise method_not_allowed(_QUERY_ROUTES, "queries support only GET, and POST with a JSON body")
@@ -108,20 +108,20 @@ class MachineApp(RawApp):
             return Endpoint(_LIVE_QUERY, partial(_LIVE_QUERY.handler, self, call, media_type), f"{label} (live)")
         return Endpoint(route, partial(route.handler, self, call), label)
 
-    def _call(self, name: bytes, calls: dict[str, Call], kind: str) -> Call:
+    def _find_call(self, name: bytes, calls: dict[str, Call], kind: str) -> Call:
         call = calls.get(unquote(name))
         if call is None:
-            knows = ", ".join(sorted(calls)) or "none"
-            why = f"the state machine {self._machine.name} has no such {kind}; available: {knows}"
-            raise ApiError("no_such_command" if kind == "command" else "no_such_query", why)
+            available = ", ".join(sorted(calls)) or "none"
+            detail = f"the state machine {self._machine.name} has no such {kind}; available: {available}"
+            raise ApiError("no_such_command" if kind == "command" else "no_such_query", detail)
         return call
 
     # -- commands ---------------------------------------------------------------------------------------------------
 
     async def run_command(self, call: Call, request: Request) -> Response:
-        options, body = command_options(request.scope["query_string"]), await self.body(request)
+        options, body = command_options(request.scope["query_string"]), await self.read_body(request)
         request.headers.context.caller.check_call(call.name)  # A missing permission is reported first.
-        arguments, context = _arguments(call, body), request.headers.write_context(fences=False)
+        arguments, context = _parse_body_arguments(call, body), request.headers.write_context(fences=False)
         attempt, order = partial(self._calls.run, context, call, arguments), options.wait_order
         if not options.wait_seconds:
             return _command_response(call, await attempt(LAST_ATTEMPT if options.last_attempt else None), order)
@@ -137,10 +137,10 @@ class MachineApp(RawApp):
     def prepare_fast(self, scope: Scope, headers: RequestHeaders, body: bytes, request: FastRequest) -> PreparedCall:
         path = scope["raw_path"]
         call, request.route, respond = self._fast_routes.get(path) or _fast_route(
-            self._call(path[len(COMMANDS) :], self._machine.cls._commands, "command")
+            self._find_call(path[len(COMMANDS) :], self._machine.cls._commands, "command")
         )
         headers.context.caller.check_call(call.name)
-        arguments, context = _arguments(call, body), headers.write_context(fences=False)
+        arguments, context = _parse_body_arguments(call, body), headers.write_context(fences=False)
         return self._calls.prepare(context, call, arguments, respond), _unchanged
 
     # -- queries ----------------------------------------------------------------------------------------------------
@@ -148,7 +148,7 @@ class MachineApp(RawApp):
     async def run_query(self, call: Call, request: Request) -> Response:
         arguments, freshness = await self._parse_query(call, request)
         await self.consensus.wait_until_fresh(request.headers.context, freshness)
-        return self._read(call, arguments)
+        return self._evaluate_query(call, arguments)
 
     async def run_live_query(self, call: Call, media_type: bytes, request: Request) -> int:
         stream = open_stream(QueryStream, self, request, media_type)
@@ -175,21 +175,21 @@ class MachineApp(RawApp):
         pairs = parse_qsl(scope["query_string"].decode("ascii", "replace"), keep_blank_values=True)
         if len(pairs) > MAX_PARAMETERS:
             raise bad_request(f"the request has more than {MAX_PARAMETERS} query parameters")
-        given = dict(pairs)
-        if len(given) < len(pairs):
+        parameters = dict(pairs)
+        if len(parameters) < len(pairs):
             raise bad_request("a query parameter is given twice")
-        options = {name: given.pop(name).encode() for name in GET_QUERY.query_names if name in given}
+        options = {name: parameters.pop(name).encode() for name in GET_QUERY.query_names if name in parameters}
         if scope["method"] == "POST":
-            if given:
+            if parameters:
                 raise bad_request(
-                    f"with POST, the arguments belong in the body; remove {', '.join(given)} from the URL"
+                    f"with POST, the arguments belong in the body; remove {', '.join(parameters)} from the URL"
                 )
-            arguments = _arguments(call, await self.body(request))
+            arguments = _parse_body_arguments(call, await self.read_body(request))
         else:
-            arguments = _from_parameters(call, given)
+            arguments = _parse_query_arguments(call, parameters)
         return arguments, freshness_of(options)
 
-    def _read(self, call: Call, arguments: dict[str, Any]) -> Response:
+    def _evaluate_query(self, call: Call, arguments: dict[str, Any]) -> Response:
         try:
             return _response(call.signature.value_json(self._calls.evaluate(call, arguments)), self.node.revision)
         except BaseException as error:
@@ -250,19 +250,19 @@ def _unchanged(response: Response) -> Response:
     return response
 
 
-def _arguments(call: Call, body: bytes) -> dict[str, Any]:
+def _parse_body_arguments(call: Call, body: bytes) -> dict[str, Any]:
     try:
-        found = call.signature.from_json(body)
+        arguments = call.signature.from_json(body)
     except BaseException as error:
         raise _argument_error(call, error) from None
     if len(body) <= CHECKED_BYTES:
         check_duplicate_keys(body)
-    return found
+    return arguments
 
 
-def _from_parameters(call: Call, given: dict[str, str]) -> dict[str, Any]:
+def _parse_query_arguments(call: Call, parameters: dict[str, str]) -> dict[str, Any]:
     try:
-        return call.signature.from_query(given)
+        return call.signature.from_query(parameters)
     except BaseException as error:
         raise _argument_error(call, error) from None
 

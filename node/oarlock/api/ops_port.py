@@ -54,8 +54,8 @@ class OpsApp:
             status, body = self._readiness(started)
             headers.append(_TEXT)
         else:
-            why = "this port serves only /healthz/startup, /healthz/ready, /healthz/live and /metrics"
-            await respond_problem(send, ApiError("no_such_route", why), [])
+            detail = "this port serves only /healthz/startup, /healthz/ready, /healthz/live and /metrics"
+            await respond_problem(send, ApiError("no_such_route", detail), [])
             self._counts.add(OTHER, 404, perf_counter() - started)
             return
         await respond(send, status, headers, body)

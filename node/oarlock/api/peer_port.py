@@ -22,7 +22,7 @@ from oarlock.api.http.counters import HttpCounts
 from oarlock.api.http.errors import ApiError
 from oarlock.api.http.limits import Limits
 from oarlock.api.http.request_values import parse_query
-from oarlock.api.http.response_writer import SCOPE_KEY
+from oarlock.api.http.response_writer import WRITER_KEY
 from oarlock.event_logging import log
 from oarlock.peers.handshake import HEADER_NAME, BadHandshake, decode_handshake, split_url
 from oarlock.peers.outgoing import DIRECT_KEY
@@ -48,11 +48,11 @@ class PeerApp:
             return admin_app(node, limits)
 
         self._app = RequireToken(
-            _Split(
+            _Router(
                 RequestGuard(LazyApp(admin), counts, limits.max_admin_body_bytes),
                 RequireCertificate(node.transport.asgi) if certified else node.transport.asgi,
                 RequestGuard(ReceiveBackup(node, limits), counts, sys.maxsize),
-                RequestGuard(_Status(node), counts, limits.max_admin_body_bytes),
+                RequestGuard(_StatusApp(node), counts, limits.max_admin_body_bytes),
             ),
             node.tokens,
             counts,
@@ -62,7 +62,7 @@ class PeerApp:
         await self._app(scope, receive, send)
 
 
-class _Status:
+class _StatusApp:
     """Serves the member's full status and its recent events. Both are available in every state."""
 
     def __init__(self, node: Node) -> None:
@@ -88,32 +88,32 @@ class RequireCertificate:
         self._app = app
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        shown = peer_names(scope.get(CERTIFICATE) or {})
+        certificate_names = peer_names(scope.get(CERTIFICATE) or {})
         try:
             host = split_url(decode_handshake(dict(scope["headers"]).get(HEADER_NAME.encode(), b"")).peer_url)[1]
         except BadHandshake:
             host = ""  # The transport rejects the invalid handshake.
-        if host and not matches_host(shown, host):
-            names = ", ".join(shown) or "no name"
-            why = f"a member at {host} must present a certificate for {host}, but this certificate is for {names}"
-            log.warning("certificate_refused", member=host, shown=shown)
-            await respond_problem(send, ApiError("wrong_certificate", why), [(b"connection", b"close")])
+        if host and not matches_host(certificate_names, host):
+            names = ", ".join(certificate_names) or "no name"
+            detail = f"a member at {host} must present a certificate for {host}, but this certificate is for {names}"
+            log.warning("certificate_refused", member=host, shown=certificate_names)
+            await respond_problem(send, ApiError("wrong_certificate", detail), [(b"connection", b"close")])
             return
         await self._app(scope, receive, send)
 
 
-class _Split:
-    def __init__(self, rest: App, raft: App, backups: App, status: App) -> None:
-        self._rest, self._raft, self._backups, self._status = rest, raft, backups, status
+class _Router:
+    def __init__(self, admin: App, raft: App, backups: App, status: App) -> None:
+        self._admin, self._raft, self._backups, self._status = admin, raft, backups, status
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if scope["path"].startswith("/raft/"):
             scope[UNTIL_CLOSED] = True  # When a peer crashes, its closed connection must be detected immediately.
-            scope[DIRECT_KEY] = scope[SCOPE_KEY].write if SCOPE_KEY in scope else None
+            scope[DIRECT_KEY] = scope[WRITER_KEY].write if WRITER_KEY in scope else None
             await self._raft(scope, receive, send)
         elif scope["path"].startswith(BACKUPS) and scope["method"] == "PUT":
             await self._backups(scope, receive, send)
         elif scope["path"].rstrip("/") in POLLED:
             await self._status(scope, receive, send)
         else:
-            await self._rest(scope, receive, send)
+            await self._admin(scope, receive, send)

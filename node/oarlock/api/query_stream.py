@@ -31,15 +31,15 @@ def stream_type(scope: Scope) -> bytes | None:
     accept = b",".join([value for name, value in scope["headers"] if name == b"accept"]).lower()
     if EVENT_STREAM not in accept and NDJSON not in accept:
         return None
-    weights = dict(map(_weighted, accept.split(b",")))
+    weights = dict(map(_parse_accept_item, accept.split(b",")))
     best = max((_JSON, NDJSON, EVENT_STREAM), key=lambda media_type: weights.get(media_type, 0.0))
     return None if best == _JSON else best
 
 
-def _weighted(item: bytes) -> tuple[bytes, float]:
+def _parse_accept_item(item: bytes) -> tuple[bytes, float]:
     media_type, *parameters = (part.strip() for part in item.split(b";"))
     try:
-        return media_type, next((float(one[2:]) for one in parameters if one.startswith(b"q=")), 1.0)
+        return media_type, next((float(parameter[2:]) for parameter in parameters if parameter.startswith(b"q=")), 1.0)
     except ValueError:
         return media_type, 0.0
 
@@ -70,7 +70,7 @@ class QueryStream(EventStream):
             return True
         message = result.messages.get(self.ndjson)
         if message is None:
-            message = result.messages[self.ndjson] = _message(result, ndjson=self.ndjson)
+            message = result.messages[self.ndjson] = _encode_message(result, ndjson=self.ndjson)
         end = self._sent_bytes + PIECE_BYTES
         self._stream.write(message[self._sent_bytes : end])
         self._within_message = end < len(message)
@@ -95,7 +95,7 @@ class QueryStream(EventStream):
             self.opened.set_result(self.convert_error(error))
 
 
-def _message(result: QueryResult, *, ndjson: bool) -> bytes:
+def _encode_message(result: QueryResult, *, ndjson: bool) -> bytes:
     # A result that the query has encoded itself may have line breaks, which in JSON can only be white space.
     data = b'{"result":%s,"revision":%d}' % (result.data.replace(b"\n", b" ").replace(b"\r", b" "), result.revision)
     return data + b"\n" if ndjson else b"id: %d\nevent: result\ndata: %s\n\n" % (result.revision, data)

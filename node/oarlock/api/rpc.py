@@ -53,8 +53,8 @@ class Listener(Protocol):
     def on_requests_end(self) -> None:
         """Called when the client has finished sending requests on its stream."""
 
-    def on_room(self) -> None:
-        """Reports that the call can accept more output. It is called only after `has_room` has returned False."""
+    def on_writable(self) -> None:
+        """Reports that the call can accept more output. It is called only after `is_writable` has returned False."""
 
     def on_cancel(self) -> None:
         """Reports that the call ended without `reply` or `finish`, for example because the client disconnected."""
@@ -77,7 +77,7 @@ class Call(Protocol):
     def ended(self) -> bool: ...
 
     @property
-    def has_room(self) -> bool:
+    def is_writable(self) -> bool:
         """False while too much output is queued. The call still accepts output, but the sender should wait."""
 
     def reply(self, message: bytes) -> None:

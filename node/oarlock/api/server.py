@@ -56,10 +56,10 @@ class Listeners:
 def bind(host: str, port: int) -> socket.socket:
     """Returns a listening TCP socket. An empty `host` means all addresses. On failure, raises an OSError that names the
     address."""
-    everywhere = "::" if socket.has_dualstack_ipv6() else "0.0.0.0"
+    wildcard_host = "::" if socket.has_dualstack_ipv6() else "0.0.0.0"
     try:
         family, kind, protocol, _, address = socket.getaddrinfo(
-            host or everywhere, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
+            host or wildcard_host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
         )[0]
         listener = socket.socket(family, kind, protocol)
     except OSError as e:
@@ -95,9 +95,9 @@ class TlsPolicies:
         """
 
         def client_ca() -> ClientCa:
-            found = current().client_ca
-            assert found is not None, "a reload never removes the client CA"
-            return found
+            ca = current().client_ca
+            assert ca is not None, "a reload never removes the client CA"
+            return ca
 
         client = TlsPolicy(modes[0], lambda: current().client_port)
         if current().client_ca is not None:
@@ -113,7 +113,7 @@ class _Server(uvicorn.Server):
     def __init__(
         self,
         config: uvicorn.Config,
-        door: TlsPolicy | None,
+        tls_policy: TlsPolicy | None,
         limits: Limits,
         rejected: dict[str, int],
         grpc: GrpcPort | None = None,
@@ -121,16 +121,23 @@ class _Server(uvicorn.Server):
     ) -> None:
         super().__init__(config)
         self._gate = gate
-        self._door, self._limits, self._rejected, self._grpc = door, limits, rejected, grpc
+        self._tls_policy, self._limits, self._rejected, self._grpc = tls_policy, limits, rejected, grpc
 
     async def startup(self, sockets: list[socket.socket] | None = None) -> None:
         assert sockets, "the port must be bound before the server starts"
         await self.lifespan.startup()
         protocol: Any = self.config.http_protocol_class
-        make = partial(protocol, self.config, self.server_state, self.lifespan.state)
+        make_protocol = partial(protocol, self.config, self.server_state, self.lifespan.state)
         if self._grpc is not None:
-            make = partial(ProtocolDetector, make, self._grpc, self._gate)
-        self.acceptor = Acceptor(sockets[0], self._door, make, self._refuse, self._room, self._limits.head_seconds)
+            make_protocol = partial(ProtocolDetector, make_protocol, self._grpc, self._gate)
+        self.acceptor = Acceptor(
+            sockets[0],
+            self._tls_policy,
+            make_protocol,
+            self._count_tls_rejection,
+            self._count_free_slots,
+            self._limits.head_seconds,
+        )
         self.servers = [self.acceptor]  # type: ignore[list-item]  # it is only closed
         self.started = True
 
@@ -145,10 +152,10 @@ class _Server(uvicorn.Server):
             await acceptor.wait_closed()
         await super().shutdown(sockets)
 
-    def _room(self) -> int:
+    def _count_free_slots(self) -> int:
         return self._limits.max_connections - len(self.server_state.connections)
 
-    def _refuse(self) -> None:
+    def _count_tls_rejection(self) -> None:
         self._rejected["no_tls"] += 1
 
     @contextlib.contextmanager
@@ -171,7 +178,7 @@ class Servers:
 
     @classmethod
     async def start(
-        cls, node: Node, listeners: Listeners, limits: Limits | None = None, doors: TlsPolicies | None = None
+        cls, node: Node, listeners: Listeners, limits: Limits | None = None, tls_policies: TlsPolicies | None = None
     ) -> Servers:
         """Starts the servers, and returns when all three ports accept requests."""
         limits = limits or Limits()
@@ -179,21 +186,23 @@ class Servers:
         inner = replace(limits, idle_seconds=limits.inner_idle_seconds)
         peer = replace(inner, max_connections=limits.max_peer_connections)
         ops = replace(inner, max_connections=limits.max_ops_connections)
-        doors = doors or TlsPolicies()
-        node.auth.has_client_ca = doors.client is not None and doors.client.client_authorities is not None
-        certified = doors.peer is not None and doors.peer.mode is Mode.REQUIRED
+        tls_policies = tls_policies or TlsPolicies()
+        node.auth.has_client_ca = tls_policies.client is not None and tls_policies.client.client_authorities is not None
+        certified = tls_policies.peer is not None and tls_policies.peer.mode is Mode.REQUIRED
         client = ClientApp(node, limits, counts)
         grpc_port = GrpcPort(client.etcd.methods, limits, counts, counts.port("client"))
         peer_app = PeerApp(node, limits, counts, certified=certified)
 
-        def server(name: str, app: App, bounds: Limits, tls: TlsPolicy | None, grpc: GrpcPort | None = None) -> _Server:
+        def server(
+            name: str, app: App, port_limits: Limits, tls: TlsPolicy | None, grpc: GrpcPort | None = None
+        ) -> _Server:
             rejected = counts.port(name)
-            return _Server(configuration(app, bounds, rejected), tls, bounds, rejected, grpc, node.clients)
+            return _Server(configuration(app, port_limits, rejected), tls, port_limits, rejected, grpc, node.clients)
 
         servers = [
-            (server("client", client, limits, doors.client, grpc_port), listeners.client),
-            (server("peer", peer_app, peer, doors.peer), listeners.peer),
-            (server("ops", OpsApp(node, counts), ops, doors.ops), listeners.ops),
+            (server("client", client, limits, tls_policies.client, grpc_port), listeners.client),
+            (server("peer", peer_app, peer, tls_policies.peer), listeners.peer),
+            (server("ops", OpsApp(node, counts), ops, tls_policies.ops), listeners.ops),
         ]
         connections = cast(set[Drainable], servers[0][0].server_state.connections)
         return await cls(servers, ClientConnections(node, connections, limits.drain_seconds))._serve()

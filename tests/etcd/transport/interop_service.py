@@ -69,7 +69,7 @@ class _Stream:
     def __init__(self, call: Call, request: bytes) -> None:
         self.call, call.listener = call, self
 
-    def on_room(self) -> None:
+    def on_writable(self) -> None:
         """Does nothing, because the tests request only small amounts of output."""
 
     def on_cancel(self) -> None:

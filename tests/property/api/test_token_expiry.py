@@ -28,7 +28,7 @@ MARGIN = 0.05  # seconds around the expiry in which a request may go either way
 def cluster(request: pytest.FixtureRequest) -> Iterator[ScriptedCluster]:
     with running_cluster(request.param) as running:
         running.call(running.leader, "PUT", "/v1/kv/key", b"old")
-        running.on(running.leader, lambda node: TokenAdmin(node, Limits()).switch(AuthRequest(enabled=True)))
+        running.on(running.leader, lambda node: TokenAdmin(node, Limits()).switch_auth(AuthRequest(enabled=True)))
         running.sleep(0.3)
         yield running
 

@@ -46,7 +46,7 @@ class EtcdExchange:
     ) -> None:
         self.listener: Any = None
         self.metadata: dict[bytes, bytes] = {}
-        self.ended, self.has_room = False, True
+        self.ended, self.is_writable = False, True
         self._world, self._member_loop, self._client_loop = process.world, process.loop, client_loop
         self._on_end: Callable[[EtcdOutcome], None] | None = on_end
         self._stall_seconds = request.stall_seconds
@@ -84,9 +84,9 @@ class EtcdExchange:
             self.listener.on_cancel()
 
     def _resume(self) -> None:
-        self.has_room = True
+        self.is_writable = True
         if not self.ended:
-            self.listener.on_room()
+            self.listener.on_writable()
 
     def _report(self, error: RpcError | None) -> None:
         on_end, self._on_end = self._on_end, None
@@ -113,7 +113,7 @@ class EtcdExchange:
             self._received, self._size = b"", 0
         if self._stall_seconds:
             self._member_loop.after(self._stall_seconds, self._resume)
-            self.has_room, self._stall_seconds = False, 0.0
+            self.is_writable, self._stall_seconds = False, 0.0
 
     def finish(self, error: RpcError | None = None) -> None:
         if self.ended:

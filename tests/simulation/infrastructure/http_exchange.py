@@ -17,7 +17,7 @@ from urllib.parse import unquote
 from msgspec.structs import replace
 
 from oarlock.api.http.header_bytes import HeaderBytes, decode_headers, encode_headers
-from oarlock.api.http.response_writer import SCOPE_KEY, ResponseStream
+from oarlock.api.http.response_writer import WRITER_KEY, ResponseStream
 from oarlock.machine.command import Command
 from oarlock.runtime.client_lifecycle import WAIT, Kind
 from oarlock.runtime.node import Node
@@ -88,7 +88,7 @@ class Exchange:
         if app.has_fast_path(scope) and app.node.clients.action(Kind.CALL) is not WAIT:
             app.serve_fast(scope, asked.parts[0], self._answer)
             return
-        scope[SCOPE_KEY] = self._answer if self._stream is None else Streaming(self._answer, self._stream)
+        scope[WRITER_KEY] = self._answer if self._stream is None else Streaming(self._answer, self._stream)
         self._loop.create_task(self._serve(app, scope))
 
     def leave(self) -> None:

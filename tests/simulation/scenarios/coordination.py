@@ -294,7 +294,7 @@ class _End:
             watcher.world.reach("watch: a slow reader")
             watcher.clients.resume_later(self, rng.choice((0.01, 0.5, 15.0)))
 
-    def end(self, *, whole: bool = True) -> None:
+    def end(self, *, complete: bool = True) -> None:
         self._watcher.clients.loop.after(0.002, self._watcher._broken, self._connection)
 
 

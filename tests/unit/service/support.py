@@ -40,8 +40,8 @@ class Client:
     def write(self, data: bytes) -> None:
         self.data += data
 
-    def end(self, *, whole: bool = True) -> None:
-        self.ended = "whole" if whole else "broken"
+    def end(self, *, complete: bool = True) -> None:
+        self.ended = "whole" if complete else "broken"
 
     def resume(self) -> None:
         self.paused = False

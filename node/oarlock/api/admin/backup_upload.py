@@ -13,7 +13,7 @@ from typing import Final
 
 from oarlock.api.framework.middleware import RouteName
 from oarlock.api.http.asgi import Receive, Scope, Send, respond
-from oarlock.api.http.connection import OWN_TIME
+from oarlock.api.http.connection import NO_BODY_TIMEOUT
 from oarlock.api.http.errors import BodyRejected
 from oarlock.api.http.limits import Limits
 from oarlock.runtime.errors import RequestError
@@ -32,34 +32,34 @@ class ReceiveBackup:
         self._node, self._limits = node, limits
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        scope["route"], scope[OWN_TIME] = RouteName(f"{BACKUPS}{{digest}}"), True
+        scope["route"], scope[NO_BODY_TIMEOUT] = RouteName(f"{BACKUPS}{{digest}}"), True
         digest = scope["path"].removeprefix(BACKUPS)
         if not _DIGEST.fullmatch(digest):
             raise BodyRejected("invalid_argument", "the path must end with the file's SHA-256 digest in lowercase hex")
         length = dict(scope["headers"]).get(b"content-length")
         if length is None:
-            why = "Content-Length is required, because the member first checks that the backup fits on its disk"
-            raise BodyRejected("length_required", why)
+            detail = "Content-Length is required, because the member first checks that the backup fits on its disk"
+            raise BodyRejected("length_required", detail)
         try:
-            await self._node.receive_backup(digest, int(length), self._parts(receive))
+            await self._node.receive_backup(digest, int(length), self._receive_chunks(receive))
         except RequestError as e:
             error = BodyRejected(e.code, e.message, retryable=e.retryable)
             error.outcome = e.outcome
             raise error from None
         except Disconnected:
             return
-        answer = BackupResponse(digest=digest, size_bytes=int(length)).model_dump_json().encode()
-        await respond(send, 200, [(b"content-type", b"application/json")], answer)
+        response_body = BackupResponse(digest=digest, size_bytes=int(length)).model_dump_json().encode()
+        await respond(send, 200, [(b"content-type", b"application/json")], response_body)
 
-    async def _parts(self, receive: Receive) -> AsyncIterator[bytes]:
+    async def _receive_chunks(self, receive: Receive) -> AsyncIterator[bytes]:
         more = True
         while more:
             try:
                 async with asyncio.timeout(self._limits.body_seconds):
                     message = await receive()
             except TimeoutError:
-                why = f"no data was received for {self._limits.body_seconds:g} s; send the backup again"
-                raise BodyRejected("request_timeout", why, retryable=True) from None
+                detail = f"no data was received for {self._limits.body_seconds:g} s; send the backup again"
+                raise BodyRejected("request_timeout", detail, retryable=True) from None
             if message["type"] == "http.disconnect":
                 raise Disconnected
             yield message.get("body", b"")

@@ -71,34 +71,36 @@ def admin_app(node: Node, limits: Limits) -> FastAPI:
     tokens = TokenAdmin(node, limits)
     add_token_routes(app, tokens, "/admin", cluster_caller)
 
-    def noted(action: str) -> Callable[[Request], Awaitable[None]]:
+    def audit_as(action: str) -> Callable[[Request], Awaitable[None]]:
         """Returns a FastAPI dependency that records each request in the audit log, even one that is later rejected."""
 
-        async def write(request: Request) -> None:
-            shown = peer_names(request.scope.get(CERTIFICATE) or {})
-            audit(node, CLUSTER, action, **({"certificate": shown[0]} if shown else {}))
+        async def write_audit_record(request: Request) -> None:
+            certificate_names = peer_names(request.scope.get(CERTIFICATE) or {})
+            audit(node, CLUSTER, action, **({"certificate": certificate_names[0]} if certificate_names else {}))
 
-        return write
+        return write_audit_record
 
     @app.post(
         "/admin/bootstrap",
         tags=["Cluster"],
         summary="Bootstrap a cluster",
         response_model=BootstrapResponse,
-        dependencies=[STRICT_QUERY, Depends(noted("bootstrap"))],
+        dependencies=[STRICT_QUERY, Depends(audit_as("bootstrap"))],
     )
     async def bootstrap(request: BootstrapRequest) -> Response:
         """Makes this Idle member the first voter of a new cluster. With `restore`, the cluster starts from a backup
         that was uploaded to this member. A retry of the same request returns the same response. Once the member is
         bootstrapped, any other bootstrap request returns 409."""
-        wanted, restored = (request.request_id, request.cluster_id, request.min_voters), None
+        arguments, restored = (request.request_id, request.cluster_id, request.min_voters), None
         if request.restore is None:
-            cluster_id = await node.bootstrap(*wanted)
+            cluster_id = await node.bootstrap(*arguments)
         else:
-            asked = request.restore
-            source = RestoreSource(asked.digest, asked.prefix, asked.keep_tokens, asked.keep_revision, asked.jump)
-            cluster_id, made = await node.restore(*wanted, source)
-            restored = RestoredModel(revision=made.revision, keys=made.keys, content_hash=made.content_hash)
+            restore = request.restore
+            source = RestoreSource(
+                restore.digest, restore.prefix, restore.keep_tokens, restore.keep_revision, restore.jump
+            )
+            cluster_id, summary = await node.restore(*arguments, source)
+            restored = RestoredModel(revision=summary.revision, keys=summary.keys, content_hash=summary.content_hash)
         return json_response(BootstrapResponse(cluster_id=cluster_id, node_id=node.node_id, restored=restored))
 
     @app.put(
@@ -106,15 +108,15 @@ def admin_app(node: Node, limits: Limits) -> FastAPI:
         tags=["Cluster"],
         summary="Change the membership",
         response_model=ConfigurationResponse,
-        dependencies=[STRICT_QUERY, Depends(noted("change_members"))],
+        dependencies=[STRICT_QUERY, Depends(audit_as("change_members"))],
     )
     async def configuration(request: ConfigurationRequest, timeout_seconds: Timeout = None) -> Response:
         """Replaces the voters and learners of the cluster. `if_config` must be the ID of the latest configuration.
         Waits until the whole change is committed, and returns the ID of the resulting configuration. Only the leader
         serves this request."""
         seconds = timeout_seconds or limits.admin_seconds
-        voters = [_member(m) for m in request.voters]
-        learners = [_member(m) for m in request.learners]
+        voters = [_parse_member(member) for member in request.voters]
+        learners = [_parse_member(member) for member in request.learners]
         change = node.change_configuration(voters, learners, request.if_config, seconds)
         return json_response(ConfigurationResponse(id=await with_timeout(change, seconds, "the membership change")))
 
@@ -123,7 +125,7 @@ def admin_app(node: Node, limits: Limits) -> FastAPI:
         tags=["Cluster"],
         summary="Transfer leadership",
         response_model=TransferResponse,
-        dependencies=[STRICT_QUERY, Depends(noted("transfer_leadership"))],
+        dependencies=[STRICT_QUERY, Depends(audit_as("transfer_leadership"))],
     )
     async def transfer(request: TransferRequest, timeout_seconds: Timeout = None) -> Response:
         """Transfers leadership to the voter `target`, and returns the new leader and its term. Only the leader serves
@@ -155,8 +157,8 @@ def admin_app(node: Node, limits: Limits) -> FastAPI:
     async def snapshot() -> Response:
         """Takes a snapshot on this member, and returns its log index, term, size and digest once it is durable."""
         meta = await node.take_snapshot()
-        answer = SnapshotResponse(index=meta.index, term=meta.term, size_bytes=meta.size_bytes, digest=meta.digest)
-        return json_response(answer)
+        response = SnapshotResponse(index=meta.index, term=meta.term, size_bytes=meta.size_bytes, digest=meta.digest)
+        return json_response(response)
 
     @app.get(
         "/admin/snapshot",
@@ -175,7 +177,7 @@ def admin_app(node: Node, limits: Limits) -> FastAPI:
         tags=["Member"],
         summary="Move the member's clients to other members",
         response_model=DrainResponse,
-        dependencies=[STRICT_QUERY, Depends(noted("drain_member"))],
+        dependencies=[STRICT_QUERY, Depends(audit_as("drain_member"))],
     )
     async def drain(request: DrainRequest) -> Response:
         """Makes the readiness probe fail, and sends the member's clients away after `delay_seconds`. The response
@@ -189,7 +191,7 @@ def admin_app(node: Node, limits: Limits) -> FastAPI:
         tags=["Member"],
         summary="Reset the member",
         response_model=ResetResponse,
-        dependencies=[STRICT_QUERY, Depends(noted("reset_member"))],
+        dependencies=[STRICT_QUERY, Depends(audit_as("reset_member"))],
     )
     async def reset(request: ResetRequest) -> Response:
         """Quarantines the member's data, and makes the member Idle with a new node ID.
@@ -206,7 +208,7 @@ def admin_app(node: Node, limits: Limits) -> FastAPI:
         tags=["Quorum recovery"],
         summary="Freeze the member",
         response_model=FrozenResponse,
-        dependencies=[STRICT_QUERY, Depends(noted("freeze_member"))],
+        dependencies=[STRICT_QUERY, Depends(audit_as("freeze_member"))],
     )
     async def freeze(request: FreezeRequest, timeout_seconds: Timeout = None) -> Response:
         """Stops the member from voting and from serving clients, until it is unfrozen or its cluster is recovered.
@@ -221,7 +223,7 @@ def admin_app(node: Node, limits: Limits) -> FastAPI:
         tags=["Quorum recovery"],
         summary="Unfreeze the member",
         status_code=204,
-        dependencies=[STRICT_QUERY, Depends(noted("unfreeze_member"))],
+        dependencies=[STRICT_QUERY, Depends(audit_as("unfreeze_member"))],
     )
     async def unfreeze(request: UnfreezeRequest) -> Response:
         """Lets a frozen member participate in its cluster again. `request_id` must match the latest freeze request."""
@@ -233,14 +235,14 @@ def admin_app(node: Node, limits: Limits) -> FastAPI:
         tags=["Quorum recovery"],
         summary="Recover the cluster from this member",
         response_model=RecoverResponse,
-        dependencies=[STRICT_QUERY, Depends(noted("recover_cluster"))],
+        dependencies=[STRICT_QUERY, Depends(audit_as("recover_cluster"))],
     )
     async def recover(request: RecoverRequest) -> Response:
         """Creates a new cluster from this member's data, with this member as its first voter. Use it after the old
         cluster has permanently lost its quorum. The member must be frozen, and `request_id` must match the latest
         freeze request."""
-        done = await node.recover_cluster(request.request_id, request.cluster_id, request.min_voters, request.jump)
-        return json_response(RecoverResponse(**done._asdict()))
+        recovery = await node.recover_cluster(request.request_id, request.cluster_id, request.min_voters, request.jump)
+        return json_response(RecoverResponse(**recovery._asdict()))
 
     @app.put(
         "/admin/notes",
@@ -264,12 +266,12 @@ def admin_app(node: Node, limits: Limits) -> FastAPI:
     async def access(request: AuthRequest) -> Response:
         """Sets whether the client port requires a token. Enabling authentication also issues a token for an
         administrator. The new token replaces any token with the same name."""
-        return json_response(await tokens.switch(request))
+        return json_response(await tokens.switch_auth(request))
 
     return app
 
 
-def _member(model: MemberModel) -> Member:
+def _parse_member(model: MemberModel) -> Member:
     """Converts a member from its wire model.
 
     Raises a 400 for an unusable URL, which would otherwise be written to every member's log.

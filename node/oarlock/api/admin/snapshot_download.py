@@ -46,7 +46,7 @@ async def snapshot_response(
         meta, file = await stack.enter_async_context(opening)
         read = partial(asyncio.to_thread, file.read, CHUNK_BYTES)
         seconds = limits.snapshot_seconds + meta.size_bytes / limits.snapshot_bytes_per_second
-        return _FileAnswer(_chunks(read), headers | snapshot_headers(meta), stack.pop_all(), seconds)
+        return _FileResponse(_read_chunks(read), headers | snapshot_headers(meta), stack.pop_all(), seconds)
 
 
 def snapshot_headers(meta: SnapshotMeta) -> dict[str, str]:
@@ -61,7 +61,7 @@ def snapshot_headers(meta: SnapshotMeta) -> dict[str, str]:
     }
 
 
-class _FileAnswer(StreamingResponse):
+class _FileResponse(StreamingResponse):
     """Streams an open file and always closes it. After `seconds`, the response ends even if it is incomplete."""
 
     def __init__(
@@ -78,6 +78,6 @@ class _FileAnswer(StreamingResponse):
                     await super().__call__(scope, receive, send)
 
 
-async def _chunks(read: Callable[[], Awaitable[bytes]]) -> AsyncIterator[bytes]:
+async def _read_chunks(read: Callable[[], Awaitable[bytes]]) -> AsyncIterator[bytes]:
     while chunk := await read():
         yield chunk

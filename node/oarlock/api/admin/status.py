@@ -36,7 +36,7 @@ from oarlock.wire.token import token_id
 def member_status(node: Node) -> StatusResponse:
     """Returns the response of `GET /admin/status`."""
     drain = Drain(node.drain.stage)
-    return status_response(node.status(), node.settings, node.tokens, node.credentials, _activity(node), drain)
+    return status_response(node.status(), node.settings, node.tokens, node.credentials, _activity_model(node), drain)
 
 
 def status_response(
@@ -68,20 +68,20 @@ def status_response(
         applied_index=status.applied_index,
         last_index=status.last_index,
         last_term=status.last_term,
-        configuration=_configuration(status),
+        configuration=_latest_configuration_model(status),
         state_hash=status.state_hash,
         revision=status.revision,
         revision_options=True,
         peers={
             peer: PeerModel(
-                match_index=p.match_index,
-                contact_age_seconds=p.contact_age_seconds,
-                progress=p.progress,
-                diverged=p.diverged,
+                match_index=progress.match_index,
+                contact_age_seconds=progress.contact_age_seconds,
+                progress=progress.progress,
+                diverged=progress.diverged,
             )
-            for peer, p in status.peers.items()
+            for peer, progress in status.peers.items()
         },
-        replay=_replay(status),
+        replay=_replay_model(status),
         storage=StorageModel(
             healthy=storage.healthy,
             free_bytes=storage.free_bytes,
@@ -89,10 +89,10 @@ def status_response(
             cut_bytes=storage.cut_bytes,
             low_on_space=storage.low_on_space,
             failure=storage.failure,
-            quarantines=[_quarantine(one) for one in storage.quarantines],
+            quarantines=[_quarantine_model(quarantine) for quarantine in storage.quarantines],
             quarantines_known=storage.quarantines_known,
         ),
-        snapshot=_snapshot(status),
+        snapshot=_snapshot_model(status),
         pod_uid=status.pod_uid,
         volume_uid=status.volume_uid,
         class_version=status.class_version,
@@ -104,14 +104,14 @@ def status_response(
         copied_from=status.copied_from,
         duplicates=list(status.duplicates),
         tokens=[token_id(token) for token in tokens.known],
-        certificate=_certificate(credentials),
-        client_authorities=_client_authorities(credentials),
+        certificate=_certificate_model(credentials),
+        client_authorities=_client_ca_ids(credentials),
         activity=activity,
         drain=drain,
     )
 
 
-def _activity(node: Node) -> ActivityModel | None:
+def _activity_model(node: Node) -> ActivityModel | None:
     if node.driver is None:
         return None
     history, latency = node.driver.history, node.metrics.commit_latency
@@ -165,10 +165,10 @@ def client_status_response(status: NodeStatus) -> ClientStatusResponse:
 
 
 def cluster_response(status: NodeStatus) -> ClusterResponse:
-    placed = status.placed
+    entry = status.placed
     members: list[ClusterMember] = []
-    if placed is not None:
-        configuration = placed.configuration
+    if entry is not None:
+        configuration = entry.configuration
         # A joint configuration has both outgoing and incoming voters.
         voters = {m.id: m for m in (*configuration.outgoing, *configuration.voters)}
         learners = {m.id: m for m in configuration.learners if m.id not in voters}
@@ -184,7 +184,7 @@ def cluster_response(status: NodeStatus) -> ClusterResponse:
             )
     return ClusterResponse(
         cluster_id=status.cluster_id,
-        configuration_id=placed.id if placed is not None else None,
+        configuration_id=entry.id if entry is not None else None,
         committed=status.configuration_committed,
         leader=status.leader or None,
         term=status.term,
@@ -192,13 +192,13 @@ def cluster_response(status: NodeStatus) -> ClusterResponse:
     )
 
 
-def _quarantine(one: Quarantine) -> QuarantineModel:
-    reason = one.reason
+def _quarantine_model(quarantine: Quarantine) -> QuarantineModel:
+    reason = quarantine.reason
     if reason is None:
-        return QuarantineModel(name=one.name, size_bytes=one.size_bytes)
+        return QuarantineModel(name=quarantine.name, size_bytes=quarantine.size_bytes)
     return QuarantineModel(
-        name=one.name,
-        size_bytes=one.size_bytes,
+        name=quarantine.name,
+        size_bytes=quarantine.size_bytes,
         why=reason.why,
         detail=reason.detail,
         node_id=reason.node_id,
@@ -206,72 +206,77 @@ def _quarantine(one: Quarantine) -> QuarantineModel:
     )
 
 
-def _client_authorities(credentials: Credentials | None) -> list[str]:
+def _client_ca_ids(credentials: Credentials | None) -> list[str]:
     if credentials is None or credentials.client_ca is None:
         return []
-    return [one.id for one in certificate_infos(credentials.client_ca.authorities)]
+    return [certificate.id for certificate in certificate_infos(credentials.client_ca.authorities)]
 
 
-def _certificate(credentials: Credentials | None) -> CertificateModel | None:
+def _certificate_model(credentials: Credentials | None) -> CertificateModel | None:
     if credentials is None:
         return None
-    shown = credentials.certificate
+    certificate = credentials.certificate
     return CertificateModel(
-        id=shown.id,
-        expires_at=shown.until.isoformat(),
+        id=certificate.id,
+        expires_at=certificate.until.isoformat(),
         authorities=list(credentials.authorities),
         problems=list(credentials.problems),
     )
 
 
 def frozen_response(node_id: NodeId, cluster_id: str | None, frozen: FreezeResult) -> FrozenResponse:
-    held = frozen.log_summary
+    summary = frozen.log_summary
     return FrozenResponse(
         node_id=node_id,
         cluster_id=cluster_id or "",
         before=frozen.was_frozen,
         survivor=frozen.survivor or None,
-        last_term=held.last_term,
-        last_index=held.last_index,
-        configurations=[_placed(one, committed=one.index == held.committed_index) for one in held.configurations],
-        failure=held.failure,
-        outdated=held.outdated,
+        last_term=summary.last_term,
+        last_index=summary.last_index,
+        configurations=[
+            _configuration_model(entry, committed=entry.index == summary.committed_index)
+            for entry in summary.configurations
+        ],
+        failure=summary.failure,
+        outdated=summary.outdated,
         revision_options=True,
     )
 
 
-def _configuration(status: NodeStatus) -> ConfigurationModel | None:
-    return None if status.placed is None else _placed(status.placed, committed=status.configuration_committed)
+def _latest_configuration_model(status: NodeStatus) -> ConfigurationModel | None:
+    return (
+        None if status.placed is None else _configuration_model(status.placed, committed=status.configuration_committed)
+    )
 
 
-def _placed(placed: PlacedConfiguration, *, committed: bool) -> ConfigurationModel:
-    configuration = placed.configuration
+def _configuration_model(entry: PlacedConfiguration, *, committed: bool) -> ConfigurationModel:
+    configuration = entry.configuration
     return ConfigurationModel(
-        id=placed.id,
+        id=entry.id,
         committed=committed,
-        voters=[_member(m) for m in configuration.voters],
-        learners=[_member(m) for m in configuration.learners],
-        outgoing=[_member(m) for m in configuration.outgoing],
+        voters=[_member_model(m) for m in configuration.voters],
+        learners=[_member_model(m) for m in configuration.learners],
+        outgoing=[_member_model(m) for m in configuration.outgoing],
         tombstones=list(configuration.tombstones),
         min_voters=configuration.min_voters,
     )
 
 
-def _member(member: Member) -> MemberModel:
+def _member_model(member: Member) -> MemberModel:
     return MemberModel(id=member.id, peer_url=member.peer_url, client_url=member.client_url, promote=member.promote)
 
 
-def _replay(status: NodeStatus) -> ReplayModel | None:
+def _replay_model(status: NodeStatus) -> ReplayModel | None:
     if status.replay_target is None:
         return None
     return ReplayModel(applied_index=status.applied_index, target_index=status.replay_target)
 
 
-def _snapshot(status: NodeStatus) -> SnapshotModel | None:
+def _snapshot_model(status: NodeStatus) -> SnapshotModel | None:
     meta = status.snapshot
     if meta is None:  # Report a failure of the first snapshot too, because the log cannot shrink without a snapshot.
-        why = status.snapshot_failure
-        return SnapshotModel(index=0, term=0, size_bytes=0, digest="", failure=why) if why else None
+        detail = status.snapshot_failure
+        return SnapshotModel(index=0, term=0, size_bytes=0, digest="", failure=detail) if detail else None
     return SnapshotModel(
         index=meta.index,
         term=meta.term,

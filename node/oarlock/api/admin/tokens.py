@@ -46,7 +46,7 @@ from oarlock.wire.auth_models import (
 )
 from oarlock.wire.token import generate_client_token
 
-Common: TypeAlias = Callable[[], dict[str, str]]
+CommonHeaders: TypeAlias = Callable[[], dict[str, str]]
 
 TOKEN_TAGS = {
     "Authentication": "Manage the tokens that clients authenticate with. On the client port, these operations require"
@@ -61,18 +61,25 @@ class TokenAdmin:
     async def issue(self, request: TokenRequest, caller: Caller) -> TokenResponse:
         ttl_ms = int(request.ttl_seconds * 1000) if request.ttl_seconds is not None else 0
         sha256 = NO_SECRET.hex() if request.certificate else request.sha256
-        issue, secret = _issue(request.name, sha256, _rights(request), ttl_ms, replace=request.replace)
-        result = await self._decide(issue, caller)
+        issue, secret = _build_issue_command(
+            request.name, sha256, _parse_permissions(request), ttl_ms, replace=request.replace
+        )
+        result = await self._commit_change(issue, caller)
         if result.status not in (Status.CREATED, Status.OK):
             raise error_for(result)
         kind = {"certificate": True} if request.certificate else {}
         audit(
-            self._node, caller, "token_created", token=request.name, rights=request.model_dump(include=_RIGHTS), **kind
+            self._node,
+            caller,
+            "token_created",
+            token=request.name,
+            rights=request.model_dump(include=_PERMISSION_FIELDS),
+            **kind,
         )
         return TokenResponse(name=request.name, token=secret)
 
     async def revoke(self, name: str, caller: Caller) -> None:
-        result = await self._decide(RevokeToken(name), caller)
+        result = await self._commit_change(RevokeToken(name), caller)
         if result.status == Status.NOT_FOUND:
             raise ApiError("token_not_found", f"the token {name[:128]!r} does not exist, or has already been revoked")
         if result.status != Status.OK:
@@ -82,35 +89,35 @@ class TokenAdmin:
     async def listed(self) -> TokensResponse:
         await with_timeout(self._node.read(), self._limits.request_seconds, "the read", changes=False)
         tokens = self._node.environment.access.tokens
-        return TokensResponse(tokens=[_shown(tokens[name]) for name in sorted(tokens)])
+        return TokensResponse(tokens=[_token_model(tokens[name]) for name in sorted(tokens)])
 
-    async def switch(self, request: AuthRequest) -> AuthResponse:
+    async def switch_auth(self, request: AuthRequest) -> AuthResponse:
         """Enables or disables authentication.
 
         This method checks no permissions, so only a route that requires the cluster token may call it.
         """
         caller, issue, secret = CLUSTER, None, None
         if request.enabled:
-            issue, secret = _issue(request.name, request.sha256, Permissions(admin=True), 0)
-        result = await self._decide(SwitchAuth(request.enabled, issue), caller)
+            issue, secret = _build_issue_command(request.name, request.sha256, Permissions(admin=True), 0)
+        result = await self._commit_change(SwitchAuth(request.enabled, issue), caller)
         if result.status != Status.OK:
             raise error_for(result)
         action = "access_rights_enabled" if request.enabled else "access_rights_disabled"
         audit(self._node, caller, action, **({"token": request.name} if issue else {}))
         return AuthResponse(enabled=request.enabled, token=secret)
 
-    async def _decide(self, change: AuthChange, caller: Caller) -> Result:
+    async def _commit_change(self, change: AuthChange, caller: Caller) -> Result:
         check_version(self._node)
         command = Command(encode_change(change), by=caller.number, of_access=True)
         seconds = self._limits.request_seconds
         return await with_timeout(self._node.propose_command(command, grows=False), seconds, "the change")
 
 
-_RIGHTS = set(PermissionsModel.model_fields)
+_PERMISSION_FIELDS = set(PermissionsModel.model_fields)
 
 
 def add_token_routes(
-    app: FastAPI, tokens: TokenAdmin, prefix: str, caller_of: Callable[[Request], Caller], common: Common = dict
+    app: FastAPI, tokens: TokenAdmin, prefix: str, caller_of: Callable[[Request], Caller], common: CommonHeaders = dict
 ) -> None:
     """Adds the token routes under `prefix`. `common` returns the headers to add to every response."""
 
@@ -124,10 +131,10 @@ def add_token_routes(
     async def issue(body: TokenRequest, request: Request) -> Response:
         """Creates a client token with the given permissions. The secret is returned only in this response, and cannot
         be retrieved later."""
-        made = await tokens.issue(body, caller_of(request))
-        answer = json_response(made, common())
-        answer.status_code = 201
-        return answer
+        token = await tokens.issue(body, caller_of(request))
+        response = json_response(token, common())
+        response.status_code = 201
+        return response
 
     @app.get(f"{prefix}/tokens", tags=["Authentication"], summary="List tokens", response_model=TokensResponse)
     async def listed(request: Request) -> Response:
@@ -154,13 +161,13 @@ def client_caller(request: Request) -> Caller:
     """
     caller: Caller | None = request.scope.get(CALLER_KEY)
     if caller is None or caller is ANONYMOUS:
-        why = "authentication is disabled, so tokens are ignored; run `oarlock auth enable` first"
-        raise ApiError("access_rights_off", why)
+        detail = "authentication is disabled, so tokens are ignored; run `oarlock auth enable` first"
+        raise ApiError("access_rights_off", detail)
     return caller
 
 
-def _issue(
-    name: str, sha256: str | None, rights: Permissions, ttl_ms: int, *, replace: bool = False
+def _build_issue_command(
+    name: str, sha256: str | None, permissions: Permissions, ttl_ms: int, *, replace: bool = False
 ) -> tuple[IssueToken, str | None]:
     """Returns an `IssueToken` command and the token's newly generated secret.
 
@@ -168,29 +175,33 @@ def _issue(
     place.
     """
     if sha256 is not None:
-        return IssueToken(name, bytes.fromhex(sha256), rights, ttl_ms, replace), None
+        return IssueToken(name, bytes.fromhex(sha256), permissions, ttl_ms, replace), None
     secret = generate_client_token(name)
-    return IssueToken(name, digest_of(secret.encode()), rights, ttl_ms, replace), secret
+    return IssueToken(name, digest_of(secret.encode()), permissions, ttl_ms, replace), secret
 
 
-def _rights(model: PermissionsModel) -> Permissions:
-    read, write, lock = (tuple(one.encode() for one in some) for some in (model.read, model.write, model.lock))
+def _parse_permissions(model: PermissionsModel) -> Permissions:
+    read, write, lock = (
+        tuple(prefix.encode() for prefix in prefixes) for prefixes in (model.read, model.write, model.lock)
+    )
     return Permissions(read, write, lock, tuple(model.call), model.admin)
 
 
-def _shown(token: Token) -> TokenModel:
-    rights, ends = token.rights, None
+def _token_model(token: Token) -> TokenModel:
+    permissions, expires_at = token.rights, None
     if token.expires_ms:
-        ends = datetime.datetime.fromtimestamp(token.expires_ms // 1000, datetime.UTC).isoformat()
-    read, write, lock = ([one.decode() for one in some] for some in (rights.read, rights.write, rights.lock))
+        expires_at = datetime.datetime.fromtimestamp(token.expires_ms // 1000, datetime.UTC).isoformat()
+    read, write, lock = (
+        [prefix.decode() for prefix in prefixes] for prefixes in (permissions.read, permissions.write, permissions.lock)
+    )
     return TokenModel(
         name=token.name,
         sha256=token.digest.hex(),
         certificate=token.digest == NO_SECRET,
-        expires_at=ends,
+        expires_at=expires_at,
         read=read,
         write=write,
         lock=lock,
-        call=list(rights.calls),
-        admin=rights.admin,
+        call=list(permissions.calls),
+        admin=permissions.admin,
     )

@@ -85,5 +85,5 @@ def token_of(name: str, password: str) -> str:
     Returns an empty string if the `NAME` in the password differs from `name`. A name may contain dots, but a secret may
     not.
     """
-    named, dot, secret = password.rpartition(".")
-    return f"{name}.{secret}" if not dot or named == name else ""
+    token_name, dot, secret = password.rpartition(".")
+    return f"{name}.{secret}" if not dot or token_name == name else ""

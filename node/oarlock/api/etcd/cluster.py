@@ -40,7 +40,9 @@ class ClusterService:
             local(f"{maintenance}/Status", pb.StatusRequest, self.status),  # It reports the size of the state.
             status(f"{maintenance}/Alarm", pb.AlarmRequest, self.alarm),
             status(f"{maintenance}/Defragment", pb.DefragmentRequest, self.defragment),
-            Procedure(f"{maintenance}/MoveLeader", pb.MoveLeaderRequest, self.move, writes=True, uses_store=False),
+            Procedure(
+                f"{maintenance}/MoveLeader", pb.MoveLeaderRequest, self.move_leader, writes=True, uses_store=False
+            ),
             status("/grpc.health.v1.Health/Check", healthpb.HealthCheckRequest, self.check, public=True),
         ]
 
@@ -101,8 +103,8 @@ class ClusterService:
                 raise own_error(Code.UNIMPLEMENTED, message)
             return pb.AlarmResponse(header=self._headers.current())  # An alarm ends when its cause does.
         status = self._node.status()
-        wanted = [alarm for alarm in active_alarms(status) if request.alarm in (pb.NONE, alarm)]
-        alarms = [pb.AlarmMember(memberID=member_id(status.node_id), alarm=alarm) for alarm in wanted]
+        selected_alarms = [alarm for alarm in active_alarms(status) if request.alarm in (pb.NONE, alarm)]
+        alarms = [pb.AlarmMember(memberID=member_id(status.node_id), alarm=alarm) for alarm in selected_alarms]
         return pb.AlarmResponse(header=self._headers.current(), alarms=alarms)
 
     async def defragment(self, rpc: Rpc, _: pb.DefragmentRequest) -> Response:
@@ -110,7 +112,7 @@ class ClusterService:
         rpc.context.caller.check_admin()
         return pb.DefragmentResponse()
 
-    async def move(self, rpc: Rpc, request: pb.MoveLeaderRequest) -> Response:
+    async def move_leader(self, rpc: Rpc, request: pb.MoveLeaderRequest) -> Response:
         node = self._node
         rpc.context.caller.check_admin()
         if node.leader != node.node_id:
@@ -139,5 +141,5 @@ class ClusterService:
 
 
 def active_alarms(status: NodeStatus) -> list[int]:
-    raised = ((pb.NOSPACE, status.storage.low_on_space), (pb.CORRUPT, status.state == "Corrupt"))
-    return [alarm for alarm, is_raised in raised if is_raised]
+    conditions = ((pb.NOSPACE, status.storage.low_on_space), (pb.CORRUPT, status.state == "Corrupt"))
+    return [alarm for alarm, is_raised in conditions if is_raised]

@@ -23,15 +23,15 @@ class HashService:
         ]
 
     async def hash_current(self, rpc: Rpc, _: pb.HashRequest) -> Response:
-        found = await self.hash_revision(rpc, pb.HashKVRequest())
-        return pb.HashResponse(header=found.header, hash=found.hash)
+        result = await self.hash_revision(rpc, pb.HashKVRequest())
+        return pb.HashResponse(header=result.header, hash=result.hash)
 
     async def hash_revision(self, rpc: Rpc, request: pb.HashKVRequest) -> pb.HashKVResponse:
         await self._consensus.wait_for_revision(self._headers.highest_revision)
-        found = await self._history.hash(rpc.context, request.revision, rpc.disconnected)
+        result = await self._history.hash(rpc.context, request.revision, rpc.disconnected)
         return pb.HashKVResponse(
-            header=self._headers.of(found.revision),
-            hash=found.value or 1,  # The sum of an empty store is 0, which clients take for a missing hash.
-            compact_revision=found.compact_revision or -1,  # etcd reports -1 before the first compaction.
-            hash_revision=found.hashed_revision,
+            header=self._headers.of(result.revision),
+            hash=result.value or 1,  # The sum of an empty store is 0, which clients take for a missing hash.
+            compact_revision=result.compact_revision or -1,  # etcd reports -1 before the first compaction.
+            hash_revision=result.hashed_revision,
         )

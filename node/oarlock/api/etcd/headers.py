@@ -59,7 +59,7 @@ class Headers:
         identity = self._node.directory.identity
         if identity.node_id != self._node_id or identity.cluster_id != self._cluster:
             self._node_id, self._cluster, self._highest = identity.node_id, identity.cluster_id, 0
-            self._cluster_id, self._member_id = _hashed(identity.cluster_id or ""), member_id(identity.node_id)
+            self._cluster_id, self._member_id = _hash_to_id(identity.cluster_id or ""), member_id(identity.node_id)
 
 
 @lru_cache(maxsize=256)
@@ -72,8 +72,8 @@ def member_id(node_id: str) -> int:
     digits = node_id.rpartition("-")[2]
     if len(digits) == _ID_DIGITS and not digits.strip("0123456789abcdef"):
         return int(digits, 16)
-    return _hashed(node_id)
+    return _hash_to_id(node_id)
 
 
-def _hashed(text: str) -> int:
+def _hash_to_id(text: str) -> int:
     return int.from_bytes(blake2b(text.encode(), digest_size=8).digest()) if text else 0

@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from oarlock.api.etcd.kv_responses import DeferredItems, EncodedRead, EncodeItems, Piece, joined
+from oarlock.api.etcd.kv_responses import DeferredItems, EncodedRead, EncodeItems, Piece, join_pieces
 from oarlock.api.etcd.request import Rpc
 from oarlock.service.errors import ResultTooLarge
 from oarlock.service.memory_budget import MemoryBudget, Reservation
@@ -41,19 +41,19 @@ class Output(Reservation):
 
         Keeps the encoded keys if they are small enough. Raises ResultTooLarge and the errors of `Selection.pages`.
         """
-        kept: list[bytes] | None = []
+        buffered_pages: list[bytes] | None = []
         size = 0
         async for items in selection.pages():
             page = encode(items)
             _check_size(self._measured_bytes + size + len(page))
-            if kept is not None and self.size_bytes + len(page) <= KEPT_BYTES and self.reserve(len(page)):
-                kept.append(page)
-            elif kept is not None:
+            if buffered_pages is not None and self.size_bytes + len(page) <= KEPT_BYTES and self.reserve(len(page)):
+                buffered_pages.append(page)
+            elif buffered_pages is not None:
                 self.release(size)
-                kept = None
+                buffered_pages = None
             size += len(page)
         self._measured_bytes += size
-        pieces: Sequence[Piece] = [DeferredItems(selection, encode, size)] if kept is None else kept
+        pieces: Sequence[Piece] = [DeferredItems(selection, encode, size)] if buffered_pages is None else buffered_pages
         return EncodedRead(pieces, selection.count, selection.more)
 
     async def send(self, pieces: Sequence[Piece]) -> bytes | None:
@@ -62,10 +62,10 @@ class Output(Reservation):
         A small response is not sent here. Its bytes are returned instead, and the caller must send them.
         """
         size = sum(map(len, pieces))
-        if size <= PART_BYTES and (whole := joined(pieces)) is not None:
-            return whole
+        if size <= PART_BYTES and (message := join_pieces(pieces)) is not None:
+            return message
         _check_size(size)
-        await self._rpc.room()
+        await self._rpc.wait_until_writable()
         self._rpc.call.begin_response(size)
         pending = bytearray()
         for piece in pieces:
@@ -89,7 +89,7 @@ class Output(Reservation):
         call.send_part(bytes(pending))
         pending.clear()
         call.send_part(data)
-        await self._rpc.room()
+        await self._rpc.wait_until_writable()
 
 
 def _check_size(size: int) -> None:

@@ -116,7 +116,7 @@ def step_response(header: bytes, step: StepDone, reads: Sequence[EncodedRead]) -
     if isinstance(step, BranchDone):
         pieces: list[Piece] = [header + _SUCCEEDED if step.succeeded else header]
         for inner in step.steps:
-            pieces += _operation(inner, reads)
+            pieces += _encode_operation(inner, reads)
         return pieces
     if isinstance(step, QueryDone):
         return range_response(header, reads[step.read])
@@ -125,7 +125,7 @@ def step_response(header: bytes, step: StepDone, reads: Sequence[EncodedRead]) -
     return [header] if step.read is None else [header, *reads[step.read].items]
 
 
-def _operation(step: StepDone, reads: Sequence[EncodedRead]) -> list[Piece]:
+def _encode_operation(step: StepDone, reads: Sequence[EncodedRead]) -> list[Piece]:
     """Encodes one entry of `responses`.
 
     As in etcd, the entry's header contains only a revision. For a nested transaction, the header is empty.
@@ -133,23 +133,23 @@ def _operation(step: StepDone, reads: Sequence[EncodedRead]) -> list[Piece]:
     revision = b"" if isinstance(step, BranchDone) else _number_field(_REVISION, step.revision)
     pieces = step_response(_HEADER + _ONE_BYTE[len(revision)] + revision, step, reads)
     size = sum(map(len, pieces))
-    inner = _OPERATIONS[type(step)] + _varint(size)
-    pieces.insert(0, _RESPONSES + _varint(len(inner) + size) + inner)
-    whole = joined(pieces) if size < _JOINED_BYTES else None
-    return pieces if whole is None else [whole]
+    inner = _OPERATIONS[type(step)] + _encode_varint(size)
+    pieces.insert(0, _RESPONSES + _encode_varint(len(inner) + size) + inner)
+    joined_pieces = join_pieces(pieces) if size < _JOINED_BYTES else None
+    return pieces if joined_pieces is None else [joined_pieces]
 
 
-def joined(pieces: Sequence[Piece]) -> bytes | None:
+def join_pieces(pieces: Sequence[Piece]) -> bytes | None:
     """Returns the concatenation of the pieces, or None if one of them is a placeholder."""
     encoded = [piece for piece in pieces if isinstance(piece, bytes)]
     return b"".join(encoded) if len(encoded) == len(pieces) else None
 
 
 def _number_field(tag: bytes, number: int) -> bytes:
-    return tag + _varint(number) if number else b""
+    return tag + _encode_varint(number) if number else b""
 
 
-def _varint(number: int) -> bytes:
+def _encode_varint(number: int) -> bytes:
     encoded = b""
     while number >= 0x80:
         encoded += bytes((number & 0x7F | 0x80,))

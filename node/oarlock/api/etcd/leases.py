@@ -72,7 +72,7 @@ class LeaseService:
                 response = await renewal
                 if isinstance(response, Exception):
                     raise response
-                await rpc.room()
+                await rpc.wait_until_writable()
                 rpc.call.send(response.SerializeToString())
                 slots.release()
             if (error := await reader) is not None:
@@ -125,11 +125,11 @@ class LeaseService:
         """
         page = await self._leases.page_by_grant(rpc.context, 0, LINEARIZABLE)
         parts = [pb.LeaseLeasesResponse(header=self._headers.current()).SerializeToString()]
-        listed: set[int] = set()  # A lease that is granted again during the listing also appears on a later page.
+        listed_ids: set[int] = set()  # A lease that is granted again during the listing also appears on a later page.
         with WaitingClient(rpc.disconnected) as client:
             while page:
-                leases = [pb.LeaseStatus(ID=signed(lease)) for _, lease in page if lease not in listed]
-                listed.update(lease for _, lease in page)
+                leases = [pb.LeaseStatus(ID=signed(lease)) for _, lease in page if lease not in listed_ids]
+                listed_ids.update(lease for _, lease in page)
                 parts.append(pb.LeaseLeasesResponse(leases=leases).SerializeToString())
                 await client.yield_to_others()
                 page = await self._leases.page_by_grant(rpc.context, page[-1][0], STALE)

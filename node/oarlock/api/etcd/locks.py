@@ -50,8 +50,8 @@ class LockService:
         ]
 
     async def lock(self, rpc: Rpc, request: v3lockpb.LockRequest) -> Response:
-        held = await self._acquire(rpc, request.name, b"", request.lease)
-        return v3lockpb.LockResponse(header=self._headers.of(held.revision), key=queue_key(request.name, held.lease))
+        entry = await self._acquire(rpc, request.name, b"", request.lease)
+        return v3lockpb.LockResponse(header=self._headers.of(entry.revision), key=queue_key(request.name, entry.lease))
 
     async def unlock(self, rpc: Rpc, request: v3lockpb.UnlockRequest) -> Response:
         name, lease = _parse_queue_key(request.key)
@@ -60,17 +60,17 @@ class LockService:
 
     async def campaign(self, rpc: Rpc, request: v3electionpb.CampaignRequest) -> Response:
         name = request.name
-        held = await self._acquire(rpc, name, request.value, request.lease)
+        entry = await self._acquire(rpc, name, request.value, request.lease)
         key = v3electionpb.LeaderKey(
-            name=name, key=queue_key(name, held.lease), rev=held.token, lease=signed(held.lease)
+            name=name, key=queue_key(name, entry.lease), rev=entry.token, lease=signed(entry.lease)
         )
-        return v3electionpb.CampaignResponse(header=self._headers.of(held.revision), leader=key)
+        return v3electionpb.CampaignResponse(header=self._headers.of(entry.revision), leader=key)
 
     async def proclaim(self, rpc: Rpc, request: v3electionpb.ProclaimRequest) -> Response:
         name, token = _leadership(request)
         with _as_recipe_errors():
-            held = await self._elections.proclaim(rpc.context, name, token, request.value)
-        return v3electionpb.ProclaimResponse(header=self._headers.of(held.revision))
+            entry = await self._elections.proclaim(rpc.context, name, token, request.value)
+        return v3electionpb.ProclaimResponse(header=self._headers.of(entry.revision))
 
     async def resign(self, rpc: Rpc, request: v3electionpb.ResignRequest) -> Response:
         revision = await self._locks.leave(rpc.context, *_leadership(request))
@@ -78,18 +78,18 @@ class LockService:
 
     async def leader(self, rpc: Rpc, request: v3electionpb.LeaderRequest) -> Response:
         with _as_recipe_errors():
-            leader = await self._elections.leader(rpc.context, _checked(request.name), LINEARIZABLE)
+            leader = await self._elections.leader(rpc.context, _checked_name(request.name), LINEARIZABLE)
         return self.leader_response(request.name, leader)
 
     async def observe(self, rpc: Rpc, request: v3electionpb.LeaderRequest) -> None:
-        name = _checked(request.name)
+        name = _checked_name(request.name)
         observer = _Observer(self, rpc, name)
         await self._elections.observe(rpc.context, name, observer, rpc.disconnected, outlasts_outages=True)
 
     def leader_response(self, name: bytes, leader: Contender) -> bytes:
         """Encodes an election's leader. Call this method right after reading `leader`, with no `await` in between."""
         item = self._locks.key_of(name, leader)
-        found = mvccpb.KeyValue(
+        key_value = mvccpb.KeyValue(
             key=item.key,
             create_revision=item.create_revision,
             mod_revision=item.mod_revision,
@@ -97,11 +97,13 @@ class LockService:
             value=item.value,
             lease=signed(leader.lease),
         )
-        return v3electionpb.LeaderResponse(header=self._headers.current(), kv=found).SerializeToString()
+        return v3electionpb.LeaderResponse(header=self._headers.current(), kv=key_value).SerializeToString()
 
     async def _acquire(self, rpc: Rpc, name: bytes, value: bytes, lease: int) -> LockResult:
         ttl_ms = 0 if lease else DEFAULT_TTL_MS
-        request = LockRequest(_checked(name), value, unsigned(lease), ttl_ms, wait_seconds=inf, outlasts_outages=True)
+        request = LockRequest(
+            _checked_name(name), value, unsigned(lease), ttl_ms, wait_seconds=inf, outlasts_outages=True
+        )
         with _as_recipe_errors():
             return await self._locks.acquire(rpc.context, request, rpc.disconnected)
 
@@ -114,7 +116,7 @@ class _Observer:
 
     @property
     def paused(self) -> bool:
-        return not self._rpc.call.has_room
+        return not self._rpc.call.is_writable
 
     def start(self) -> None:
         """Does nothing, because etcd's protocol has no message for the start of the stream."""
@@ -142,7 +144,7 @@ def _as_recipe_errors() -> Iterator[None]:
         raise
 
 
-def _checked(name: bytes) -> bytes:
+def _checked_name(name: bytes) -> bytes:
     if len(name) > MAX_NAME_BYTES:
         raise invalid_argument(f"the name has {len(name):,} bytes, but the limit is {MAX_NAME_BYTES:,} bytes")
     return name
@@ -156,7 +158,7 @@ def _leadership(request: v3electionpb.ProclaimRequest | v3electionpb.ResignReque
     if not request.HasField("leader"):
         raise own_error(Code.UNKNOWN, '"leader" field must be provided')
     # etcd finds the entry by its key, so clients may omit the name.
-    name = _parse_queue_key(request.leader.key)[0] if request.leader.key else _checked(request.leader.name)
+    name = _parse_queue_key(request.leader.key)[0] if request.leader.key else _checked_name(request.leader.name)
     return name, max(0, request.leader.rev)
 
 
@@ -166,5 +168,5 @@ def _parse_queue_key(key: bytes) -> tuple[bytes, int]:
     with contextlib.suppress(ValueError):
         lease = int(digits, 16)
         if lease == unsigned(lease) and queue_key(name, lease) == key:
-            return _checked(name), lease
+            return _checked_name(name), lease
     raise invalid_argument("this key does not identify a lock or election; pass the key that Lock or Campaign returned")

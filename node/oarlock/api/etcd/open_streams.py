@@ -35,11 +35,11 @@ class OpenStreams:
         node = self._node
         self._tick = node.loop.call_later(TICK_SECONDS, self._on_tick) if self._opened_at else None
         if (error := node.clients.rejection(Kind.STREAM)) is not None:
-            settled = node.loop.time() - FIRST_REQUEST_SECONDS
+            opened_before = node.loop.time() - FIRST_REQUEST_SECONDS
             for rpc, opened_at in self._opened_at.items():
                 if node.stopping:
                     rpc.set_exception(error)
-                elif rpc.closing is None and opened_at <= settled:
+                elif rpc.closing is None and opened_at <= opened_before:
                     rpc.close_soon(error)
         elif (error := node.clients.rejection(Kind.LEADER_STREAM)) is not None:
             for rpc in self._opened_at:

@@ -88,10 +88,10 @@ class Rpc:
         "_queued",
         "_queued_bytes",
         "_requests_ended",
-        "_room_callback",
-        "_since",
+        "_started_at",
         "_streams",
         "_waiters",
+        "_writable_callback",
         "call",
         "closing",
         "context",
@@ -107,9 +107,9 @@ class Rpc:
         self.context = RequestContext()
         self.pin: Pin | None = None  # It is released when the call ends.
         self.closing: RequestError | None = None  # See `close_soon`.
-        self._since = perf_counter()
+        self._started_at = perf_counter()
         self._ended = self._paused = self._requests_ended = False
-        self._room_callback: Callable[[], None] | None = None
+        self._writable_callback: Callable[[], None] | None = None
         self._waiters: list[asyncio.Future[None]] = []
         self._queued: deque[bytes] | None = deque() if streams else None
         self._queued_bytes = 0
@@ -138,17 +138,17 @@ class Rpc:
         while not self.call.ended and self.closing is None:
             await self._next_event()
 
-    async def room(self) -> None:
+    async def wait_until_writable(self) -> None:
         """Waits until more output may be sent. Raises Disconnected if the call has ended."""
         while not self.call.ended:
-            if self.call.has_room:
+            if self.call.is_writable:
                 return
             await self._next_event()
         raise Disconnected
 
-    def when_room(self, callback: Callable[[], None]) -> None:
-        """Calls `callback`, which must not raise, whenever `call.has_room` becomes True again."""
-        self._room_callback = callback
+    def when_writable(self, callback: Callable[[], None]) -> None:
+        """Calls `callback`, which must not raise, whenever `call.is_writable` becomes True again."""
+        self._writable_callback = callback
 
     async def requests(self) -> AsyncIterator[Any]:
         """Yields the requests of a stream until the client has sent its last one.
@@ -203,10 +203,10 @@ class Rpc:
         self._requests_ended = True
         self._wake()
 
-    def on_room(self) -> None:
+    def on_writable(self) -> None:
         self._wake()
-        if self._room_callback is not None:
-            self._room_callback()
+        if self._writable_callback is not None:
+            self._writable_callback()
 
     def on_cancel(self) -> None:
         self._end(Code.CANCELED)
@@ -273,10 +273,10 @@ class Rpc:
         if self._ended:
             return
         self._ended = True
-        self.call.listener = self._room_callback = None  # Reference cycles would keep the request in memory.
+        self.call.listener = self._writable_callback = None  # Reference cycles would keep the request in memory.
         self._owner.deadlines.forget(self)
         if self.pin is not None:
             self.pin.release()
-        self._owner.count(self.procedure.path, code, perf_counter() - self._since)
+        self._owner.count(self.procedure.path, code, perf_counter() - self._started_at)
         if self._waiters:
             self._wake()

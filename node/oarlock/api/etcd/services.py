@@ -58,14 +58,14 @@ def all_procedures(
     served = {procedure.path for procedure in procedures}
     services = [service for file in FILES for service in file.services_by_name.values()]
     methods = [method for service in services for method in service.methods if _path(method) not in served]
-    return procedures + [_rejecting(method, consensus.node.machine.name) for method in methods]
+    return procedures + [_rejecting_procedure(method, consensus.node.machine.name) for method in methods]
 
 
 def _path(method: MethodDescriptor) -> str:
     return f"/{method.containing_service.full_name}/{method.name}"
 
 
-def _rejecting(method: MethodDescriptor, machine: str) -> Procedure:
+def _rejecting_procedure(method: MethodDescriptor, machine: str) -> Procedure:
     alternative = _ALTERNATIVES.get(method.name) or _ALTERNATIVES.get(f"{method.containing_service.name}.{method.name}")
     if alternative:
         message = f"{method.name} is not supported; {alternative}"

@@ -104,6 +104,6 @@ async def _send(rpc: Rpc, export: RunningExport) -> None:
 
 
 async def _send_blob(rpc: Rpc, blob: bytes, remaining: int) -> None:
-    await rpc.room()
+    await rpc.wait_until_writable()
     response = pb.SnapshotResponse(remaining_bytes=remaining, blob=blob, version=ETCD_CLUSTER_VERSION)
     rpc.call.send(response.SerializeToString())

@@ -35,7 +35,7 @@ class WatchOutput:
 
     def is_blocked(self, watcher: object) -> bool:
         """Returns True if the watcher must not send events now."""
-        return self.call.ended or not self.call.has_room or (self.owner is not None and self.owner is not watcher)
+        return self.call.ended or not self.call.is_writable or (self.owner is not None and self.owner is not watcher)
 
     # -- control responses ------------------------------------------------------------------------------------------
 
@@ -52,7 +52,7 @@ class WatchOutput:
         """Waits until the client has read enough of the queued control responses, such as `created` responses.
 
         This wait keeps the stream from processing requests faster than the client reads the responses. The method does
-        not wait for `has_room`, because a steady flow of events can keep the output buffer full. The stream would
+        not wait for `is_writable`, because a steady flow of events can keep the output buffer full. The stream would
         then never process the client's next request.
         """
         while self._backlog >= MAX_CONTROL_BACKLOG:
@@ -65,7 +65,7 @@ class WatchOutput:
 
     # -- events that are held back ----------------------------------------------------------------------------------
 
-    def make_room_to_hold(self, size: int) -> None:
+    def flush_if_full(self, size: int) -> None:
         if self._held_bytes + size > HELD_BYTES:
             self._flush_all()
 
@@ -105,7 +105,7 @@ class WatchOutput:
             queued, self._control = self._control, []
             for response in queued:
                 self.call.send(response)
-            self.on_room()
+            self.on_writable()
 
     # -- paused watchers --------------------------------------------------------------------------------------------
 
@@ -116,8 +116,8 @@ class WatchOutput:
         self._paused.pop(watcher, None)
         self.release(watcher)
 
-    def on_room(self) -> None:
-        if self.call.has_room:
+    def on_writable(self) -> None:
+        if self.call.is_writable:
             self._backlog = len(self._control)
         self._changed.set()
         self._schedule_resume()

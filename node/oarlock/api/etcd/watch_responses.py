@@ -33,16 +33,16 @@ def encode_event(event: Event, with_previous: bool) -> bytes:
         if change.deleted:
             message.type, message.kv.key, message.kv.mod_revision = mvccpb.Event.DELETE, change.key, change.revision
         else:
-            _fill(message.kv, event.item())
+            _fill_key_value(message.kv, event.item())
         if with_previous and (previous := event.previous()) is not None:
-            _fill(message.prev_kv, previous)
+            _fill_key_value(message.prev_kv, previous)
         encoded = response.SerializeToString()
         if len(encoded) <= CACHED_EVENT_BYTES:
             event.encoded[form] = encoded
     return encoded
 
 
-def _fill(message: mvccpb.KeyValue, item: KeyValue) -> None:
+def _fill_key_value(message: mvccpb.KeyValue, item: KeyValue) -> None:
     message.key, message.value, message.version = item.key, item.value, item.version
     message.create_revision, message.mod_revision = item.create_revision, item.mod_revision
     message.lease = signed(item.lease)

@@ -66,7 +66,7 @@ class WatchStream:
 
     async def run(self) -> None:
         """Serves the stream until it ends. The watches continue after the client has sent its last request."""
-        self._rpc.when_room(self.output.on_room)
+        self._rpc.when_writable(self.output.on_writable)
         requests = asyncio.create_task(self._serve_requests())
         try:
             await self._rpc.until_closing()
@@ -123,7 +123,7 @@ class WatchStream:
             self._respond(NO_WATCH_ID, created=True, canceled=True, reason=_status_text(error))
             return
         else:
-            subscriber.floor = request.start_revision if watcher.starts_at_floor else 0
+            subscriber.revision_without_previous = request.start_revision if watcher.starts_at_floor else 0
             self._watches[watch_id] = _Watch(watcher, subscriber)
             if request.progress_notify:
                 self._notified[watch_id] = self._watches[watch_id]
@@ -226,12 +226,12 @@ class WatchStream:
         if driver is None or driver.halted:
             return
         with driver.environment.reader() as trees:
-            endangered = max(history.compact_revision(trees), self.node.revision - RECENT_REVISIONS)
+            at_risk_revision = max(history.compact_revision(trees), self.node.revision - RECENT_REVISIONS)
         await self._notify(
             [
                 watch
                 for watch_id, watch in self._watches.items()
-                if watch_id in self._notified or watch.subscriber.delivered + 1 < endangered
+                if watch_id in self._notified or watch.subscriber.delivered + 1 < at_risk_revision
             ]
         )
 

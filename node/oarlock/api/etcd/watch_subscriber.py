@@ -58,7 +58,9 @@ class EtcdSubscriber:
         self._stream, self._output, self._watch_id = stream, stream.output, watch_id
         self._id_field = pb.WatchResponse(watch_id=watch_id).SerializeToString()
         self._with_previous, self._fragment = request.prev_kv, request.fragment
-        self.floor = 0  # The events of this revision have no previous versions, even if the sweep has not reached them.
+        self.revision_without_previous = (
+            0  # The events of this revision have no previous versions, even if the sweep has not reached them.
+        )
         self.sent_events = False  # The stream resets this flag in each progress interval.
         # The client would resume after this revision, or after a later one that it has seen in a progress response.
         self.delivered = (request.start_revision or stream.node.revision) - 1
@@ -84,12 +86,12 @@ class EtcdSubscriber:
             self._flush()
 
     def send(self, batch: EventBatch) -> int | None:
-        events = encode_batch(batch, self._with_previous and batch.revision != self.floor)
+        events = encode_batch(batch, self._with_previous and batch.revision != self.revision_without_previous)
         if not events:
             return None
         self.sent_events, self.delivered = True, batch.revision
         if self._catching_up:
-            self._output.make_room_to_hold(len(events))
+            self._output.flush_if_full(len(events))
             self._output.hold(self._flush, len(events))
             self._held.append(events)
             if len(self._held) >= BATCH_REVISIONS:
@@ -112,7 +114,7 @@ class EtcdSubscriber:
 
     def send_piece(self, revision: int, events: Iterator[Event], *, last: bool) -> int:
         response = self._large or self._open_large(revision)
-        with_previous = self._with_previous and revision != self.floor
+        with_previous = self._with_previous and revision != self.revision_without_previous
         encoded: list[bytes] = []
         size = 0
         for event in events:

@@ -47,19 +47,19 @@ def make_app(title: str, description: str, tags: Mapping[str, str], *, docs: boo
 
     `tags` maps each OpenAPI tag to its description. With `docs`, the application serves /docs and /openapi.json.
     """
-    about: dict[str, Any] = {"title": title, "description": description, "version": __version__}
-    about["responses"] = {"default": PROBLEM_RESPONSE}
-    about["openapi_tags"] = [{"name": name, "description": text} for name, text in tags.items()]
+    options: dict[str, Any] = {"title": title, "description": description, "version": __version__}
+    options["responses"] = {"default": PROBLEM_RESPONSE}
+    options["openapi_tags"] = [{"name": name, "description": text} for name, text in tags.items()]
     if docs:  # The member itself serves the scripts of the /docs page, so the page works without internet access.
-        app = FastAPIOffline(None, None, openapi_url="/openapi.json", static_url=f"/{_ASSETS}", **about)
+        app = FastAPIOffline(None, None, openapi_url="/openapi.json", static_url=f"/{_ASSETS}", **options)
         app.add_api_route("/docs", partial(_docs_page, title), include_in_schema=False)
     else:
-        app = FastAPI(docs_url=None, redoc_url=None, openapi_url=None, **about)
+        app = FastAPI(docs_url=None, redoc_url=None, openapi_url=None, **options)
     app.router.route_class = _Route
     app.add_exception_handler(ApiError, _on_error)
     app.add_exception_handler(RequestError, _on_error)
-    app.add_exception_handler(RequestValidationError, _on_invalid)
-    app.add_exception_handler(HTTPException, _on_http)
+    app.add_exception_handler(RequestValidationError, _on_validation_error)
+    app.add_exception_handler(HTTPException, _on_http_exception)
     return app
 
 
@@ -102,7 +102,7 @@ async def _reject_unknown_parameters(request: Request) -> None:
 STRICT_QUERY = Depends(_reject_unknown_parameters)
 
 
-async def with_timeout(work: Awaitable[T], seconds: float, what: str, *, changes: bool = True) -> T:
+async def with_timeout(work: Awaitable[T], seconds: float, operation: str, *, changes: bool = True) -> T:
     """Awaits `work`, and raises a timeout error if it has not finished after `seconds` plus one second.
 
     `work` is expected to time out after `seconds` on its own. This function is a safeguard in case it does not.
@@ -111,8 +111,10 @@ async def with_timeout(work: Awaitable[T], seconds: float, what: str, *, changes
         return await asyncio.wait_for(work, seconds + 1.0)
     except TimeoutError:
         outcome = "unknown" if changes else "not_applied"
-        why = f"{what} did not complete within {seconds:g} s" + ("; it may still take effect" if changes else "")
-        raise ApiError("timeout", why, outcome=outcome, retryable=not changes) from None
+        detail = f"{operation} did not complete within {seconds:g} s" + (
+            "; it may still take effect" if changes else ""
+        )
+        raise ApiError("timeout", detail, outcome=outcome, retryable=not changes) from None
 
 
 class _Request(Request):
@@ -124,8 +126,8 @@ class _Request(Request):
         except DuplicateKey as e:
             raise HTTPException(400, f"invalid request body: {e}") from None
         except (UnicodeDecodeError, RecursionError):
-            why = "the request body is not valid text, or is nested too deeply; send JSON encoded as UTF-8"
-            raise HTTPException(400, why) from None
+            detail = "the request body is not valid text, or is nested too deeply; send JSON encoded as UTF-8"
+            raise HTTPException(400, detail) from None
 
 
 class _Route(APIRoute):
@@ -148,10 +150,12 @@ async def _on_error(request: Request, error: Exception) -> Response:
     return problem_response(to_problem(error))
 
 
-async def _on_invalid(request: Request, error: Exception) -> Response:
+async def _on_validation_error(request: Request, error: Exception) -> Response:
     """Returns 400 with the location and reason of each error. The input is omitted, as it may be large or secret."""
     assert isinstance(error, RequestValidationError)
-    errors = [{"at": ".".join(str(x) for x in e["loc"])[:200], "why": str(e["msg"])[:300]} for e in error.errors()[:20]]
+    errors = [
+        {"at": ".".join(str(part) for part in e["loc"])[:200], "why": str(e["msg"])[:300]} for e in error.errors()[:20]
+    ]
     first = errors[0] if errors else {"at": "body", "why": "invalid value"}
     detail = f"{first['at']}: {first['why']}"
     if isinstance(error.body, bytes):  # FastAPI did not parse the body, because its content type is not JSON.
@@ -159,9 +163,9 @@ async def _on_invalid(request: Request, error: Exception) -> Response:
     return problem_response(ApiError("invalid_argument", detail, extra={"errors": errors}))
 
 
-async def _on_http(request: Request, error: Exception) -> Response:
+async def _on_http_exception(request: Request, error: Exception) -> Response:
     assert isinstance(error, HTTPException)
     code = _CODES.get(error.status_code, "invalid_argument")
-    headers = [(k.lower().encode(), v.encode()) for k, v in (error.headers or {}).items()]
+    headers = [(name.lower().encode(), value.encode()) for name, value in (error.headers or {}).items()]
     detail = "there is no such route; see /docs on the client port for the routes" if code == "no_such_route" else ""
     return problem_response(ApiError(code, detail or str(error.detail), status=error.status_code, headers=headers))

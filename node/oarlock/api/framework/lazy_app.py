@@ -18,11 +18,11 @@ class LazyApp:
     def __init__(self, load: Callable[[], App]) -> None:
         self._load = load
         self._app: App | None = None
-        self._turn = asyncio.Lock()
+        self._load_lock = asyncio.Lock()
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if self._app is None:
-            async with self._turn:
+            async with self._load_lock:
                 if self._app is None:
                     self._app = await asyncio.to_thread(self._load)
         await self._app(scope, receive, send)

@@ -39,8 +39,8 @@ class RequireToken:
         self._counts = counts
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        given = [value for name, value in scope["headers"] if name == b"authorization"]
-        if len(given) == 1 and self._tokens.admits(given[0]):
+        authorization = [value for name, value in scope["headers"] if name == b"authorization"]
+        if len(authorization) == 1 and self._tokens.admits(authorization[0]):
             await self._app(scope, receive, send)
             return
         self._counts.add(OTHER, 401, 0.0)

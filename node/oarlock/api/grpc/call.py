@@ -86,26 +86,26 @@ class GrpcCall:
         return self._method.client_streams or self._method.server_streams
 
     @property
-    def has_room(self) -> bool:
+    def is_writable(self) -> bool:
         """True if the call can accept more output.
 
-        After this property has returned False, the call invokes the listener's `on_room` as soon as it can accept
+        After this property has returned False, the call invokes the listener's `on_writable` as soon as it can accept
         output again.
         """
         owner = self._owner
         if self.ended:
             return False
         if owner.session.backlog(self._stream) >= MAX_BACKLOG_BYTES:
-            owner.after_flush[self._report_room] = None
+            owner.after_flush[self._report_writable] = None
             return False
         if owner.port.counts.queued_bytes >= owner.port.wait_above_bytes:
-            owner.port.waiting_for_memory[self._report_room] = None
+            owner.port.waiting_for_memory[self._report_writable] = None
             return False
         return True
 
-    def _report_room(self) -> None:
-        if self.has_room and self.listener is not None:
-            self._invoke(self.listener.on_room)
+    def _report_writable(self) -> None:
+        if self.is_writable and self.listener is not None:
+            self._invoke(self.listener.on_writable)
 
     def reply(self, message: bytes) -> None:
         size = len(message)
@@ -157,7 +157,7 @@ class GrpcCall:
         owner.session.send_data(self._stream, data)
         self._sent_bytes += len(data)
         self.needs_sweep = True
-        owner.port.soon(owner.flush)
+        owner.port.call_soon(owner.flush)
 
     def finish(self, error: RpcError | None = None) -> None:
         if self.ended:
@@ -180,7 +180,7 @@ class GrpcCall:
             self._buffer.clear()
         if not self._input_ended:
             owner.after_flush[self._stop_request] = None
-        owner.port.soon(owner.flush)
+        owner.port.call_soon(owner.flush)
 
     def _stop_request(self) -> None:
         """Resets the stream after the call's status has been sent, if the client is still sending.
@@ -194,7 +194,7 @@ class GrpcCall:
             return
         if owner.drained and (not self._sent_bytes or owner.session.can_send(self._stream)):
             owner.session.stop_request(self._stream)
-            owner.port.soon(owner.flush)
+            owner.port.call_soon(owner.flush)
         else:
             owner.after_flush[self._stop_request] = None
 
@@ -208,8 +208,8 @@ class GrpcCall:
         if not self.ended and self._paused:
             self._paused, self.needs_sweep = False, True
             owner.session.set_receiving(self._stream, True)
-            owner.port.soon(self._deliver)
-            owner.port.soon(owner.flush)
+            owner.port.call_soon(self._deliver)
+            owner.port.call_soon(owner.flush)
 
     def receive(self, data: bytes, end: bool) -> None:
         """Processes the payload of a DATA frame. `end` is True for the client's last frame."""
@@ -266,7 +266,7 @@ class GrpcCall:
         if size is None:
             raise malformed("the client closed its side of the stream without a complete request")
         if buffer.must_wait():
-            self._owner.port.soon(self._deliver)
+            self._owner.port.call_soon(self._deliver)
         else:
             self.start(buffer.pop(size))
 
@@ -284,7 +284,7 @@ class GrpcCall:
                 return
             self._input_since = None
             if buffer.must_wait():
-                self._owner.port.soon(self._deliver)
+                self._owner.port.call_soon(self._deliver)
                 return
             message = buffer.pop(size)
             if self.listener is not None:
@@ -309,7 +309,7 @@ class GrpcCall:
         listener = self.listener
         self.finish(RpcError(code, message, OUTCOME_UNKNOWN if self._started else NOT_APPLIED))
         if listener is not None:
-            self._owner.port.soon(listener.on_cancel)
+            self._owner.port.call_soon(listener.on_cancel)
 
     def close(self) -> None:
         """Releases the call's resources, because its stream or its connection has closed."""
@@ -318,7 +318,7 @@ class GrpcCall:
             self._owner.port.reserve(-self._reserved_bytes)
             self._reserved_bytes = 0
         if self._owner.port.waiting_for_memory:
-            self._owner.port.waiting_for_memory.pop(self._report_room, None)
+            self._owner.port.waiting_for_memory.pop(self._report_writable, None)
         if not self.ended:
             self.ended = True
             if self._buffer is not None:
@@ -383,7 +383,7 @@ class GrpcCall:
         """Resets the stream if the client has stopped reading the response for too long.
 
         This time limit does not apply to a server-streaming call that is still running. Its procedure waits for
-        `has_room`, so its queued output cannot keep growing. A stalled call of this kind is reset only if memory is
+        `is_writable`, so its queued output cannot keep growing. A stalled call of this kind is reset only if memory is
         short, which means that the queued responses of all clients exceed half of the member's limit.
         """
         owner, port = self._owner, self._owner.port

@@ -21,7 +21,7 @@ from oarlock.api.grpc.frames import FrameTracker
 from oarlock.api.grpc.http2 import Fields, Session, SessionFailed
 from oarlock.api.grpc.plain_request import PlainRequest
 from oarlock.api.grpc.port import SMALL_BYTES, GrpcPort
-from oarlock.api.http.connection import PARTING_SECONDS, Evictable
+from oarlock.api.http.connection import SHUTDOWN_GRACE_SECONDS, Evictable
 from oarlock.api.rpc import Code, Method
 from oarlock.tls import certificate_name
 
@@ -37,11 +37,11 @@ class GrpcConnection(asyncio.Protocol):
     """One HTTP/2 connection.
 
     The connection registers itself in two collections of its port: in `connections` while it is open, and also in
-    `resting` while it is idle.
+    `idle_connections` while it is idle.
     """
 
-    def __init__(self, port: GrpcPort, connections: set[Any], resting: dict[Evictable, None]) -> None:
-        self.port, self._connections, self._resting = port, connections, resting
+    def __init__(self, port: GrpcPort, connections: set[Any], idle_connections: dict[Evictable, None]) -> None:
+        self.port, self._connections, self._idle_connections = port, connections, idle_connections
         self.session = Session(port.limits, port.counts)
         self.certificate_name: str | None = None
         self.after_flush: dict[Callable[[], None], None] = {}
@@ -74,7 +74,7 @@ class GrpcConnection(asyncio.Protocol):
             self.session.receive(data, self)
         except SessionFailed as failure:
             self._abort(failure.reason)
-        self.port.soon(self.flush)
+        self.port.call_soon(self.flush)
 
     def pause_writing(self) -> None:
         self.stalled_since = self.port.loop.time()
@@ -84,7 +84,7 @@ class GrpcConnection(asyncio.Protocol):
         if not self._reading:
             self._reading = True
             self._transport.resume_reading()
-        self.port.soon(self.flush)
+        self.port.call_soon(self.flush)
 
     def flush(self) -> None:
         """Writes the next part of the output, and then notifies the calls that were waiting for a socket write."""
@@ -102,18 +102,18 @@ class GrpcConnection(asyncio.Protocol):
             self._abort(failure.reason)
             return
         if not self.drained:
-            self.port.soon(self.flush)
+            self.port.call_soon(self.flush)
         for callback in callbacks:
             callback()
         if not self._calls and self.idle_since is None and self._closed_at is None:
             self.idle_since = self.port.loop.time()
-            self._resting[self] = None
+            self._idle_connections[self] = None
 
     def on_headers(self, stream: int, fields: Fields) -> None:
         port, metadata = self.port, dict(reversed(fields))
         if self.idle_since is not None:
             self.idle_since = None
-            del self._resting[self]
+            del self._idle_connections[self]
         port.counts.streams += 1
         over_limit = port.counts.streams > port.limits.max_streams
         content_type, verb = metadata.get(b"content-type", b""), metadata.get(b":method")
@@ -180,7 +180,7 @@ class GrpcConnection(asyncio.Protocol):
         self.session.announce_shutdown()
         self.flush()
         self.session.ping_for_shutdown()
-        self.port.soon(self.flush)
+        self.port.call_soon(self.flush)
         self.port.loop.call_later(ACKNOWLEDGMENT_SECONDS, self.on_shutdown_acknowledged)
 
     def on_shutdown_acknowledged(self) -> None:
@@ -188,13 +188,13 @@ class GrpcConnection(asyncio.Protocol):
         if self._shutting_down:
             for call in list(self._calls.values()):
                 call.end_for_shutdown()
-        self.port.soon(self.flush)
+        self.port.call_soon(self.flush)
 
     def shutdown(self) -> None:
         """Drains the connection within the server's short grace period, so streaming calls are not left to finish."""
         self._shutting_down = True
         self.drain()
-        self.port.loop.call_later(PARTING_SECONDS, self.on_shutdown_acknowledged)
+        self.port.loop.call_later(SHUTDOWN_GRACE_SECONDS, self.on_shutdown_acknowledged)
         self.port.loop.call_later(SHUTDOWN_SECONDS, self.abort)
 
     def abort(self) -> None:
@@ -252,9 +252,9 @@ class GrpcConnection(asyncio.Protocol):
         if self._closed_at is not None:
             return
         self._closed_at, self.idle_since = self.port.loop.time(), None
-        self._resting.pop(self, None)
+        self._idle_connections.pop(self, None)
         self.session.release()
         for stream in list(self._calls):
             self.on_stream_closed(stream)
         self.after_flush.clear()
-        self.port.soon(self.flush)  # The pending work ends by waking the calls that wait for the released memory.
+        self.port.call_soon(self.flush)  # The pending work ends by waking the calls that wait for the released memory.

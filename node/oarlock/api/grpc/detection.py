@@ -34,7 +34,7 @@ class ProtocolDetector(asyncio.Protocol):
         self._transport = cast(asyncio.Transport, transport)
         self._http.connection_made(self._transport)
         if self._action() is REJECT:
-            self._http.parting = True  # An HTTP client gets one response, and a gRPC client is disconnected.
+            self._http.shutting_down = True  # An HTTP client gets one response, and a gRPC client is disconnected.
 
     def connection_lost(self, exc: Exception | None) -> None:
         if self._waiting is not None:
@@ -51,7 +51,7 @@ class ProtocolDetector(asyncio.Protocol):
         if not PREFACE.startswith(data[: len(PREFACE)]):
             self._transport.set_protocol(http)
             http.data_received(data)
-        elif http.ended or http.parting:
+        elif http.ended or http.shutting_down:
             self._transport.close()
         elif len(data) >= len(PREFACE) and self._waiting is None:
             if self._gate is not None and self._action() is WAIT:
@@ -66,7 +66,7 @@ class ProtocolDetector(asyncio.Protocol):
     async def _serve_when_ready(self, gate: ClientGate) -> None:
         self._http.head_since = None  # The client has sent its preface, so it is not the cause of the delay.
         await gate.wait(Kind.CONNECTION, WAIT_SECONDS)
-        if self._action() is SERVE and not self._http.parting and not self._transport.is_closing():
+        if self._action() is SERVE and not self._http.shutting_down and not self._transport.is_closing():
             self._serve_grpc()
             self._transport.resume_reading()
         else:
@@ -74,7 +74,7 @@ class ProtocolDetector(asyncio.Protocol):
 
     def _serve_grpc(self) -> None:
         http = self._http
-        connection = GrpcConnection(self._port, http.connections, http.resting)
+        connection = GrpcConnection(self._port, http.connections, http.idle_connections)
         http.hand_over()
         self._transport.set_protocol(connection)
         connection.connection_made(self._transport)

@@ -167,8 +167,8 @@ class Session:
 
     def _count_reset(self) -> None:
         now = time.monotonic()
-        earned = (now - self._resets_counted_at) * RESETS_PER_SECOND
-        self._resets_left, self._resets_counted_at = min(self._resets_left + earned, RESET_BURST) - 1, now
+        refill = (now - self._resets_counted_at) * RESETS_PER_SECOND
+        self._resets_left, self._resets_counted_at = min(self._resets_left + refill, RESET_BURST) - 1, now
         if self._resets_left < 0:
             raise SessionFailed("flood")
 
@@ -255,8 +255,8 @@ class Session:
         self.queued_bytes = 0
 
     @staticmethod
-    def _attempt(operation: Any, *arguments: object, **named: object) -> None:
+    def _attempt(operation: Any, *arguments: object, **keywords: object) -> None:
         try:  # noqa: SIM105  # `contextlib.suppress` would add three Python calls.
-            operation(*arguments, **named)
+            operation(*arguments, **keywords)
         except NGH2Error:
             pass

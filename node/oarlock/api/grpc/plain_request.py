@@ -43,7 +43,7 @@ class PlainRequest:
         elif now - self._since > owner.port.limits.body_seconds:
             self.needs_sweep = False
             owner.session.abort_stream(self._stream)
-            owner.port.soon(owner.flush)
+            owner.port.call_soon(owner.flush)
 
     def end_for_shutdown(self) -> None:
         """Does nothing. The request ends with an error response anyway, as soon as its body has arrived."""

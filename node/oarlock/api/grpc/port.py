@@ -54,7 +54,7 @@ class GrpcPort:
         for reason in CALL_REASONS:
             self.counts.rejected.setdefault(reason, 0)
 
-    def soon(self, work: Callable[[], None]) -> None:
+    def call_soon(self, work: Callable[[], None]) -> None:
         """Runs `work` in the next event loop iteration. If it is scheduled several times, it still runs only once."""
         if not self._pending:
             self.loop.call_soon(self._run_pending)
@@ -71,7 +71,7 @@ class GrpcPort:
         if self.waiting_for_memory and self.counts.queued_bytes < self.wait_above_bytes:
             waiting, self.waiting_for_memory = self.waiting_for_memory, {}
             for work in waiting:
-                self.soon(work)
+                self.call_soon(work)
 
     def reserve(self, size: int) -> bool:
         """Adds `size`, which may be negative, to the total size of the buffered gRPC and HTTP/1.1 requests.

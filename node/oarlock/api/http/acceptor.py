@@ -24,14 +24,14 @@ from oarlock.event_logging import log
 from oarlock.tls import Mode
 
 HANDSHAKE: Final = 0x16  # The content type of a TLS handshake record.
-MAX_AT_THE_DOOR: Final = 1024
-MAX_AT_ONCE: Final = 128  # The most connections to accept in one event loop iteration.
-SILENT_SECONDS: Final = 60.0
+MAX_PENDING: Final = 1024
+ACCEPTS_PER_ITERATION: Final = 128  # The most connections to accept in one event loop iteration.
+LOG_INTERVAL_SECONDS: Final = 60.0
 MAX_REASONS: Final = 100
-MAX_READ: Final = 64 * 1024
-GOODBYE_SECONDS: Final = 1.0  # How long to wait for the client to complete a TLS shutdown.
+MAX_READ_BYTES: Final = 64 * 1024
+TLS_SHUTDOWN_SECONDS: Final = 1.0  # How long to wait for the client to complete a TLS shutdown.
 LAST_HANDSHAKE_SECONDS: Final = 0.5
-AGAIN_SECONDS: Final = 0.2  # How long to pause after the operating system fails to accept a connection.
+ACCEPT_RETRY_SECONDS: Final = 0.2  # How long to pause after the operating system fails to accept a connection.
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,27 +50,38 @@ class TlsPolicy:
 class Acceptor:
     """Replaces asyncio's server for one listening socket.
 
-    `door` is the TLS policy, or None for plaintext HTTP. `make` creates the protocol of a connection. `refused` is
-    called for each connection to a TLS port that neither completes the handshake nor is accepted as plaintext. `room`
-    returns the number of connections that the port can still accept before it reaches its limit.
+    `tls_policy` is the TLS policy, or None for plaintext HTTP. `make_protocol` creates the protocol of a connection.
+    `on_rejected` is called for each connection to a TLS port that neither completes the handshake nor is accepted as
+    plaintext. `count_free_slots` returns the number of connections that the port can still accept before it reaches its
+    limit.
     """
 
     def __init__(
         self,
         listener: socket.socket,
-        door: TlsPolicy | None,
-        make: Callable[[], asyncio.Protocol],
-        refused: Callable[[], None],
-        room: Callable[[], int],
-        seconds: float,
+        tls_policy: TlsPolicy | None,
+        make_protocol: Callable[[], asyncio.Protocol],
+        on_rejected: Callable[[], None],
+        count_free_slots: Callable[[], int],
+        handshake_seconds: float,
     ) -> None:
-        self._listener, self._door, self._make, self._refused, self._room = listener, door, make, refused, room
-        self._seconds, self._port = seconds, listener.getsockname()[1]
+        self._listener, self._tls_policy, self._make_protocol, self._on_rejected, self._count_free_slots = (
+            listener,
+            tls_policy,
+            make_protocol,
+            on_rejected,
+            count_free_slots,
+        )
+        self._handshake_seconds, self._port = handshake_seconds, listener.getsockname()[1]
         self._loop = asyncio.get_running_loop()
-        self._silent_until: dict[str, float] = {}
-        self._at_the_door: dict[asyncio.Task[None], socket.socket] = {}  # The pending connections, oldest first.
-        self._paused: asyncio.TimerHandle | None = None
-        self._certified = CertifiedConnections(door.client_authorities) if door and door.client_authorities else None
+        self._log_suppressed_until: dict[str, float] = {}
+        self._pending: dict[asyncio.Task[None], socket.socket] = {}  # The pending connections, oldest first.
+        self._retry_timer: asyncio.TimerHandle | None = None
+        self._certified = (
+            CertifiedConnections(tls_policy.client_authorities)
+            if tls_policy and tls_policy.client_authorities
+            else None
+        )
         self._listen()
 
     async def close_listener(self) -> None:
@@ -78,14 +89,14 @@ class Acceptor:
         self._accept()  # Closing the listener would reset the connections in its backlog.
         self._stop_accepting()
         self._listener.close()
-        if self._at_the_door:
-            await asyncio.wait(self._at_the_door, timeout=LAST_HANDSHAKE_SECONDS)
+        if self._pending:
+            await asyncio.wait(self._pending, timeout=LAST_HANDSHAKE_SECONDS)
 
     def _stop_accepting(self) -> None:
         if self._listener.fileno() >= 0:
             self._loop.remove_reader(self._listener.fileno())
-        if self._paused is not None:
-            self._paused.cancel()
+        if self._retry_timer is not None:
+            self._retry_timer.cancel()
 
     def close(self) -> None:
         """Stops accepting connections.
@@ -96,13 +107,13 @@ class Acceptor:
         self._stop_accepting()
         if self._certified is not None:
             self._certified.close()
-        if self._door is not None:
-            for task in self._at_the_door:
+        if self._tls_policy is not None:
+            for task in self._pending:
                 task.cancel()
 
     async def wait_closed(self) -> None:
-        if self._at_the_door:
-            await asyncio.wait(self._at_the_door)
+        if self._pending:
+            await asyncio.wait(self._pending)
 
     def _listen(self) -> None:
         self._loop.add_reader(self._listener.fileno(), self._accept)
@@ -113,8 +124,8 @@ class Acceptor:
         A port that is at its connection limit accepts only one connection per event loop iteration. Accepting more
         could use up the file descriptors that the Raft log needs.
         """
-        room = min(self._room(), MAX_AT_THE_DOOR) - len(self._at_the_door)
-        for _ in range(max(1, min(room, MAX_AT_ONCE))):
+        free_slots = min(self._count_free_slots(), MAX_PENDING) - len(self._pending)
+        for _ in range(max(1, min(free_slots, ACCEPTS_PER_ITERATION))):
             try:
                 connection, _ = self._listener.accept()
             except (BlockingIOError, ConnectionAbortedError):
@@ -122,66 +133,70 @@ class Acceptor:
             except OSError as e:
                 log.warning("connection_not_accepted", why=str(e))
                 self._loop.remove_reader(self._listener.fileno())
-                self._paused = self._loop.call_later(AGAIN_SECONDS, self._listen)
+                self._retry_timer = self._loop.call_later(ACCEPT_RETRY_SECONDS, self._listen)
                 return
             connection.setblocking(False)
-            if len(self._at_the_door) >= MAX_AT_THE_DOOR:
+            if len(self._pending) >= MAX_PENDING:
                 self._drop_oldest()
-            task = self._loop.create_task(self._let_in(connection))
-            self._at_the_door[task] = connection
-            task.add_done_callback(self._left)
+            task = self._loop.create_task(self._set_up_connection(connection))
+            self._pending[task] = connection
+            task.add_done_callback(self._on_setup_done)
 
     def _drop_oldest(self) -> None:
-        for task in self._at_the_door:
+        for task in self._pending:
             if not task.cancelling() and task.cancel():
                 return
 
-    def _left(self, task: asyncio.Task[None]) -> None:
-        connection = self._at_the_door.pop(task)
+    def _on_setup_done(self, task: asyncio.Task[None]) -> None:
+        connection = self._pending.pop(task)
         if task.cancelled():  # If the task was canceled before it started, it could not close the socket itself.
             connection.close()
 
-    async def _let_in(self, connection: socket.socket) -> None:
+    async def _set_up_connection(self, connection: socket.socket) -> None:
         try:
-            if self._door is None:
-                await self._loop.connect_accepted_socket(self._make, connection)
+            if self._tls_policy is None:
+                await self._loop.connect_accepted_socket(self._make_protocol, connection)
             else:
-                async with asyncio.timeout(self._seconds):
-                    await self._through(self._door, connection)
+                async with asyncio.timeout(self._handshake_seconds):
+                    await self._negotiate_tls(self._tls_policy, connection)
         except OSError as e:
             connection.close()
-            if self._door is not None:
-                self._refused()
+            if self._tls_policy is not None:
+                self._on_rejected()
             if isinstance(e, ssl.SSLError):
-                self._tell(e.verify_message if isinstance(e, ssl.SSLCertVerificationError) else e.reason or str(e))
+                self._log_handshake_failure(
+                    e.verify_message if isinstance(e, ssl.SSLCertVerificationError) else e.reason or str(e)
+                )
 
-    async def _through(self, door: TlsPolicy, connection: socket.socket) -> None:
-        first = await self._first_byte(connection)
-        if first == HANDSHAKE:
+    async def _negotiate_tls(self, tls_policy: TlsPolicy, connection: socket.socket) -> None:
+        first_byte = await self._peek_first_byte(connection)
+        if first_byte == HANDSHAKE:
             # The CAs are read before the context, so a concurrent reload can only cause an unnecessary check.
             authorities = self._certified.authorities() if self._certified is not None else b""
             transport, _ = await self._loop.connect_accepted_socket(
-                self._make, connection, ssl=door.context(), ssl_shutdown_timeout=GOODBYE_SECONDS
+                self._make_protocol, connection, ssl=tls_policy.context(), ssl_shutdown_timeout=TLS_SHUTDOWN_SECONDS
             )
             if self._certified is not None:
                 self._certified.add(transport, authorities)
-        elif first is not None and door.mode is Mode.PERMISSIVE:
-            await self._loop.connect_accepted_socket(self._make, connection)
+        elif first_byte is not None and tls_policy.mode is Mode.PERMISSIVE:
+            await self._loop.connect_accepted_socket(self._make_protocol, connection)
         else:
-            if first is not None:
-                connection.recv(MAX_READ)  # Closing a socket with unread data would reset the connection.
+            if first_byte is not None:
+                connection.recv(MAX_READ_BYTES)  # Closing a socket with unread data would reset the connection.
                 connection.send(NEEDS_TLS)
             raise ConnectionError
 
-    def _tell(self, why: str) -> None:
+    def _log_handshake_failure(self, failure: str) -> None:
         """Logs a failed handshake at most once per minute for each reason, because anyone can cause such failures."""
         now = self._loop.time()
-        self._silent_until = {reason: until for reason, until in self._silent_until.items() if until > now}
-        if why not in self._silent_until and len(self._silent_until) < MAX_REASONS:
-            self._silent_until[why] = now + SILENT_SECONDS
-            log.warning("handshake_failed", why=why, port=self._port)
+        self._log_suppressed_until = {
+            reason: until for reason, until in self._log_suppressed_until.items() if until > now
+        }
+        if failure not in self._log_suppressed_until and len(self._log_suppressed_until) < MAX_REASONS:
+            self._log_suppressed_until[failure] = now + LOG_INTERVAL_SECONDS
+            log.warning("handshake_failed", why=failure, port=self._port)
 
-    async def _first_byte(self, connection: socket.socket) -> int | None:
+    async def _peek_first_byte(self, connection: socket.socket) -> int | None:
         """Returns the client's first byte without consuming it, or None if the client has disconnected."""
         while True:
             try:
@@ -202,10 +217,10 @@ def _wake(readable: asyncio.Future[None]) -> None:
         readable.set_result(None)
 
 
-def _needs_tls() -> bytes:
+def _tls_required_response() -> bytes:
     body = problem_body(ApiError("tls_required", "this port accepts only TLS connections; use https://"))
     head = b"HTTP/1.1 400 Bad Request\r\ncontent-type: application/problem+json\r\n"
     return head + b"content-length: %d\r\nconnection: close\r\n\r\n%s" % (len(body), body)
 
 
-NEEDS_TLS: Final = _needs_tls()
+NEEDS_TLS: Final = _tls_required_response()

@@ -55,19 +55,22 @@ def disconnect_of(receive: Receive) -> WaitForDisconnect:
 class BodyBudget:
     """Limits the total size of partly received bodies on all connections. See safety rule 33 (bounded resources)."""
 
-    def __init__(self, most_bytes: int, counts: HttpCounts) -> None:
-        self._most_bytes = most_bytes
+    def __init__(self, max_bytes: int, counts: HttpCounts) -> None:
+        self._max_bytes = max_bytes
         self._counts = counts
 
-    def take(self, size: int) -> None:
+    def reserve(self, size: int) -> None:
         """Reserves `size` bytes. If that would exceed the budget, raises a 429 and reserves nothing."""
-        held = self._counts.reading_bytes
-        if held + size > self._most_bytes:
-            why = f"this member is already receiving {held >> 20} MiB of requests; slow down, or use another member"
-            raise BodyRejected("overloaded", why, retryable=True, wait=True)
+        reserved_bytes = self._counts.reading_bytes
+        if reserved_bytes + size > self._max_bytes:
+            detail = (
+                f"this member is already receiving {reserved_bytes >> 20} MiB of requests;"
+                " slow down, or use another member"
+            )
+            raise BodyRejected("overloaded", detail, retryable=True, wait=True)
         self._counts.reading_bytes += size
 
-    def give(self, size: int) -> None:
+    def release(self, size: int) -> None:
         self._counts.reading_bytes -= size
 
 
@@ -89,7 +92,7 @@ async def read_body(receive: Receive, limit: int, bodies: BodyBudget) -> bytes:
     size = 0
     try:
         while True:
-            bodies.take(len(body))
+            bodies.reserve(len(body))
             size += len(body)
             chunks.append(body)
             if size > limit:
@@ -101,7 +104,7 @@ async def read_body(receive: Receive, limit: int, bodies: BodyBudget) -> bytes:
                 raise Disconnected
             body = message.get("body", b"")
     finally:
-        bodies.give(size)
+        bodies.release(size)
 
 
 def body_too_large(limit: int) -> BodyRejected:
@@ -145,9 +148,9 @@ async def respond_and_close(
     await send({"type": "http.response.body", "body": b""})
 
 
-async def _discard(receive: Receive, left: int) -> None:
-    while left > 0:
+async def _discard(receive: Receive, remaining_bytes: int) -> None:
+    while remaining_bytes > 0:
         message = await receive()
-        left -= len(message.get("body", b""))
+        remaining_bytes -= len(message.get("body", b""))
         if message["type"] == "http.disconnect" or not message.get("more_body", False):
             return

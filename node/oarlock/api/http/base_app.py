@@ -33,7 +33,7 @@ from oarlock.api.http.header_bytes import HeaderBytes, decode_headers
 from oarlock.api.http.limits import Limits
 from oarlock.api.http.request_headers import ID_LINE, NO_HEADERS, RequestHeaders, bearer_token, parse_headers
 from oarlock.api.http.request_values import NO_PARAMETERS, content_length, parse_query
-from oarlock.api.http.response_writer import SCOPE_KEY, STREAM_KEY, WriteResponse
+from oarlock.api.http.response_writer import STREAM_KEY, WRITER_KEY, WriteResponse
 from oarlock.api.routing.dispatch import Endpoint, Request
 from oarlock.api.routing.route import QueryCheck
 from oarlock.runtime.client_lifecycle import Kind
@@ -104,7 +104,7 @@ class RawApp:
         headers = NO_HEADERS
         auth = node.auth.state
         # The writer refers to the scope, so leaving the writer in the scope would create a reference cycle.
-        write: WriteResponse | None = scope.pop(SCOPE_KEY, None)
+        write: WriteResponse | None = scope.pop(WRITER_KEY, None)
         try:
             headers = parse_headers(scope)
             if not node.clients.is_open:
@@ -148,22 +148,24 @@ class RawApp:
             error = after_effect(error, repeatable=not writes or b"idempotency-key" in headers)
         self.count(label, error.status, perf_counter() - started)
         if isinstance(error, BodyRejected):
-            await reject_body(scope, receive, send, error, self.common(headers))
+            await reject_body(scope, receive, send, error, self.common_headers(headers))
         else:
-            await respond_problem(send, error, self.common(headers, error.revision))
+            await respond_problem(send, error, self.common_headers(headers, error.revision))
 
     async def authenticate(self, headers: RequestHeaders, certificate_name: str | None) -> None:
         """Identifies the client, and stores it in `headers.context.caller`.
 
         Raises a 401 if the credentials are missing or unknown. Raises RequestError if the token cannot be checked.
         """
-        given = headers.get(b"authorization")
-        caller = self.authenticator.find(given, certificate_name)
-        if caller is None and (given is not None or certificate_name):  # The token may have been issued a moment ago.
+        authorization = headers.get(b"authorization")
+        caller = self.authenticator.find(authorization, certificate_name)
+        if caller is None and (
+            authorization is not None or certificate_name
+        ):  # The token may have been issued a moment ago.
             await self.consensus.read_barrier()
-            caller = self.authenticator.find(given, certificate_name)
+            caller = self.authenticator.find(authorization, certificate_name)
         if caller is None:
-            raise _unauthenticated(given, certificate_name)
+            raise _unauthenticated(authorization, certificate_name)
         headers.context.caller = caller
 
     async def authenticate_without_leader(self, headers: RequestHeaders, certificate_name: str | None) -> None:
@@ -171,11 +173,11 @@ class RawApp:
 
         Without a leader, the member checks the token against its local state, which may be out of date.
         """
-        given = headers.get(b"authorization")
-        if (caller := self.authenticator.find_without_leader(given, certificate_name)) is not None:
+        authorization = headers.get(b"authorization")
+        if (caller := self.authenticator.find_without_leader(authorization, certificate_name)) is not None:
             headers.context.caller = caller
-        elif given is None and not certificate_name:
-            raise _unauthenticated(given, certificate_name)
+        elif authorization is None and not certificate_name:
+            raise _unauthenticated(authorization, certificate_name)
         elif not self.node.leader:
             raise no_leader(
                 "this member does not know the token, and has no leader that could confirm a new token; check the token"
@@ -183,21 +185,21 @@ class RawApp:
         else:
             await self.authenticate(headers, certificate_name)
 
-    async def body(self, request: Request) -> bytes:
+    async def read_body(self, request: Request) -> bytes:
         """Reads the body. If the declared size exceeds the limit, raises a 413 without reading anything."""
         limit, headers = self.limits.max_body_bytes, request.headers
-        announced = headers.get(b"content-length")
-        if announced is not None and content_length(announced) > limit:
+        declared_length = headers.get(b"content-length")
+        if declared_length is not None and content_length(declared_length) > limit:
             raise body_too_large(limit)
         body = await read_body(request.receive, limit, self._bodies)
         if not body and b"upgrade" in headers:
             # uvicorn's own protocol loses the body of a request that has an Upgrade header. BoundedProtocol removes
             # that header, so this case occurs only if a program embeds a member and uses uvicorn's protocol.
-            why = (
+            detail = (
                 "the request body was lost because the request has an Upgrade header; retry without that header"
                 " (in Java: HttpClient.Version.HTTP_1_1)"
             )
-            raise bad_request(why, "malformed_request")
+            raise bad_request(detail, "malformed_request")
         return body
 
     async def skip_body(self, receive: Receive) -> None:
@@ -239,10 +241,10 @@ class RawApp:
             if len(body) > self.limits.max_body_bytes:
                 raise body_too_large(self.limits.max_body_bytes)
             if node.auth.state.on or node.auth.has_client_ca:
-                given, certificate_name = headers.get(b"authorization"), scope.get(CERTIFICATE_NAME)
-                caller = self.authenticator.find(given, certificate_name)
+                authorization, certificate_name = headers.get(b"authorization"), scope.get(CERTIFICATE_NAME)
+                caller = self.authenticator.find(authorization, certificate_name)
                 if caller is None:
-                    raise _unauthenticated(given, certificate_name)
+                    raise _unauthenticated(authorization, certificate_name)
                 headers.context.caller = caller
             operation, request.encode = self.prepare_fast(scope, headers, body, request)
             request.finish = operation.finish
@@ -252,7 +254,7 @@ class RawApp:
 
     # -- the headers of every response ------------------------------------------------------------------------------
 
-    def common(self, request_headers: RequestHeaders = NO_HEADERS, revision: int = 0) -> Headers:
+    def common_headers(self, request_headers: RequestHeaders = NO_HEADERS, revision: int = 0) -> Headers:
         """Returns the headers for the revision, term, leader, member and request ID as a list of ASGI headers."""
         return decode_headers(self.common_lines(request_headers, revision))
 
@@ -260,7 +262,7 @@ class RawApp:
         """Returns the common headers plus the cluster ID, for lists and streams. The ID lets a watcher detect that it
         has reached a different cluster."""
         return [
-            *self.common(request_headers),
+            *self.common_headers(request_headers),
             (b"oarlock-cluster", quote(self.node.cluster_id or "", safe="+").encode()),
         ]
 

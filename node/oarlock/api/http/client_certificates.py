@@ -44,7 +44,9 @@ class CertifiedConnections:
     async def _check_periodically(self) -> None:
         while True:
             await asyncio.sleep(CHECK_SECONDS)
-            self._verified_with = {one: cas for one, cas in self._verified_with.items() if not one.is_closing()}
+            self._verified_with = {
+                connection: cas for connection, cas in self._verified_with.items() if not connection.is_closing()
+            }
             current, closed = self.authorities(), 0
             for transport, previous in [item for item in self._verified_with.items() if item[1] != current]:
                 if transport.is_closing():

@@ -33,14 +33,14 @@ from oarlock.api.http.header_cache import HeaderCache
 from oarlock.api.http.http10 import unchunked
 from oarlock.api.http.limits import Limits
 from oarlock.api.http.request_head import head_error, malformed
-from oarlock.api.http.response_writer import SCOPE_KEY, ResponseBatch, ResponseWriter, WriteResponse
+from oarlock.api.http.response_writer import WRITER_KEY, ResponseBatch, ResponseWriter, WriteResponse
 from oarlock.event_logging import log
 from oarlock.tls import certificate_name
 
 SWEEP_SECONDS = 1.0
-SETTLED_SECONDS = 1.0  # A connection must be idle this long before it is evicted, because a request may be in transit.
-PARTING_SECONDS = 0.25  # At shutdown, a request is still served if it arrives within this time.
-MAX_UNLIKE = 16  # After this many consecutive cache misses, a connection stops using the header cache.
+MIN_IDLE_SECONDS = 1.0  # A connection must be idle this long before it is evicted, because a request may be in transit.
+SHUTDOWN_GRACE_SECONDS = 0.25  # At shutdown, a request is still served if it arrives within this time.
+MAX_CACHE_MISSES = 16  # After this many consecutive cache misses, a connection stops using the header cache.
 
 REASONS = (
     "malformed",
@@ -57,7 +57,7 @@ REASONS = (
 CERTIFICATE = "oarlock.certificate"
 """The ASGI scope key for the TLS client's certificate, if it presented one. The value comes from `getpeercert`."""
 
-OWN_TIME = "oarlock.own_time"
+NO_BODY_TIMEOUT = "oarlock.own_time"
 """An application sets this ASGI scope key to disable a request's body timeout, and then enforces its own timeout."""
 
 UNTIL_CLOSED = "oarlock.until_closed"
@@ -81,8 +81,8 @@ class FastPathApp(Protocol):
         """
         ...
 
-    def serve_fast(self, scope: Scope, body: bytes, answer: WriteResponse) -> None:
-        """Serves a request, and writes its response by calling `answer` exactly once, either immediately or later.
+    def serve_fast(self, scope: Scope, body: bytes, write_response: WriteResponse) -> None:
+        """Serves a request, and calls `write_response` exactly once, either immediately or later.
 
         This method must not raise, because the parser calls it. The scope may be reused for another request as soon as
         the method returns.
@@ -104,15 +104,16 @@ class BoundedProtocol(HttpToolsProtocol):
 
     # Attribute access is slower in objects with more than 30 attributes. Slots do not count towards that limit.
     __slots__ = (
-        *("active", "answering", "body_since", "fast_app", "ended", "gathering", "head_bytes", "head_since"),
-        *("idle_since", "on_drained", "parting", "stalled_since", "unlike", "certificate_name"),
+        *("active", "body_since", "cache_misses", "certificate_name", "ended"),
+        *("fast_app", "fast_writer", "head_bytes", "head_since", "idle_since"),
+        *("incomplete_request", "on_drained", "shutting_down", "stalled_since"),
     )
 
     limits: Limits
     rejected: dict[str, int]  # Closed connections by reason, for the metrics.
-    resting: dict[Evictable, None]  # The idle connections of the port, longest idle first.
-    heads: HeaderCache  # Shared by all connections of the port.
-    burst: ResponseBatch  # Shared by all connections of the port.
+    idle_connections: dict[Evictable, None]  # The idle connections of the port, longest idle first.
+    header_cache: HeaderCache  # Shared by all connections of the port.
+    response_batch: ResponseBatch  # Shared by all connections of the port.
 
     def __init__(
         self,
@@ -123,7 +124,7 @@ class BoundedProtocol(HttpToolsProtocol):
     ) -> None:
         super().__init__(config, server_state, app_state, _loop)
         self.ended = False  # True once a limit is exceeded. All further input is dropped.
-        self.parting = False  # True during shutdown. The next response is the last one.
+        self.shutting_down = False  # True during shutdown. The next response is the last one.
         self.head_since: float | None = None  # When the wait for the current request head started.
         self.body_since: float | None = None
         self.stalled_since: float | None = None
@@ -132,62 +133,71 @@ class BoundedProtocol(HttpToolsProtocol):
         self.active: RequestResponseCycle | None = None
         self.fast_app: FastPathApp | None = cast(FastPathApp, config.app) if hasattr(config.app, "serve_fast") else None
         self.on_drained: Callable[[], None] | None = None  # Notifies a response stream that writing can resume.
-        self.gathering: RequestResponseCycle | None = None  # A fast-path request whose body is still incomplete.
-        self.answering: ResponseWriter | None = None  # The writer of the last fast-path request.
-        self.unlike = 0  # The number of consecutive header cache misses.
+        self.incomplete_request: RequestResponseCycle | None = (
+            None  # A fast-path request whose body is still incomplete.
+        )
+        self.fast_writer: ResponseWriter | None = None  # The writer of the last fast-path request.
+        self.cache_misses = 0  # The number of consecutive header cache misses.
         self.certificate_name: str | None = None
 
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]  # as uvicorn's own
         super().connection_made(transport)
         self.certificate_name = certificate_name(transport)
-        if len(self.connections) > self.limits.max_connections and not self._make_room():
-            why = (
+        if len(self.connections) > self.limits.max_connections and not self._evict_longest_idle():
+            detail = (
                 f"this member has reached its limit of {self.limits.max_connections} connections per port;"
                 " close some connections, or use another member"
             )
-            self.end("too_many_connections", ApiError("too_many_connections", why, retryable=True))
+            self.end("too_many_connections", ApiError("too_many_connections", detail, retryable=True))
             return
         self.head_since = self.loop.time()
-        self._rest()
+        self._mark_idle()
 
     def connection_lost(self, exc: Exception | None) -> None:
         self.head_since = self.body_since = self.stalled_since = None
-        self._wake()
-        self._let_go()
+        self._mark_busy()
+        self._abandon_requests()
         super().connection_lost(exc)
 
     def data_received(self, data: bytes) -> None:
         if self.ended:
             return
-        rested = self.idle_since is not None and self.unlike < MAX_UNLIKE and not self.parting
-        if rested and self.answering is not None:
-            known = self.heads.find(data)
+        may_use_cache = self.idle_since is not None and self.cache_misses < MAX_CACHE_MISSES and not self.shutting_down
+        if may_use_cache and self.fast_writer is not None:
+            cached = self.header_cache.find(data)
             fits = not self.flow.write_paused and len(data) <= self.limits.max_head_bytes
-            if known is not None and fits and self.fast_app is not None:
-                scope, body = known
+            if cached is not None and fits and self.fast_app is not None:
+                scope, body = cached
                 scope[CERTIFICATE_NAME] = self.certificate_name  # All connections of the port share the cached scope.
                 if self.fast_app.knows_caller(scope):
-                    self._repeat(self.answering, scope, body)
+                    self._serve_cached(self.fast_writer, scope, body)
                     return
-        answering = self.answering
+        previous_writer = self.fast_writer
         self._parse(data)
-        if rested and self.answering is not answering and self.answering is not None and self.cycle.keep_alive:
-            self.unlike += 1
-            self.heads.remember(data, self.answering.scope)
+        if (
+            may_use_cache
+            and self.fast_writer is not previous_writer
+            and self.fast_writer is not None
+            and self.cycle.keep_alive
+        ):
+            self.cache_misses += 1
+            self.header_cache.remember(data, self.fast_writer.scope)
 
-    def _repeat(self, answering: ResponseWriter, scope: Scope, body: bytes) -> None:
+    def _serve_cached(self, fast_writer: ResponseWriter, scope: Scope, body: bytes) -> None:
         """Serves a request whose headers were found in the header cache.
 
         The response to the previous fast-path request must be complete, because this method reuses its response writer.
         """
         self.idle_since = None
-        self.resting.pop(self, None)
-        self.unlike = 0
-        self.active = self.cycle = answering.again(self.server_state.default_headers)
+        self.idle_connections.pop(self, None)
+        self.cache_misses = 0
+        self.active = self.cycle = fast_writer.reset(self.server_state.default_headers)
         # Only GET responses are batched, because batching does not speed up write requests. The other responses use
         # the bound method `__call__`, which is faster than calling the object.
-        answer = partial(self.burst.add, answering) if scope["method"] == "GET" else answering.__call__
-        self.fast_app.serve_fast(scope, body, answer)  # type: ignore[union-attr]  # as the one before
+        write_response = (
+            partial(self.response_batch.add, fast_writer) if scope["method"] == "GET" else fast_writer.__call__
+        )
+        self.fast_app.serve_fast(scope, body, write_response)  # type: ignore[union-attr]  # as the one before
 
     def _parse(self, data: bytes) -> None:
         head_only = self.head_since is not None
@@ -195,15 +205,15 @@ class BoundedProtocol(HttpToolsProtocol):
             try:
                 self.parser.feed_data(data)
             except httptools.HttpParserUpgrade as change:
-                self._go_on(memoryview(data)[change.args[0] :])
+                self._decline_upgrade(memoryview(data)[change.args[0] :])
         except httptools.HttpParserError:
             self.send_400_response("")
         if head_only and self.head_since is not None and not self.ended:
             self.head_bytes += len(data)
             if self.head_bytes > self.limits.max_head_bytes:
-                self._head_too_large()
+                self._reject_large_head()
 
-    def _go_on(self, rest: memoryview) -> None:
+    def _decline_upgrade(self, rest: memoryview) -> None:
         """Continues with HTTP/1.1 after a client has offered a protocol upgrade (RFC 9110, 7.8).
 
         Java's HTTP client offers HTTP/2 by default, and stays on HTTP/1.1 if the server ignores the offer. However, the
@@ -257,7 +267,7 @@ class BoundedProtocol(HttpToolsProtocol):
 
     def on_message_begin(self) -> None:
         self.idle_since = None
-        self.resting.pop(self, None)
+        self.idle_connections.pop(self, None)
         super().on_message_begin()
         self.head_since = self.loop.time()
         self.head_bytes = 0
@@ -277,7 +287,7 @@ class BoundedProtocol(HttpToolsProtocol):
             return
         size = len(self.url) + sum([len(name) + len(value) + 4 for name, value in self.headers])
         if size > self.limits.max_head_bytes:
-            self._head_too_large()
+            self._reject_large_head()
         version = self.parser.get_http_version()
         error = head_error(self.parser.get_method(), version, self.headers)
         if error is not None:
@@ -289,35 +299,35 @@ class BoundedProtocol(HttpToolsProtocol):
         self.head_since = None
         self.body_since = self.loop.time()
         super().on_headers_complete()
-        if self.parting:
+        if self.shutting_down:
             self.cycle.keep_alive = False
 
     def _start_asgi_task(self, cycle: RequestResponseCycle, app: ASGI3Application) -> None:
         self.active = cycle
         cycle.scope[CERTIFICATE_NAME] = self.certificate_name  # type: ignore[literal-required]
-        if self._goes_directly(cycle):
+        if self._takes_fast_path(cycle):
             if cycle.more_body:
-                self.gathering = cycle
+                self.incomplete_request = cycle
             else:  # The previous response is still being written, so this pipelined request waits one loop iteration.
-                self.loop.call_soon(self._serve_directly, cycle)
+                self.loop.call_soon(self._serve_fast, cycle)
             return
         if self.scheme == "https":
             cycle.scope[CERTIFICATE] = self.transport.get_extra_info("peercert")  # type: ignore[literal-required]
-        cycle.scope[SCOPE_KEY] = ResponseWriter(cycle)  # type: ignore[literal-required]  # ASGI lets servers add keys
+        cycle.scope[WRITER_KEY] = ResponseWriter(cycle)  # type: ignore[literal-required]  # ASGI lets servers add keys
         if cycle.scope["http_version"] == "1.0":
             app = unchunked(app, cycle)
         super()._start_asgi_task(cycle, app)
 
-    def _goes_directly(self, cycle: RequestResponseCycle) -> bool:
+    def _takes_fast_path(self, cycle: RequestResponseCycle) -> bool:
         if self.fast_app is None or cycle.waiting_for_100_continue or (cycle.more_body and cycle is not self.cycle):
             return False
         # The fast path cannot wait for buffer space. If the client is not reading, the ASGI path applies backpressure.
-        return not cycle.flow.write_paused and self.fast_app.has_fast_path(_mutable(cycle))
+        return not cycle.flow.write_paused and self.fast_app.has_fast_path(_mutable_scope(cycle))
 
-    def _serve_directly(self, cycle: RequestResponseCycle) -> None:
+    def _serve_fast(self, cycle: RequestResponseCycle) -> None:
         if self.fast_app is not None and not cycle.disconnected:
-            self.answering = ResponseWriter(cycle)
-            self.fast_app.serve_fast(_mutable(cycle), bytes(cycle.body), self.answering)
+            self.fast_writer = ResponseWriter(cycle)
+            self.fast_app.serve_fast(_mutable_scope(cycle), bytes(cycle.body), self.fast_writer)
 
     def on_body(self, body: bytes) -> None:
         if not self.ended:
@@ -331,11 +341,11 @@ class BoundedProtocol(HttpToolsProtocol):
             return
         super().on_message_complete()
         self.cycle.more_body = False  # uvicorn leaves this set if the response was sent before the body ended.
-        cycle, self.gathering = self.gathering, None
+        cycle, self.incomplete_request = self.incomplete_request, None
         if cycle is not None:
-            self._serve_directly(cycle)
+            self._serve_fast(cycle)
         elif self.cycle.response_complete and not self.pipeline:  # The response was sent before the body ended.
-            self._rest()
+            self._mark_idle()
 
     def on_response_complete(self) -> None:
         """Works like uvicorn's method, but starts no idle timer, because `sweep` enforces the idle timeout."""
@@ -348,7 +358,7 @@ class BoundedProtocol(HttpToolsProtocol):
             self._start_asgi_task(*self.pipeline.pop())
         elif self.head_since is None and self.body_since is None:
             self.idle_since = self.loop.time()
-            self.resting[self] = None
+            self.idle_connections[self] = None
 
     def drain(self) -> None:
         """Closes the connection after its current response, or after a short delay if it is idle.
@@ -356,10 +366,10 @@ class BoundedProtocol(HttpToolsProtocol):
         The delay lets the member serve a request that the client has already sent. If the connection closed
         immediately, the client could not know whether that request took effect.
         """
-        self.parting = True
+        self.shutting_down = True
         if self.cycle is not None:
             self.cycle.keep_alive = False
-        self.loop.call_later(PARTING_SECONDS, super().shutdown)
+        self.loop.call_later(SHUTDOWN_GRACE_SECONDS, super().shutdown)
 
     shutdown = drain  # uvicorn uses this name.
 
@@ -388,19 +398,19 @@ class BoundedProtocol(HttpToolsProtocol):
         elif self.idle_since is not None and now - self.idle_since > limits.idle_seconds:
             self.transport.close()
         elif self.head_since is not None and now - self.head_since > limits.head_seconds:
-            why = f"the request headers were not complete after {limits.head_seconds:g} s"
-            self.end("slow_head", ApiError("request_timeout", why, retryable=True))
+            detail = f"the request headers were not complete after {limits.head_seconds:g} s"
+            self.end("slow_head", ApiError("request_timeout", detail, retryable=True))
         elif self.body_since is not None and now - self.body_since > limits.body_seconds:
             if self.flow.read_paused:  # The member has paused reading, so the client is not the cause of the delay.
                 return
-            if self.cycle is not None and OWN_TIME in self.cycle.scope:
+            if self.cycle is not None and NO_BODY_TIMEOUT in self.cycle.scope:
                 return
-            why = f"the request body was not complete after {limits.body_seconds:g} s"
-            self.end("slow_body", ApiError("request_timeout", why, retryable=True))
+            detail = f"the request body was not complete after {limits.body_seconds:g} s"
+            self.end("slow_body", ApiError("request_timeout", detail, retryable=True))
 
-    def _head_too_large(self) -> None:
-        why = f"the request line and headers exceed the limit of {self.limits.max_head_bytes} bytes"
-        self.end("head_too_large", ApiError("headers_too_large", why))
+    def _reject_large_head(self) -> None:
+        detail = f"the request line and headers exceed the limit of {self.limits.max_head_bytes} bytes"
+        self.end("head_too_large", ApiError("headers_too_large", detail))
 
     def end(self, reason: str, error: ApiError) -> None:
         """Discards all further input and closes the connection.
@@ -414,44 +424,44 @@ class BoundedProtocol(HttpToolsProtocol):
         self.ended = True
         self.rejected[reason] += 1
         self.head_since = self.body_since = None
-        self._wake()
+        self._mark_busy()
         if self._close_after_responses() is not None:
             self.flow.resume_reading()  # Reading is needed to detect a disconnect.
             return
-        answered = self.active is not None and self.active.more_body and self.active.response_started
-        if not answered and not self.transport.is_closing():
+        has_responded = self.active is not None and self.active.more_body and self.active.response_started
+        if not has_responded and not self.transport.is_closing():
             body = problem_body(error)
             head = [STATUS_LINE[error.status], encode_headers(self.server_state.default_headers)]
             head += [b"content-type: application/problem+json\r\n"]
             head += [b"content-length: %d\r\n" % len(body), b"connection: close\r\n\r\n", body]
             self.transport.write(b"".join(head))
-        self._let_go()
+        self._abandon_requests()
         self.transport.close()
 
-    def _rest(self) -> None:
+    def _mark_idle(self) -> None:
         """Marks the connection as idle."""
         self.idle_since = self.loop.time()
-        self.resting[self] = None
+        self.idle_connections[self] = None
 
-    def _wake(self) -> None:
+    def _mark_busy(self) -> None:
         self.idle_since = None
-        self.resting.pop(self, None)
+        self.idle_connections.pop(self, None)
 
-    def _make_room(self) -> bool:
+    def _evict_longest_idle(self) -> bool:
         """Closes this port's longest-idle connection. Returns False if no connection can be closed."""
-        settled = self.loop.time() - SETTLED_SECONDS
-        for other in self.resting:
-            if other.idle_since is None or other.idle_since > settled:
+        idle_before = self.loop.time() - MIN_IDLE_SECONDS
+        for connection in self.idle_connections:
+            if connection.idle_since is None or connection.idle_since > idle_before:
                 return False
-            if other.stalled_since is None:  # Otherwise the client is still reading its last response.
+            if connection.stalled_since is None:  # Otherwise the client is still reading its last response.
                 self.rejected["idle_longest"] += 1
-                other.evict()
+                connection.evict()
                 return True
         return False
 
     def evict(self) -> None:
         self.ended = True
-        self._wake()
+        self._mark_busy()
         self.transport.close()
 
     def hand_over(self) -> None:
@@ -460,24 +470,24 @@ class BoundedProtocol(HttpToolsProtocol):
         Call this method only before the HTTP/1.1 parser has received any input.
         """
         self.connections.discard(self)
-        self._wake()
+        self._mark_busy()
         self.parser = None  # type: ignore[assignment]  # The parser refers to this object.
 
-    def _let_go(self) -> None:
+    def _abandon_requests(self) -> None:
         """Stops the active request from writing, and discards the pipelined requests behind it.
 
         When a client disconnects, uvicorn notifies only the handler of the connection's most recent request. Without
         this method, an earlier pipelined request would write to a closed transport.
         """
         self.pipeline.clear()
-        self.gathering = None
+        self.incomplete_request = None
         for cycle in (self.active, self.cycle):
             if cycle is not None and not cycle.response_complete:
                 cycle.disconnected = True
                 cycle.message_event.set()
 
 
-def _mutable(cycle: RequestResponseCycle) -> Scope:
+def _mutable_scope(cycle: RequestResponseCycle) -> Scope:
     return cycle.scope  # type: ignore[return-value]  # a TypedDict is a dictionary
 
 
@@ -485,7 +495,13 @@ def protocol_for(limits: Limits, rejected: dict[str, int]) -> type[BoundedProtoc
     """Returns the protocol class for one port. `rejected` counts the connections that the port closes, by reason."""
     for reason in REASONS:
         rejected.setdefault(reason, 0)
-    port = {"limits": limits, "rejected": rejected, "resting": {}, "heads": HeaderCache(), "burst": ResponseBatch()}
+    port = {
+        "limits": limits,
+        "rejected": rejected,
+        "idle_connections": {},
+        "header_cache": HeaderCache(),
+        "response_batch": ResponseBatch(),
+    }
     return type("PortProtocol", (BoundedProtocol,), port)
 
 

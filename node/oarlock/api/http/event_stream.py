@@ -57,7 +57,7 @@ class EventStream:
         """Ends the stream with an error message. If a message is partly written, the response is aborted instead."""
         if not self._within_message:
             self.write_message(b"problem", problem_body(to_problem(error)), None)
-        self._stream.end(whole=not self._within_message)
+        self._stream.end(complete=not self._within_message)
 
 
 def heartbeat_of(headers: Mapping[bytes, bytes]) -> int | None:
@@ -70,12 +70,12 @@ def heartbeat_of(headers: Mapping[bytes, bytes]) -> int | None:
     Proxies also close silent connections. The interval is sent in a header because older members reject unknown query
     parameters.
     """
-    given = headers.get(HEARTBEAT)
-    if given is None:
+    header = headers.get(HEARTBEAT)
+    if header is None:
         return None
-    if not given.isdigit() or len(given) > 2 or not 1 <= int(given) <= MAX_HEARTBEAT_SECONDS:
+    if not header.isdigit() or len(header) > 2 or not 1 <= int(header) <= MAX_HEARTBEAT_SECONDS:
         raise bad_request(f"Oarlock-Heartbeat must be a whole number of seconds from 1 to {MAX_HEARTBEAT_SECONDS}")
-    return int(given)
+    return int(header)
 
 
 S = TypeVar("S", bound=EventStream)
@@ -92,8 +92,8 @@ def open_stream(kind: type[S], app: RawApp, request: Request, accept: bytes = b"
     def on_start() -> Headers:
         scope[UNTIL_CLOSED] = True  # Before the stream starts, a half-closed connection must still get a response.
         content_type = b"content-type", NDJSON if ndjson else b"text/event-stream"
-        confirmed = [(HEARTBEAT, b"%d" % heartbeat)] if heartbeat else []
-        return [*app.common_with_cluster(headers), content_type, NO_STORE, UNBUFFERED, *confirmed]
+        heartbeat_headers = [(HEARTBEAT, b"%d" % heartbeat)] if heartbeat else []
+        return [*app.common_with_cluster(headers), content_type, NO_STORE, UNBUFFERED, *heartbeat_headers]
 
     make_stream = scope.pop(STREAM_KEY, None)
     return kind(make_stream() if make_stream is not None else _NoStream(), on_start, ndjson=ndjson)
@@ -117,5 +117,5 @@ class _NoStream:
     def write(self, data: bytes) -> None:
         raise AssertionError("the stream has not started")
 
-    def end(self, *, whole: bool = True) -> None:
+    def end(self, *, complete: bool = True) -> None:
         raise AssertionError("the stream has not started")

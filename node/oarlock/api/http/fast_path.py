@@ -59,21 +59,21 @@ def is_small(scope: Scope) -> bool:
 
 
 def has_no_body(scope: Scope) -> bool:
-    announced = [value for name, value in scope["headers"] if name in (b"content-length", b"transfer-encoding")]
-    return not announced or announced == [b"0"]
+    framing_headers = [value for name, value in scope["headers"] if name in (b"content-length", b"transfer-encoding")]
+    return not framing_headers or framing_headers == [b"0"]
 
 
 class FastRequest:
     """A fast-path request whose result is pending. It implements `service.consensus.Callback`."""
 
-    __slots__ = ("_app", "_done", "_since", "_write_response", "encode", "finish", "headers", "route", "writes")
+    __slots__ = ("_app", "_done", "_started_at", "_write_response", "encode", "finish", "headers", "route", "writes")
 
     finish: Callable[[Any], Any]  # `finish` and `encode` are set before the operation starts.
     encode: Callable[[Any], Response]
 
     def __init__(self, app: FastPathOwner, write_response: WriteResponse) -> None:
         self._app, self._write_response = app, write_response
-        self._since = perf_counter()
+        self._started_at = perf_counter()
         self._done = False
         self.headers = NO_HEADERS
         self.route = OTHER
@@ -108,6 +108,6 @@ class FastRequest:
         try:
             if not self._write_response(status, lines, body, False):
                 log.error("answer_not_written")
-            self._app.count(self.route, status, perf_counter() - self._since)
+            self._app.count(self.route, status, perf_counter() - self._started_at)
         except Exception:
             log.exception("answer_not_written")

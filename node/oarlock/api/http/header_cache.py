@@ -21,9 +21,9 @@ from typing import Final, TypeAlias
 from oarlock.api.http.asgi import Scope
 from oarlock.api.http.fast_path import MAX_BODY_BYTES
 
-MAX_HEADS: Final = 256
+MAX_ENTRIES: Final = 256
 MAX_BYTES: Final = 2048  # The maximum size of one cached request head.
-ALWAYS_NEW: Final = frozenset({b"idempotency-key", b"x-request-id", b"traceparent"})
+PER_REQUEST_HEADERS: Final = frozenset({b"idempotency-key", b"x-request-id", b"traceparent"})
 
 _PATH = re.compile(rb"(/v1/(?:kv|commands)/)[\w.~/-]+")
 
@@ -36,7 +36,7 @@ Content-Length.
 """
 
 
-def cut(data: bytes) -> tuple[RequestShape, bytes, bytes] | None:
+def split_request(data: bytes) -> tuple[RequestShape, bytes, bytes] | None:
     """Splits a raw HTTP request into its cache key (see `RequestShape`), its path and its body.
 
     Returns None if `data` cannot be split in this way.
@@ -51,7 +51,7 @@ def cut(data: bytes) -> tuple[RequestShape, bytes, bytes] | None:
     except ValueError:
         return None
     route, size = _PATH.fullmatch(path), len(body)
-    before, length, after = rest.partition(b"ength: %d" % size)  # `_is_plain` checks that this is Content-Length.
+    before, length, after = rest.partition(b"ength: %d" % size)  # `_is_cacheable` checks that this is Content-Length.
     if route is None or size > (MAX_BODY_BYTES if length else 0):
         return None
     return (method, route[1], before, after if length else None), path, body
@@ -64,15 +64,15 @@ class HeaderCache:
     """
 
     def __init__(self) -> None:
-        self._known: dict[RequestShape, Scope] = {}
+        self._scopes: dict[RequestShape, Scope] = {}
 
     def find(self, data: bytes) -> tuple[Scope, bytes] | None:
         """Returns the scope and the body of the request in `data`, or None if its headers are not cached."""
-        found = cut(data)
-        if found is None:
+        parts = split_request(data)
+        if parts is None:
             return None
-        shape, path, body = found
-        scope = self._known.get(shape)
+        shape, path, body = parts
+        scope = self._scopes.get(shape)
         if scope is None:
             return None
         scope["raw_path"] = path
@@ -83,25 +83,25 @@ class HeaderCache:
 
         `data` must hold that entire request and nothing else.
         """
-        found = cut(data)
-        if found is None or not _is_plain(found[0], [name for name, _ in scope["headers"]]):
+        parts = split_request(data)
+        if parts is None or not _is_cacheable(parts[0], [name for name, _ in scope["headers"]]):
             return
-        if len(self._known) >= MAX_HEADS:
-            self._known.clear()
-        self._known[found[0]] = dict(scope)
+        if len(self._scopes) >= MAX_ENTRIES:
+            self._scopes.clear()
+        self._scopes[parts[0]] = dict(scope)
 
 
-def _is_plain(shape: RequestShape, names: list[bytes]) -> bool:
+def _is_cacheable(shape: RequestShape, names: list[bytes]) -> bool:
     """Returns True if requests with this method and these headers can be cached.
 
-    The headers must be small, and must not include one that changes with every request. The function `cut` locates the
-    Content-Length header with a simple text search, which could match other text. `_is_plain` therefore also checks
-    that the search found that header and its complete value.
+    The headers must be small, and must not include one that changes with every request. The function `split_request`
+    locates the Content-Length header with a simple text search, which could match other text. `_is_cacheable` therefore
+    also checks that the search found that header and its complete value.
     """
     method, _, before, after = shape
     if method not in (b"GET", b"PUT", b"POST") or not before.startswith(b"HTTP/1.1\r\n"):
         return False
-    if len(before) + len(after or b"") > MAX_BYTES or not ALWAYS_NEW.isdisjoint(names):
+    if len(before) + len(after or b"") > MAX_BYTES or not PER_REQUEST_HEADERS.isdisjoint(names):
         return False
     if after is None:
         return b"content-length" not in names

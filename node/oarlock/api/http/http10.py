@@ -15,19 +15,19 @@ from uvicorn.protocols.http.httptools_impl import RequestResponseCycle
 def unchunked(app: ASGI3Application, cycle: RequestResponseCycle) -> ASGI3Application:
     """Wraps `app` so that it responds without chunked encoding. `cycle` is uvicorn's state for the request."""
 
-    async def answer(scope: Scope, receive: ASGIReceiveCallable, send: ASGISendCallable) -> None:
-        endless = False
+    async def serve_unchunked(scope: Scope, receive: ASGIReceiveCallable, send: ASGISendCallable) -> None:
+        lacks_length = False
 
-        async def send_plainly(message: ASGISendEvent) -> None:
-            nonlocal endless
+        async def send_unchunked(message: ASGISendEvent) -> None:
+            nonlocal lacks_length
             if message["type"] == "http.response.start":
-                endless = all(name.lower() != b"content-length" for name, _ in message.get("headers", []))
-                if endless:
+                lacks_length = all(name.lower() != b"content-length" for name, _ in message.get("headers", []))
+                if lacks_length:
                     cycle.chunked_encoding = False
-            elif endless and message["type"] == "http.response.body":
+            elif lacks_length and message["type"] == "http.response.body":
                 cycle.expected_content_length = len(message.get("body", b""))
             await send(message)
 
-        await app(scope, receive, send_plainly)
+        await app(scope, receive, send_unchunked)
 
-    return answer
+    return serve_unchunked

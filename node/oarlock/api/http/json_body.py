@@ -34,10 +34,11 @@ def check_size(body: bytes) -> None:
     """Raises ApiError with status 400 if the body has more than MAX_PARTS objects and strings."""
     if body.count(b'"') // 2 + body.count(b"{") <= MAX_PARTS:
         return
-    bare = body.replace(b"\\\\", b"").replace(b'\\"', b"")  # Quotes and braces inside a string must not be counted.
-    parts = bare.count(b'"') // 2
+    # Quotes and braces inside a string must not be counted.
+    unescaped = body.replace(b"\\\\", b"").replace(b'\\"', b"")
+    parts = unescaped.count(b'"') // 2
     if parts <= MAX_PARTS:
-        parts += sum(between.count(b"{") for between in bare.split(b'"')[::2])
+        parts += sum(between.count(b"{") for between in unescaped.split(b'"')[::2])
     if parts > MAX_PARTS:
         raise bad_request("the request body has too many objects and strings; split it into several requests")
 
@@ -59,16 +60,16 @@ def loads(text: str) -> Any:
     return _decoder.decode(text)
 
 
-def _once(members: list[tuple[str, Any]]) -> dict[str, Any]:
-    made = dict(members)
-    if len(made) < len(members):
-        names = [name for name, _ in members]
-        twice = next(name for name in made if names.count(name) > 1)
-        raise DuplicateKey(f"a JSON object has the duplicate key {twice[:64]!r}; specify each key only once")
-    return made
+def _reject_duplicate_keys(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+    fields = dict(pairs)
+    if len(fields) < len(pairs):
+        names = [name for name, _ in pairs]
+        duplicate = next(name for name in fields if names.count(name) > 1)
+        raise DuplicateKey(f"a JSON object has the duplicate key {duplicate[:64]!r}; specify each key only once")
+    return fields
 
 
-_decoder = json.JSONDecoder(object_pairs_hook=_once)
+_decoder = json.JSONDecoder(object_pairs_hook=_reject_duplicate_keys)
 
 
 T = TypeVar("T", bound=Struct)
@@ -83,13 +84,15 @@ def decode_body(body: bytes, shape: type[T], inner: Mapping[str, type[Struct]] =
     """
     check_size(body)
     try:
-        found = msgspec.json.decode(body.strip() or b"{}", type=shape)
+        decoded = msgspec.json.decode(body.strip() or b"{}", type=shape)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as e:
-        why = str(e)
-        if "unknown field" in why:
-            within = re.search(r"(\w+)\[[^]]*\]`$", why)
-            kind: type[Struct] = inner.get(within[1], shape) if within and not why.endswith(".txn`") else shape
-            why += f"; supported fields: {', '.join(field.encode_name for field in msgspec.structs.fields(kind))}"
-        raise bad_request(f"invalid request body: {why}") from None
+        detail = str(e)
+        if "unknown field" in detail:
+            list_match = re.search(r"(\w+)\[[^]]*\]`$", detail)
+            kind: type[Struct] = (
+                inner.get(list_match[1], shape) if list_match and not detail.endswith(".txn`") else shape
+            )
+            detail += f"; supported fields: {', '.join(field.encode_name for field in msgspec.structs.fields(kind))}"
+        raise bad_request(f"invalid request body: {detail}") from None
     check_duplicate_keys(body)
-    return found
+    return decoded

@@ -30,10 +30,10 @@ def head_error(method: bytes, version: str, headers: Headers) -> ApiError | None
     # The parser decodes only `chunked`. It has already rejected any list of codings that does not end with `chunked`
     # (RFC 9112, 6.1).
     if codings and codings[-1] == b"chunked" and set(codings[:-1]) - {b"identity", b""}:
-        why = "only the transfer coding `chunked` is supported: send the body without any other Transfer-Encoding"
-        return ApiError("unsupported_transfer_encoding", why)
+        detail = "only the transfer coding `chunked` is supported: send the body without any other Transfer-Encoding"
+        return ApiError("unsupported_transfer_encoding", detail)
     return None
 
 
-def malformed(why: str = "this is not a valid HTTP/1.1 request") -> ApiError:
-    return bad_request(why, "malformed_request")
+def malformed(detail: str = "this is not a valid HTTP/1.1 request") -> ApiError:
+    return bad_request(detail, "malformed_request")

@@ -13,8 +13,8 @@ from oarlock.service.types import Fence
 
 ID_LINE: Final = b"x-request-id: %s\r\n"
 
-_CHANGE_A_WRITE: Final = frozenset({b"if-match", b"if-none-match", b"idempotency-key", b"oarlock-fence"})
-_SINGLE: Final = _CHANGE_A_WRITE | {b"last-event-id", b"authorization"}
+_WRITE_OPTIONS: Final = frozenset({b"if-match", b"if-none-match", b"idempotency-key", b"oarlock-fence"})
+_SINGLE: Final = _WRITE_OPTIONS | {b"last-event-id", b"authorization"}
 _KNOWN: Final = _SINGLE | {
     b"accept",
     b"content-encoding",
@@ -68,13 +68,15 @@ def parse_headers(scope: Scope) -> RequestHeaders:
             if name in headers and name in _SINGLE:
                 raise bad_request(f"the header {name.decode()} is given twice")
             if name == b"content-encoding" and value.lower() != b"identity":
-                why = "encoded request bodies are not supported; send the body uncompressed, without Content-Encoding"
-                raise ApiError("packed_body", why)
+                detail = (
+                    "encoded request bodies are not supported; send the body uncompressed, without Content-Encoding"
+                )
+                raise ApiError("packed_body", detail)
             headers[name] = value
-    headers.unconditional = _CHANGE_A_WRITE.isdisjoint(headers)
+    headers.unconditional = _WRITE_OPTIONS.isdisjoint(headers)
     headers.accepts_json = b"application/json" in headers.get(b"accept", b"")
-    if b"x-request-id" in headers and (given := request_id(headers[b"x-request-id"])):
-        headers.id_line = ID_LINE % given
+    if b"x-request-id" in headers and (header := request_id(headers[b"x-request-id"])):
+        headers.id_line = ID_LINE % header
     return headers
 
 

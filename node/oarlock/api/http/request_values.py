@@ -30,17 +30,17 @@ _IDEMPOTENCY_KEY = re.compile(rb'"[\x21\x23-\x5b\x5d-\x7e]{1,255}"|[\x21\x23-\x7
 _REQUEST_ID = re.compile(rb"[\x21-\x7e]{1,128}")
 
 
-def unescape(raw: bytes, what: str) -> bytes:
+def unescape(raw: bytes, subject: str) -> bytes:
     """Percent-decodes `raw`. Raises ApiError if it contains an invalid escape."""
     if b"%" not in raw:
         return raw
     if _BAD_ESCAPE.search(raw):
-        raise bad_request(f"{what} has a '%' that is not followed by two hex digits; write a literal '%' as %25")
+        raise bad_request(f"{subject} has a '%' that is not followed by two hex digits; write a literal '%' as %25")
     return unquote_to_bytes(raw)
 
 
-def parse_query(query_string: bytes, known: frozenset[str]) -> Mapping[str, bytes]:
-    """Returns the query parameters by name. Raises ApiError if a parameter is repeated or is not in `known`."""
+def parse_query(query_string: bytes, supported_names: frozenset[str]) -> Mapping[str, bytes]:
+    """Returns the query parameters by name. Raises ApiError if a parameter is repeated or unsupported."""
     if not query_string:
         return NO_PARAMETERS
     parameters: dict[str, bytes] = {}
@@ -52,10 +52,10 @@ def parse_query(query_string: bytes, known: frozenset[str]) -> Mapping[str, byte
             continue
         raw_name, _, raw_value = part.partition(b"=")
         name = unescape(raw_name.replace(b"+", b" "), "a query parameter's name").decode("utf-8", "replace")
-        if name not in known:
-            knows = ", ".join(sorted(known)) or "none"
-            why = f"unknown query parameter {name[:64]!r}; supported parameters: {knows}"
-            raise bad_request(why, "unknown_parameter")
+        if name not in supported_names:
+            supported = ", ".join(sorted(supported_names)) or "none"
+            detail = f"unknown query parameter {name[:64]!r}; supported parameters: {supported}"
+            raise bad_request(detail, "unknown_parameter")
         if name in parameters:
             raise bad_request(f"the query parameter {name!r} is given twice")
         parameters[name] = unescape(raw_value.replace(b"+", b" "), f"the query parameter {name!r}")
@@ -98,13 +98,13 @@ def freshness_of(parameters: Mapping[str, bytes]) -> Freshness:
     return Freshness(consistency == b"stale", number(parameters, "min_revision", 1, MAX_REVISION))
 
 
-def decode_base64(value: bytes, what: str) -> bytes:
+def decode_base64(value: bytes, subject: str) -> bytes:
     """Decodes base64 in the standard or the URL-safe alphabet, with or without padding."""
     padded = value.replace(b" ", b"+").replace(b"-", b"+").replace(b"_", b"/").rstrip(b"=")
     try:
         return base64.b64decode(padded + b"=" * (-len(padded) % 4), validate=True)
     except (binascii.Error, ValueError):
-        raise bad_request(f"{what} is not valid base64") from None
+        raise bad_request(f"{subject} is not valid base64") from None
 
 
 def checked_key(key: bytes, limits: Limits) -> bytes:
@@ -143,8 +143,8 @@ def etag_matches(value: bytes, revision: int) -> bool:
     """Returns True if a GET's If-None-Match is `*` or contains `revision`. Weak ETags match too (RFC 9110, 13.1.2)."""
     if value.strip() == b"*":
         return True
-    wanted = b"%d" % revision
-    return any(tag.strip().removeprefix(b"W/").strip(b'"') == wanted for tag in value.split(b","))
+    expected_tag = b"%d" % revision
+    return any(tag.strip().removeprefix(b"W/").strip(b'"') == expected_tag for tag in value.split(b","))
 
 
 def strongly_matches(value: bytes, revision: int) -> bool:

@@ -23,7 +23,7 @@ from oarlock.api.http.errors import Headers
 from oarlock.api.http.header_bytes import HeaderBytes, encode_headers
 from oarlock.event_logging import log
 
-SCOPE_KEY = "oarlock.answer"
+WRITER_KEY = "oarlock.answer"
 STREAM_KEY = "oarlock.stream"
 """The ASGI scope key for `ResponseWriter.stream`. The application sets it for handlers that stream their response."""
 
@@ -32,7 +32,7 @@ KERNEL_BUFFER_BYTES = 64 << 10
 """The sizes of a stream's two buffers: its write buffer in this process, and the socket's send buffer in the kernel. If
 a client stops reading, the stream pauses once these buffers are full."""
 
-BURST_BODY_BYTES = 4 << 10
+MAX_BATCHED_BODY_BYTES = 4 << 10
 """A response above this size is sent immediately instead of being batched, so that a `ResponseBatch` holds little data
 for each connection. See safety rule 33 (bounded resources)."""
 
@@ -52,10 +52,10 @@ class ResponseStream(Protocol):
 
     def begin(self, headers: Headers) -> None: ...
     def write(self, data: bytes) -> None: ...
-    def end(self, *, whole: bool = True) -> None:
+    def end(self, *, complete: bool = True) -> None:
         """Ends the response.
 
-        Pass `whole=False` if only part of the last message was written. The response is then aborted, so that the
+        Pass `complete=False` if only part of the last message was written. The response is then aborted, so that the
         client does not treat it as complete.
         """
 
@@ -63,23 +63,23 @@ class ResponseStream(Protocol):
 class ResponseWriter:
     """Writes the response for a single request."""
 
-    __slots__ = ("_cycle", "_date", "_repeated")
+    __slots__ = ("_cycle", "_date", "_is_reused")
 
     def __init__(self, cycle: RequestResponseCycle) -> None:
         self._cycle = cycle
         self._date = encode_headers(cycle.default_headers)
-        self._repeated = False
+        self._is_reused = False
 
     @property
     def scope(self) -> Scope:
         """The ASGI scope of the request."""
         return self._cycle.scope  # type: ignore[return-value]  # a TypedDict is a dictionary
 
-    def again(self, default_headers: Headers) -> RequestResponseCycle:
+    def reset(self, default_headers: Headers) -> RequestResponseCycle:
         """Resets the writer for the next request on this connection. The previous response must be complete."""
         cycle = self._cycle
         cycle.response_started = cycle.response_complete = False
-        self._repeated = True
+        self._is_reused = True
         if default_headers is not cycle.default_headers:  # uvicorn replaces the list every second to update the date.
             cycle.default_headers, self._date = default_headers, encode_headers(default_headers)
         return cycle
@@ -102,16 +102,16 @@ class ResponseWriter:
         cycle = self._cycle
         cycle.response_started = cycle.response_complete = True
         cycle.waiting_for_100_continue = False
-        last = b"\r\n" if cycle.keep_alive else b"connection: close\r\n\r\n"
+        head_end = b"\r\n" if cycle.keep_alive else b"connection: close\r\n\r\n"
         if status in (204, 304):
             length = body = b""
         else:
             length = b"content-length: %d\r\n" % len(body)
-        return b"".join((STATUS_LINE[status], self._date, lines, length, last, b"" if head else body))
+        return b"".join((STATUS_LINE[status], self._date, lines, length, head_end, b"" if head else body))
 
     def _finish(self) -> None:
         cycle = self._cycle
-        if not self._repeated:  # In a reused cycle, the event is already set.
+        if not self._is_reused:  # In a reused cycle, the event is already set.
             cycle.message_event.set()
         if not cycle.keep_alive:
             cycle.transport.close()
@@ -144,31 +144,31 @@ class ResponseBatch:
     def __init__(self) -> None:
         self._queued: list[tuple[ResponseWriter, int, HeaderBytes, bytes]] = []
 
-    def add(self, answering: ResponseWriter, status: int, lines: HeaderBytes, body: bytes, head: bool) -> bool:
-        """Queues a response. `answering` is the request's `ResponseWriter`, which sends it in the next loop iteration.
+    def add(self, writer: ResponseWriter, status: int, lines: HeaderBytes, body: bytes, head: bool) -> bool:
+        """Queues a response. `writer` is the request's `ResponseWriter`, which sends it in the next loop iteration.
 
         No other code may respond to the same request.
         """
-        if head or len(body) > BURST_BODY_BYTES:
-            return answering(status, lines, body, head)
+        if head or len(body) > MAX_BATCHED_BODY_BYTES:
+            return writer(status, lines, body, head)
         if not self._queued:
             asyncio.get_running_loop().call_soon(self._flush)
-        self._queued.append((answering, status, lines, body))
+        self._queued.append((writer, status, lines, body))
         return True
 
     def _flush(self) -> None:
         queued, self._queued = self._queued, []
-        begun = [
-            (answering, answering._begin(status, lines, body, False))
-            for answering, status, lines, body in queued
-            if not answering._cycle.disconnected
+        encoded = [
+            (writer, writer._begin(status, lines, body, False))
+            for writer, status, lines, body in queued
+            if not writer._cycle.disconnected
         ]
-        for answering, data in begun:
-            if not answering._cycle.transport.is_closing():
-                answering._cycle.transport.write(data)
-        for answering, _ in begun:
+        for writer, data in encoded:
+            if not writer._cycle.transport.is_closing():
+                writer._cycle.transport.write(data)
+        for writer, _ in encoded:
             try:
-                answering._finish()
+                writer._finish()
             except Exception:  # A failure on one connection must not affect the others.
                 log.exception("request_failed")
 
@@ -179,7 +179,7 @@ class _Stream:
     def __init__(self, cycle: RequestResponseCycle) -> None:
         self._cycle = cycle
         self._chunked = cycle.scope["http_version"] != "1.0"
-        self.on_drained: Callable[[], None] = _nothing
+        self.on_drained: Callable[[], None] = _do_nothing
 
     @property
     def paused(self) -> bool:
@@ -200,19 +200,19 @@ class _Stream:
         cycle.response_started = True
         cycle.waiting_for_100_continue = False
         lines = encode_headers([*cycle.default_headers, *headers])
-        last = b"\r\n" if cycle.keep_alive else b"connection: close\r\n\r\n"
-        cycle.transport.write(b"".join((STATUS_LINE[200], lines, last)))
+        head_end = b"\r\n" if cycle.keep_alive else b"connection: close\r\n\r\n"
+        cycle.transport.write(b"".join((STATUS_LINE[200], lines, head_end)))
 
     def write(self, data: bytes) -> None:
         cycle = self._cycle
         if not cycle.disconnected and not cycle.response_complete:
             cycle.transport.write(b"%x\r\n%s\r\n" % (len(data), data) if self._chunked else data)
 
-    def end(self, *, whole: bool = True) -> None:
+    def end(self, *, complete: bool = True) -> None:
         cycle = self._cycle
         if cycle.disconnected or cycle.response_complete:
             return
-        if whole and self._chunked:
+        if complete and self._chunked:
             cycle.transport.write(b"0\r\n\r\n")
         cycle.response_complete = True
         cycle.message_event.set()
@@ -222,5 +222,5 @@ class _Stream:
         self.on_drained()
 
 
-def _nothing() -> None:
+def _do_nothing() -> None:
     """The default `on_drained` callback."""

@@ -87,10 +87,10 @@ class KvApp(RawApp):
         template = b"/".join([b"/v1", resource, *placeholder, *names[1:]]).decode("latin-1")
         methods = self._endpoints.get(template)
         if methods is None:
-            why = "there is no such route; see /docs. If a name contains a slash, encode it as %2F or use ?name_b64="
+            detail = "there is no such route; see /docs. If a name contains a slash, encode it as %2F or use ?name_b64="
             if resource == b"elections" and names[-1:] == [b"keepalive"]:
-                why = "elections have no keepalive route; renew the lease with POST /v1/leases/{lease}/keepalive"
-            raise ApiError("no_such_route", why)
+                detail = "elections have no keepalive route; renew the lease with POST /v1/leases/{lease}/keepalive"
+            raise ApiError("no_such_route", detail)
         if method not in methods:
             raise method_not_allowed(sorted(methods))
         name = unescape(names[0], "the name") if names else b""
@@ -122,7 +122,7 @@ class KvApp(RawApp):
 def _take_name(scope: Scope) -> bytes:
     """Removes `name_b64` from the query, and returns the name as a path segment. Clients need `name_b64` for a name
     that contains a slash. Writing the slash as %2F in the path is not reliable, because proxies decode it."""
-    given = dict(parse_query(scope["query_string"], _NAMED_QUERY))
-    name = decode_base64(given.pop("name_b64", b""), "name_b64")  # "name_b64=" may have been part of a value.
-    scope["query_string"] = urlencode(given).encode()
+    parameters = dict(parse_query(scope["query_string"], _NAMED_QUERY))
+    name = decode_base64(parameters.pop("name_b64", b""), "name_b64")  # "name_b64=" may have been part of a value.
+    scope["query_string"] = urlencode(parameters).encode()
     return quote(name, safe="").encode()

@@ -81,7 +81,7 @@ class ElectionRoutes:
         self._app, self._elections, self._locks = app, store.elections, locks
 
     async def campaign(self, request: Request) -> Response:
-        body = decode_body(await self._app.body(request), CampaignBody)
+        body = decode_body(await self._app.read_body(request), CampaignBody)
         result = await self._locks.enqueue(lock_request(request.name, body.value.encode(), body), request, "value")
         return queue_response(result, CandidateResponse(body.value, result.token, f"{result.lease:x}"))
 
@@ -93,7 +93,7 @@ class ElectionRoutes:
     async def proclaim(self, request: Request) -> Response:
         request.headers.context.caller.check_lock(request.name)  # A missing permission is reported first.
         token = token_of(request.headers)
-        text = decode_body(await self._app.body(request), ProclaimBody).value
+        text = decode_body(await self._app.read_body(request), ProclaimBody).value
         value = text.encode()
         if len(value) > self._app.limits.max_body_bytes:
             raise too_large("the value is too large")

@@ -84,7 +84,7 @@ class KeyRoutes:
     async def put(self, request: Request) -> Response:
         # Validate before reading the body, so that the client need not send the body of a rejected request.
         key, conditions, lease = self._put_target(request.scope, request.headers, request.query)
-        value = await self._app.body(request)
+        value = await self._app.read_body(request)
         operation = self._keys.prepare_put(request.headers.write_context(), key, value, conditions, lease)
         return put_response(await self._app.consensus.run(request.headers.context, operation))
 
@@ -110,16 +110,16 @@ class KeyRoutes:
         key = key_of(request.scope["raw_path"], PREFIX, parameters, self._limits)
         context.caller.check_read(key)  # A missing permission is reported before a redirect.
         revision, freshness = number(parameters, "revision", 1, MAX_REVISION), freshness_of(parameters)
-        seen = number(parameters, "wait_revision", 0, MAX_REVISION)
+        seen_revision = number(parameters, "wait_revision", 0, MAX_REVISION)
         seconds = number(parameters, "wait_seconds", 0, MAX_WAIT_SECONDS)
-        if seen is None and seconds is not None:
+        if seen_revision is None and seconds is not None:
             raise bad_request("wait_seconds requires wait_revision; set wait_revision to the last revision you saw")
         self._redirect(request.scope, parameters)
-        if seen is not None:
+        if seen_revision is not None:
             if not await self._keys.wait_for_change(
                 context,
                 key,
-                seen_revision=seen,
+                seen_revision=seen_revision,
                 seconds=WAIT_SECONDS if seconds is None else seconds,
                 freshness=freshness,
                 disconnect=partial(_until_closed, request.scope, request.receive),
@@ -173,7 +173,7 @@ class KeyRoutes:
         return json_response(DeleteResponse(result.deleted, result.revision), result.revision)
 
     async def compact(self, request: Request) -> Response:
-        revision = decode_body(await self._app.body(request), CompactBody).revision
+        revision = decode_body(await self._app.read_body(request), CompactBody).revision
         if not 0 < revision <= MAX_REVISION:
             raise bad_request(f"revision must be an integer from 1 to {MAX_REVISION}")
         current = await self._history.compact(request.headers.write_context(), revision)
@@ -185,11 +185,11 @@ class KeyRoutes:
         if not flag(parameters, "redirect") or node.leader == node.node_id:
             return
         if not node.leader or node.leader_client_url is None:
-            why = "cannot redirect the request because no leader is known; try again shortly"
-            raise ApiError("no_leader", why, retryable=True)
+            detail = "cannot redirect the request because no leader is known; try again shortly"
+            raise ApiError("no_leader", detail, retryable=True)
         target = node.leader_client_url.encode() + scope["raw_path"] + b"?" + scope["query_string"]
-        why = "this member is not the leader; send the request to the URL in the Location header"
-        raise ApiError("redirect", why, retryable=True, headers=[(b"location", target)])
+        detail = "this member is not the leader; send the request to the URL in the Location header"
+        raise ApiError("redirect", detail, retryable=True, headers=[(b"location", target)])
 
 
 def _until_closed(scope: Scope, receive: Receive) -> Coroutine[Any, Any, None]:

@@ -57,7 +57,7 @@ class LeaseRoutes:
         self._app, self._leases = app, store.leases
 
     async def grant(self, request: Request) -> Response:
-        body = decode_body(await self._app.body(request), GrantBody)
+        body = decode_body(await self._app.read_body(request), GrantBody)
         granted = await self._leases.grant(request.headers.write_context(), parse_ttl_ms(body.ttl_seconds))
         return json_response(_lease_json(granted), granted.revision, 201)
 

@@ -80,11 +80,13 @@ class ListRoutes:
                 return await _respond_head(send, [*app.common_with_cluster(headers), *kind])
             page = await selection.page(after, limit)
             if streamed:
-                return await _stream(send, app.common_with_cluster(headers), selection, page, limit, query.keys_only)
+                return await _stream_items(
+                    send, app.common_with_cluster(headers), selection, page, limit, query.keys_only
+                )
             if query.count_only:
                 count = page.count + (await selection.count_after(page.after) if page.more else 0)
-                counted = CountResponse(count, page.revision)
-                return await _respond_json(send, app.common_with_cluster(headers), counted)
+                body = CountResponse(count, page.revision)
+                return await _respond_json(send, app.common_with_cluster(headers), body)
         common = app.common_with_cluster(headers)
         link: OptionalText = UNSET
         if page.more:
@@ -96,21 +98,21 @@ class ListRoutes:
         return await _respond_json(send, common, ListResponse(items, page.revision, page.more, link))
 
 
-async def _stream(
-    send: Send, headers: Headers, selection: Selection, page: Page, left: int | None, keys_only: bool
+async def _stream_items(
+    send: Send, headers: Headers, selection: Selection, page: Page, remaining: int | None, keys_only: bool
 ) -> int:
     """Sends one item per line. An error is sent as the last line, and only that line has the field `code`."""
     await send({"type": "http.response.start", "status": 200, "headers": [*headers, *_STREAMED]})
     while True:
         lines = [msgspec.json.encode(item_json(KeyResponse, item, with_value=not keys_only)) for item in page.items]
-        if left is not None:
-            left -= len(page.items)
-        more = page.more and left != 0
+        if remaining is not None:
+            remaining -= len(page.items)
+        more = page.more and remaining != 0
         await send({"type": "http.response.body", "body": b"\n".join([*lines, b""]), "more_body": more})
         if not more:
             return 200
         try:
-            page = await selection.page(page.after, left)
+            page = await selection.page(page.after, remaining)
         except RequestError as error:
             problem = to_problem(error)
             await send({"type": "http.response.body", "body": problem_body(problem) + b"\n"})
@@ -131,8 +133,8 @@ async def _respond_head(send: Send, headers: Headers) -> int:
 
 def _next_link(parameters: Mapping[str, bytes], last_key: bytes, revision: int) -> str:
     """Returns the relative URL of the next page, which continues the query after `last_key` at the same revision."""
-    following = {**parameters, "after": last_key, "revision": b"%d" % revision}
-    return "/v1/kv?" + "&".join(f"{name}={quote_from_bytes(value, safe='/')}" for name, value in following.items())
+    next_query = {**parameters, "after": last_key, "revision": b"%d" % revision}
+    return "/v1/kv?" + "&".join(f"{name}={quote_from_bytes(value, safe='/')}" for name, value in next_query.items())
 
 
 _LIST = Route(

@@ -123,7 +123,7 @@ class LockRoutes:
         self._app, self._locks = app, store.locks
 
     async def acquire(self, request: Request) -> Response:
-        body = decode_body(await self._app.body(request), LockBody)
+        body = decode_body(await self._app.read_body(request), LockBody)
         owner = body.owner.encode()
         if len(owner) > MAX_OWNER_BYTES:
             raise bad_request(f"owner can have at most {MAX_OWNER_BYTES} bytes")
@@ -163,7 +163,7 @@ class LockRoutes:
         return json_response(LockResponse(*text_fields(request.name), holder=holder, queue=queue[1:]))
 
     async def keep_alive(self, request: Request) -> Response:
-        token = decode_body(await self._app.body(request), TokenBody).token
+        token = decode_body(await self._app.read_body(request), TokenBody).token
         renewed = await self._locks.keep_alive(request.headers.context, request.name, token)
         lease, ttl = f"{renewed.lease:x}", json_seconds(renewed.ttl_ms)
         return json_response(
@@ -188,20 +188,20 @@ def queue_entry_of(headers: Mapping[bytes, bytes]) -> QueueEntry | None:
 
     Returns None if the header is absent, and raises ApiError if it is invalid.
     """
-    given = headers.get(b"oarlock-queue-entry")
-    if given is None:
+    header = headers.get(b"oarlock-queue-entry")
+    if header is None:
         return None
-    token, _, lease = given.partition(b";")
+    token, _, lease = header.partition(b";")
     if not token.isdigit() or len(token) > 19 or not lease:
         raise bad_request("Oarlock-Queue-Entry must be TOKEN;LEASE, with the token and the lease of a 202 response")
     return QueueEntry(int(token), parse_lease(lease, "Oarlock-Queue-Entry"))
 
 
 def token_of(headers: Mapping[bytes, bytes]) -> int:
-    given = headers.get(b"if-match", b"").strip().removeprefix(b"W/").strip(b'"')
-    if not given.isdigit() or len(given) > 19:
+    header = headers.get(b"if-match", b"").strip().removeprefix(b"W/").strip(b'"')
+    if not header.isdigit() or len(header) > 19:
         raise bad_request('missing or invalid If-Match header; send the lock\'s token as If-Match: "<token>"')
-    return int(given)
+    return int(header)
 
 
 NAME = path_parameter("name", "The name of the lock or election. Encode a slash as `%2F`.")

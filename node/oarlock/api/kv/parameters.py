@@ -28,23 +28,23 @@ def conditions_of(headers: Mapping[bytes, bytes], key: bytes) -> Conditions:
     if match is not None and none_match is not None:
         raise bad_request("If-Match and If-None-Match cannot be used together")
     if match is not None:
-        wanted = _etags(match, "If-Match")
-        if wanted is None:
+        required_tags = _parse_etags(match, "If-Match")
+        if required_tags is None:
             return Conditions(compares=(Compare(key, Target.VERSION, Operator.GT, 0),))
-        strong = tuple(revision for revision, weak in wanted if not weak)
+        strong = tuple(revision for revision, weak in required_tags if not weak)
         if len(strong) == 1:
             return Conditions(if_match=strong[0])
         return Conditions(compares=(Compare(key, Target.MOD_REVISION, Operator.IN, strong),))
     assert none_match is not None
-    unwanted = _etags(none_match, "If-None-Match")
-    if unwanted is None:
+    excluded_tags = _parse_etags(none_match, "If-None-Match")
+    if excluded_tags is None:
         return Conditions(create_only=True)
     return Conditions(
-        compares=tuple(Compare(key, Target.MOD_REVISION, Operator.NE, revision) for revision, _ in unwanted)
+        compares=tuple(Compare(key, Target.MOD_REVISION, Operator.NE, revision) for revision, _ in excluded_tags)
     )
 
 
-def _etags(value: bytes, header: str) -> list[tuple[int, bool]] | None:
+def _parse_etags(value: bytes, header: str) -> list[tuple[int, bool]] | None:
     """Returns the revision of each ETag and whether it is weak, or None for `*`."""
     if value.strip() == b"*":
         return None
@@ -56,14 +56,14 @@ def _etags(value: bytes, header: str) -> list[tuple[int, bool]] | None:
     return [(parse_etag(tag.removeprefix(b"W/"), header), tag.startswith(b"W/")) for tag in tags]
 
 
-def parse_lease(value: bytes | str, what: str = "the request") -> int:
+def parse_lease(value: bytes | str, source: str = "the request") -> int:
     text = value.decode("ascii", "replace") if isinstance(value, bytes) else value
     try:
         lease = int(text, 16)
     except ValueError:
         lease = 0
     if not 0 < lease <= MAX_LEASE_ID or text.strip() != text or "_" in text or text[:1] in "+-":
-        raise bad_request(f"invalid lease ID in {what}; expected 16 hex digits, as returned by POST /v1/leases")
+        raise bad_request(f"invalid lease ID in {source}; expected 16 hex digits, as returned by POST /v1/leases")
     return lease
 
 

@@ -83,7 +83,7 @@ class TxnRoutes:
         self._app, self._transactions, self._batches = app, store.transactions, store.batches
 
     async def run_txn(self, request: Request) -> Response:
-        body = await self._app.body(request)
+        body = await self._app.read_body(request)
         if not body.strip():
             raise bad_request('the request has no body: send the transaction as JSON, such as {"then": [...]}')
         txn = parse(decode_body(body, Body, {"if": If, "then": Then, "else": Then}), self._app.limits)
@@ -108,10 +108,10 @@ class TxnRoutes:
         return reads
 
     async def run_batch(self, request: Request) -> Response:
-        operations = decode_body(await self._app.body(request), BatchBody, {"operations": Then}).operations
+        operations = decode_body(await self._app.read_body(request), BatchBody, {"operations": Then}).operations
         if len(operations) > MAX_BATCH_OPERATIONS:
             raise bad_request(f"a batch can have at most {MAX_BATCH_OPERATIONS} operations")
-        steps = [step for one in operations for step in parse(Body(then=[one]), self._app.limits).then]
+        steps = [step for operation in operations for step in parse(Body(then=[operation]), self._app.limits).then]
         context = request.headers.write_context(fences=False)
         results: Sequence[PutResult | DeleteResult | Exception]
         try:
@@ -132,12 +132,12 @@ class _ItemEncoder:
     """
 
     def __init__(self, max_bytes: int) -> None:
-        self._left = max_bytes
+        self._remaining_bytes = max_bytes
 
     def __call__(self, item: KeyValue) -> TxnItem:
-        self._left -= len(item.key) + len(item.value) + 100
-        body = item_json(TxnItem, item, with_value=self._left >= 0)
-        if self._left < 0:
+        self._remaining_bytes -= len(item.key) + len(item.value) + 100
+        body = item_json(TxnItem, item, with_value=self._remaining_bytes >= 0)
+        if self._remaining_bytes < 0:
             body.value_omitted = True
         return body
 

@@ -79,7 +79,7 @@ def parse(body: Body, limits: Limits) -> TxnRequest:
 
     Raises ApiError with status 400 or 413 for an invalid transaction, usually with the JSON path of the error.
     """
-    return _Parser(limits).transaction(body, "")
+    return _Parser(limits).parse_transaction(body, "")
 
 
 class _Parser:
@@ -87,7 +87,7 @@ class _Parser:
         self._limits = limits
         self._operations = self._compares = 0
 
-    def transaction(self, body: Body, at: str) -> TxnRequest:
+    def parse_transaction(self, body: Body, path: str) -> TxnRequest:
         self._compares += len(body.compares)
         self._operations += len(body.then) + len(body.otherwise)
         if max(self._compares, self._operations) > MAX_OPERATIONS:
@@ -95,75 +95,75 @@ class _Parser:
                 f"a transaction can have at most {MAX_OPERATIONS} operations and {MAX_OPERATIONS} comparisons"
             )
         return TxnRequest(
-            tuple([self._compare(one, f"{at}if[{number}]") for number, one in enumerate(body.compares)]),
-            tuple([self._step(one, f"{at}then[{number}]") for number, one in enumerate(body.then)]),
-            tuple([self._step(one, f"{at}else[{number}]") for number, one in enumerate(body.otherwise)]),
+            tuple([self._parse_compare(clause, f"{path}if[{number}]") for number, clause in enumerate(body.compares)]),
+            tuple([self._parse_step(clause, f"{path}then[{number}]") for number, clause in enumerate(body.then)]),
+            tuple([self._parse_step(clause, f"{path}else[{number}]") for number, clause in enumerate(body.otherwise)]),
         )
 
-    def _compare(self, one: If, at: str) -> RangeCompare:
-        prefix = one.prefix is not UNSET or one.prefix_b64 is not UNSET
-        if prefix == (one.key is not UNSET or one.key_b64 is not UNSET):
-            raise bad_request(f"{at}: specify either a key or a prefix")
-        key = self._bytes(one, "prefix" if prefix else "key", at)
+    def _parse_compare(self, condition: If, path: str) -> RangeCompare:
+        prefix = condition.prefix is not UNSET or condition.prefix_b64 is not UNSET
+        if prefix == (condition.key is not UNSET or condition.key_b64 is not UNSET):
+            raise bad_request(f"{path}: specify either a key or a prefix")
+        key = self._parse_bytes(condition, "prefix" if prefix else "key", path)
         if not prefix:
             checked_key(key, self._limits)
         end = end_of_prefix(key) if prefix else ONE_KEY
-        targets = [name for name in ("exists", *_NUMBERS, "value", "value_b64", "lease") if _given(one, name)]
+        targets = [name for name in ("exists", *_NUMBERS, "value", "value_b64", "lease") if _is_set(condition, name)]
         if len(targets) != 1:
-            raise bad_request(f"{at}: specify exactly one of exists, value, lease, {', '.join(_NUMBERS)}")
+            raise bad_request(f"{path}: specify exactly one of exists, value, lease, {', '.join(_NUMBERS)}")
         (name,) = targets
         if name == "exists":
-            return RangeCompare(key, end, Target.VERSION, Operator.GT if one.exists else Operator.EQ, 0)
-        operator, wanted = _operator(getattr(one, name), f"{at}.{name}")
+            return RangeCompare(key, end, Target.VERSION, Operator.GT if condition.exists else Operator.EQ, 0)
+        operator, expected = _parse_operator(getattr(condition, name), f"{path}.{name}")
         if name in _NUMBERS:
-            if not 0 <= wanted <= MAX_REVISION:
-                raise bad_request(f"{at}.{name} must be an integer from 0 to {MAX_REVISION}")
-            return RangeCompare(key, end, _NUMBERS[name], operator, wanted)
+            if not 0 <= expected <= MAX_REVISION:
+                raise bad_request(f"{path}.{name} must be an integer from 0 to {MAX_REVISION}")
+            return RangeCompare(key, end, _NUMBERS[name], operator, expected)
         if name == "lease":
-            return RangeCompare(key, end, Target.LEASE, operator, parse_lease(wanted) if wanted else 0)
-        value = decode_base64(wanted.encode(), f"{at}.{name}") if name == "value_b64" else wanted.encode()
+            return RangeCompare(key, end, Target.LEASE, operator, parse_lease(expected) if expected else 0)
+        value = decode_base64(expected.encode(), f"{path}.{name}") if name == "value_b64" else expected.encode()
         return RangeCompare(key, end, Target.VALUE, operator, value)
 
-    def _step(self, one: Then, at: str) -> TxnStep:
-        kinds = [kind for kind in _KINDS if _given(one, kind) or _given(one, f"{kind}_b64")]
+    def _parse_step(self, operation: Then, path: str) -> TxnStep:
+        kinds = [kind for kind in _KINDS if _is_set(operation, kind) or _is_set(operation, f"{kind}_b64")]
         if len(kinds) != 1:
-            raise bad_request(f"{at}: specify exactly one of the operations {', '.join(_KINDS)}")
+            raise bad_request(f"{path}: specify exactly one of the operations {', '.join(_KINDS)}")
         (kind,) = kinds
-        for name, of in (("value", "put"), ("value_b64", "put"), ("lease", "put"), ("limit", "get_prefix")):
-            if _given(one, name) and kind != of:
-                raise bad_request(f"{at}: {name} can only be used with {of}")
+        for name, required_kind in (("value", "put"), ("value_b64", "put"), ("lease", "put"), ("limit", "get_prefix")):
+            if _is_set(operation, name) and kind != required_kind:
+                raise bad_request(f"{path}: {name} can only be used with {required_kind}")
         if kind == "txn":
-            assert isinstance(one.txn, Body)
-            return self.transaction(one.txn, f"{at}.txn.")
-        key = self._bytes(one, kind, at)
+            assert isinstance(operation.txn, Body)
+            return self.parse_transaction(operation.txn, f"{path}.txn.")
+        key = self._parse_bytes(operation, kind, path)
         if kind == "get_prefix":
-            limit = MAX_PREFIX_KEYS if one.limit is UNSET else one.limit
+            limit = MAX_PREFIX_KEYS if operation.limit is UNSET else operation.limit
             if not 0 < limit <= MAX_PREFIX_KEYS:
-                raise bad_request(f"{at}: limit must be an integer from 1 to {MAX_PREFIX_KEYS}")
+                raise bad_request(f"{path}: limit must be an integer from 1 to {MAX_PREFIX_KEYS}")
             return RangeQuery(key, end_of_prefix(key), limit=limit)
         if kind == "delete_prefix":
             if not key:
-                raise bad_request(f"{at}: this operation would delete every key; specify a non-empty prefix")
+                raise bad_request(f"{path}: this operation would delete every key; specify a non-empty prefix")
             return DeleteRange(key, end_of_prefix(key))
         checked_key(key, self._limits)
         if kind == "get":
             return RangeQuery(key)
         if kind == "delete":
             return DeleteRange(key)
-        if not _given(one, "value") and not _given(one, "value_b64"):
-            raise bad_request(f"{at}: a put needs a value")
-        value = self._bytes(one, "value", at)
-        return RangePut(key, value, 0 if one.lease is UNSET else parse_lease(one.lease, f"{at}.lease"))
+        if not _is_set(operation, "value") and not _is_set(operation, "value_b64"):
+            raise bad_request(f"{path}: a put needs a value")
+        value = self._parse_bytes(operation, "value", path)
+        return RangePut(key, value, 0 if operation.lease is UNSET else parse_lease(operation.lease, f"{path}.lease"))
 
-    def _bytes(self, one: If | Then, name: str, at: str) -> bytes:
-        text, encoded = getattr(one, name), getattr(one, f"{name}_b64")
+    def _parse_bytes(self, clause: If | Then, name: str, path: str) -> bytes:
+        text, encoded = getattr(clause, name), getattr(clause, f"{name}_b64")
         if (text is UNSET) == (encoded is UNSET):
-            raise bad_request(f"{at}: specify {name} or {name}_b64, not both")
+            raise bad_request(f"{path}: specify {name} or {name}_b64, not both")
         if text is UNSET:
-            return decode_base64(encoded.encode(), f"{at}.{name}_b64")
+            return decode_base64(encoded.encode(), f"{path}.{name}_b64")
         encoded_text: bytes = text.encode()
         if name != "value" and len(encoded_text) > self._limits.max_key_bytes:
-            raise too_large(f"{at}: a key can have at most {self._limits.max_key_bytes} bytes")
+            raise too_large(f"{path}: a key can have at most {self._limits.max_key_bytes} bytes")
         return encoded_text
 
 
@@ -176,16 +176,16 @@ _NUMBERS = {
 }
 
 
-def _given(one: If | Then, name: str) -> bool:
-    return getattr(one, name, UNSET) is not UNSET
+def _is_set(clause: If | Then, name: str) -> bool:
+    return getattr(clause, name, UNSET) is not UNSET
 
 
-def _operator(wanted: Any, at: str) -> tuple[Operator, Any]:
-    if not isinstance(wanted, dict):
-        return Operator.EQ, wanted
-    if len(wanted) != 1 or not wanted.keys() <= _OPERATORS.keys():
-        raise bad_request(f"{at}: specify exactly one of the operators {', '.join(_OPERATORS)}")
-    ((name, operand),) = wanted.items()
+def _parse_operator(expected: Any, path: str) -> tuple[Operator, Any]:
+    if not isinstance(expected, dict):
+        return Operator.EQ, expected
+    if len(expected) != 1 or not expected.keys() <= _OPERATORS.keys():
+        raise bad_request(f"{path}: specify exactly one of the operators {', '.join(_OPERATORS)}")
+    ((name, operand),) = expected.items()
     return _OPERATORS[name], operand
 
 

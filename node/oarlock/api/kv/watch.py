@@ -25,13 +25,13 @@ class WatchRoutes:
 
     async def watch(self, request: Request) -> int:
         parameters = request.query
-        given = [name for name in ("key", "key_b64", "prefix", "prefix_b64") if name in parameters]
-        if len(given) != 1:
+        selectors = [name for name in ("key", "key_b64", "prefix", "prefix_b64") if name in parameters]
+        if len(selectors) != 1:
             raise bad_request(
                 "specify exactly one key or prefix to watch, such as ?key=config/color or ?prefix=config/;"
                 " an empty prefix watches all keys"
             )
-        (name,) = given
+        (name,) = selectors
         key = decode_base64(parameters[name], name) if name.endswith("_b64") else parameters[name]
         prefix = name.startswith("prefix")
         kinds = parameters.get("events", b"")
@@ -58,12 +58,12 @@ class WatchRoutes:
 
 def resume_revision(headers: Mapping[bytes, bytes]) -> int | None:
     """Returns the revision at which a reconnecting client continues, or None for a new watch."""
-    last = headers.get(b"last-event-id", b"")
-    if not last:
+    last_event_id = headers.get(b"last-event-id", b"")
+    if not last_event_id:
         return None
-    if not last.isdigit() or len(last) > 19:
+    if not last_event_id.isdigit() or len(last_event_id) > 19:
         raise bad_request("Last-Event-ID must be the ID of an event from this stream, which is a revision")
-    return int(last) + 1
+    return int(last_event_id) + 1
 
 
 ROUTES: Final = (

@@ -73,10 +73,10 @@ class OverviewCollector:
         node = self._node
         started_at, changed = node.host.monotonic(), node.changed
         await self._poll_peers()
-        seen = self._observe()
-        samples = self._samples.add(seen, node.host.monotonic())
-        body = overview_response(seen, self._timeline.events, samples).model_dump_json().encode()
-        self._latest = _Collection(started_at, changed, seen.time_ms, body)
+        observation = self._observe()
+        samples = self._samples.add(observation, node.host.monotonic())
+        body = overview_response(observation, self._timeline.events, samples).model_dump_json().encode()
+        self._latest = _Collection(started_at, changed, observation.time_ms, body)
         return self._latest
 
     async def _poll_peers(self) -> None:
@@ -97,9 +97,16 @@ class OverviewCollector:
         members: dict[str, Member] = {}
         # A copy never contacts the original's members. See safety rule 38 (copy isolation).
         if status.placed is not None and status.copied_from is None:
-            known = status.placed.configuration
-            members = {m.id: m for m in (*known.outgoing, *known.learners, *known.voters) if m.id != node.node_id}
-        self._pollers = {m: self._pollers.get(m) or PeerPoller(node, m, self._merge_events) for m in members.values()}
+            configuration = status.placed.configuration
+            members = {
+                member.id: member
+                for member in (*configuration.outgoing, *configuration.learners, *configuration.voters)
+                if member.id != node.node_id
+            }
+        self._pollers = {
+            member: self._pollers.get(member) or PeerPoller(node, member, self._merge_events)
+            for member in members.values()
+        }
         return list(self._pollers.values())
 
     def _observe(self) -> Observation:
@@ -113,8 +120,8 @@ class OverviewCollector:
             own = own.model_copy(update={"configuration": None})
         return Observation(node.host.wall_ms(), own, reports, node.settings.election_timeout_seconds / 2)
 
-    def _merge_events(self, witness: str, events: list[EventModel]) -> None:
-        self._timeline.merge(witness, events, self._node.host.wall_ms())
+    def _merge_events(self, reporter: str, events: list[EventModel]) -> None:
+        self._timeline.merge(reporter, events, self._node.host.wall_ms())
 
 
 def _own_report(own: StatusResponse) -> MemberReport:

@@ -88,7 +88,10 @@ class Observation:
         if self.leader is not None:
             return None
         activities = [status.activity for status in self.statuses.values() if status.activity is not None]
-        return min((one.leaderless_seconds for one in activities if one.leaderless_seconds is not None), default=None)
+        return min(
+            (activity.leaderless_seconds for activity in activities if activity.leaderless_seconds is not None),
+            default=None,
+        )
 
     def leader_view(self, member: str) -> PeerModel | None:
         """Returns the replication status that the leader reports for `member`, or None if it is not available."""
@@ -110,7 +113,7 @@ class Observation:
     def is_connected(self, member: str) -> bool:
         """Returns True if `member` has recently sent a Raft message that one of its peers received."""
         if member == self.leader:
-            ages = [one.leader_contact_age_seconds for one in self.statuses.values() if one.leader == member]
+            ages = [status.leader_contact_age_seconds for status in self.statuses.values() if status.leader == member]
         else:
             view = self.leader_view(member)
             ages = [view.contact_age_seconds] if view is not None else []
@@ -139,7 +142,8 @@ class Observation:
         """
         groups = [group for group in (self.configuration.voters, self.configuration.outgoing) if group]
         return min(
-            (sum(self.is_available(m.id) for m in group) - (len(group) // 2 + 1) for group in groups), default=-1
+            (sum(self.is_available(member.id) for member in group) - (len(group) // 2 + 1) for group in groups),
+            default=-1,
         )
 
 

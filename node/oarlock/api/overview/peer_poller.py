@@ -52,8 +52,10 @@ class PeerPoller:
         failure = self._failure if self.has_recent_result else _TIMED_OUT
         if self._status is None:
             return MemberReport(self.member.id, self.member.client_url, None, None, failure)
-        at, status = self._status
-        return MemberReport(self.member.id, self.member.client_url, status, self._node.host.monotonic() - at, failure)
+        received_at, status = self._status
+        return MemberReport(
+            self.member.id, self.member.client_url, status, self._node.host.monotonic() - received_at, failure
+        )
 
     async def _poll(self) -> None:
         failure = "its peer URL is invalid"
@@ -76,8 +78,8 @@ class PeerPoller:
         """Raises PeerUnreachable if the status has an unexpected node ID, cluster ID or scope (see `cluster_scope`)."""
         settings = self._node.settings
         if status.node_id != self.member.id:
-            found = "a member with an empty data directory" if status.state is State.IDLE else status.node_id
-            raise PeerUnreachable(f"its address now leads to {found}")
+            responder = "a member with an empty data directory" if status.state is State.IDLE else status.node_id
+            raise PeerUnreachable(f"its address now leads to {responder}")
         if scopes_differ(settings.effective_scope, settings.peer_url, status.scope or "", status.peer_url):
             raise PeerUnreachable("its address now leads to a member of a different installation (the scope differs)")
         if status.cluster_id not in (None, self._node.cluster_id):

@@ -9,7 +9,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from oarlock.api.overview.observation import MemberReport, Observation, apply_lag, certificate_expiry_ms, name_of
-from oarlock.api.overview.wording import duration, sentence
+from oarlock.api.overview.wording import format_duration, sentence
 from oarlock.wire.admin_models import State, StatusResponse
 from oarlock.wire.overview_models import OverviewEvent, OverviewProblem, OverviewSample, Severity
 
@@ -53,21 +53,21 @@ _DISABLED: Final = {
 
 
 def find_problems(
-    seen: Observation, events: Sequence[OverviewEvent], samples: Sequence[OverviewSample]
+    observation: Observation, events: Sequence[OverviewEvent], samples: Sequence[OverviewSample]
 ) -> list[OverviewProblem]:
     """Returns the problems, with the most severe problem first."""
-    found = [*_quorum_problems(seen), *_notices(seen.time_ms, events, samples)]
-    for report in seen.reports:
+    problems = [*_quorum_problems(observation), *_notices(observation.time_ms, events, samples)]
+    for report in observation.reports:
         if (status := report.current) is None:
-            found.append(_missing_status(seen, report))
+            problems.append(_missing_status(observation, report))
         else:
-            found += [*_state_problems(seen, status), *_resource_problems(seen.time_ms, status)]
-    for duplicate in sorted({one for status in seen.statuses.values() for one in status.duplicates}):
+            problems += [*_state_problems(observation, status), *_resource_problems(observation.time_ms, status)]
+    for duplicate in sorted({node_id for status in observation.statuses.values() for node_id in status.duplicates}):
         summary = f"A second process claims to be {name_of(duplicate)}"
         detail = "The members have rejected a process that runs on a copy of a data directory."
-        found.append(_problem("duplicate_member", "critical", duplicate, summary, detail))
+        problems.append(_problem("duplicate_member", "critical", duplicate, summary, detail))
     codes = list(RUNBOOK_SECTIONS)
-    return sorted(found, key=lambda problem: (_SEVERITIES.index(problem.severity), codes.index(problem.code)))
+    return sorted(problems, key=lambda problem: (_SEVERITIES.index(problem.severity), codes.index(problem.code)))
 
 
 def _problem(code: str, severity: Severity, member: str | None, summary: str, detail: str) -> OverviewProblem:
@@ -75,15 +75,19 @@ def _problem(code: str, severity: Severity, member: str | None, summary: str, de
     return OverviewProblem(code=code, severity=severity, member=member, summary=summary, detail=detail, runbook=runbook)
 
 
-def _quorum_problems(seen: Observation) -> Iterator[OverviewProblem]:
-    if not seen.voters:
+def _quorum_problems(observation: Observation) -> Iterator[OverviewProblem]:
+    if not observation.voters:
         return
-    if seen.leader is None:
+    if observation.leader is None:
         detail = "Writes and linearizable reads fail until a majority of the voters elects a leader."
-        if seen.spare_voters < 0:
+        if observation.spare_voters < 0:
             detail += " Bring back the unavailable voters with their data, and the cluster resumes automatically."
         yield _problem("no_leader", "critical", None, "The cluster has no leader", detail)
-    elif seen.spare_voters <= 0 and len(seen.voters) >= 3 and not all(map(seen.is_available, seen.voters)):
+    elif (
+        observation.spare_voters <= 0
+        and len(observation.voters) >= 3
+        and not all(map(observation.is_available, observation.voters))
+    ):
         detail = "Do not restart or update members until the unavailable voters are back."
         yield _problem("quorum_at_risk", "warning", None, "One more failure would stop the cluster", detail)
 
@@ -93,7 +97,7 @@ def _notices(
 ) -> Iterator[OverviewProblem]:
     elections = sum(event.kind == "elected" and now_ms - event.time_ms <= ELECTION_WINDOW_MS for event in events)
     if elections > MAX_ELECTIONS:
-        summary = f"There were {elections} elections in the last {duration(ELECTION_WINDOW_MS / 1000)}"
+        summary = f"There were {elections} elections in the last {format_duration(ELECTION_WINDOW_MS / 1000)}"
         detail = "Unless members were restarted, the usual causes are disk stalls, packet loss and too little CPU."
         yield _problem("leader_changes", "notice", None, summary, detail)
     recent = [sample for sample in samples if now_ms - sample.time_ms <= SLOW_COMMIT_WINDOW_MS]
@@ -103,24 +107,24 @@ def _notices(
         yield _problem("slow_commits", "notice", None, summary, "The disks or the network of the voters are slow.")
 
 
-def _missing_status(seen: Observation, report: MemberReport) -> OverviewProblem:
-    cause = f"{seen.own.name} cannot get the status of {report.name}: {report.failure}."
-    if seen.is_connected(report.id):
+def _missing_status(observation: Observation, report: MemberReport) -> OverviewProblem:
+    cause = f"{observation.own.name} cannot get the status of {report.name}: {report.failure}."
+    if observation.is_connected(report.id):
         detail = f"{cause} However, {report.name} still participates in replication."
         return _problem("status_unavailable", "warning", report.id, f"{report.name} does not report its status", detail)
-    view = seen.leader_view(report.id)
+    view = observation.leader_view(report.id)
     if report.age_seconds is not None:
-        cause += f" Its last report is {duration(report.age_seconds)} old."
+        cause += f" Its last report is {format_duration(report.age_seconds)} old."
     elif view is not None and view.contact_age_seconds is not None:
-        cause += f" It last responded to the leader {duration(view.contact_age_seconds)} ago."
+        cause += f" It last responded to the leader {format_duration(view.contact_age_seconds)} ago."
     if report.client_url:
         cause += f" Check the member at {report.client_url}."
     return _problem("member_unreachable", "critical", report.id, f"{report.name} is unreachable", cause)
 
 
-def _state_problems(seen: Observation, status: StatusResponse) -> Iterator[OverviewProblem]:
+def _state_problems(observation: Observation, status: StatusResponse) -> Iterator[OverviewProblem]:
     member, name, reason = status.node_id, status.name, sentence(status.reason)
-    behind, view = seen.commit_lag(member) or 0, seen.leader_view(member)
+    behind, view = observation.commit_lag(member) or 0, observation.leader_view(member)
     if view is not None and view.diverged:
         detail = "The member and the leader applied the same log, but can now return different results for a read."
         yield _problem("states_differ", "critical", member, f"{name} has a different state than the leader", detail)
@@ -129,12 +133,12 @@ def _state_problems(seen: Observation, status: StatusResponse) -> Iterator[Overv
     elif status.state in _DISABLED:
         yield _problem("member_disabled", "critical", member, f"{name} {_DISABLED[status.state]}", reason)
     elif status.state is State.ISOLATED:
-        if seen.leader is not None:  # Without a leader, every voter is isolated.
+        if observation.leader is not None:  # Without a leader, every voter is isolated.
             detail = "The member is running, but receives no heartbeats. Check the network between the members."
             yield _problem("member_isolated", "critical", member, f"{name} has no contact with the leader", detail)
     elif status.state is State.REPLAYING:
         yield _problem("apply_lag", "warning", member, f"{name} is replaying its log", reason)
-    elif status.state is State.LAGGING and member in seen.voters:  # A learner always has this state.
+    elif status.state is State.LAGGING and member in observation.voters:  # A learner always has this state.
         yield _problem("apply_lag", "warning", member, f"{name} is catching up", reason)
     elif apply_lag(status) > LAG_ENTRIES:
         detail = f"{apply_lag(status):,} committed entries are not applied yet."
@@ -157,6 +161,6 @@ def _resource_problems(now_ms: int, status: StatusResponse) -> Iterator[Overview
     expiry_ms = certificate_expiry_ms(status)
     if expiry_ms is not None and (seconds := (expiry_ms - now_ms) / 1000) < CERTIFICATE_WARNING_DAYS * 86_400:
         severity: Severity = "critical" if seconds < CERTIFICATE_CRITICAL_DAYS * 86_400 else "warning"
-        when = f"expires in {duration(seconds)}" if seconds > 0 else "has expired"
+        when = f"expires in {format_duration(seconds)}" if seconds > 0 else "has expired"
         detail = "Clients and other members cannot connect to a member whose certificate has expired."
         yield _problem("certificate_expires", severity, member, f"{name} has a certificate that {when}", detail)

@@ -4,13 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from oarlock.api.overview.observation import (
-    VOTING_STATES,
-    MemberReport,
-    Observation,
-    apply_lag,
-    certificate_expiry_ms,
-)
+from oarlock.api.overview.observation import VOTING_STATES, MemberReport, Observation, apply_lag, certificate_expiry_ms
 from oarlock.api.overview.problems import find_problems
 from oarlock.api.overview.verdict import verdict_of
 from oarlock.wire.admin_models import Role, State
@@ -25,40 +19,41 @@ from oarlock.wire.overview_models import (
 
 
 def overview_response(
-    seen: Observation, events: list[OverviewEvent], samples: list[OverviewSample]
+    observation: Observation, events: list[OverviewEvent], samples: list[OverviewSample]
 ) -> OverviewResponse:
-    problems = find_problems(seen, events, samples)
-    leaderless = seen.leaderless_seconds
+    problems = find_problems(observation, events, samples)
+    leaderless = observation.leaderless_seconds
     return OverviewResponse(
-        time_ms=seen.time_ms,
-        seen_by=seen.own.node_id,
-        cluster_id=seen.own.cluster_id,
-        leader=seen.leader,
-        term=max(status.term for status in seen.statuses.values()),
+        time_ms=observation.time_ms,
+        seen_by=observation.own.node_id,
+        cluster_id=observation.own.cluster_id,
+        leader=observation.leader,
+        term=max(status.term for status in observation.statuses.values()),
         leaderless_seconds=round(leaderless, 1) if leaderless is not None else None,
-        verdict=verdict_of(seen, problems),
+        verdict=verdict_of(observation, problems),
         problems=problems,
         members=[
-            _member(seen, report, problems) for report in sorted(seen.reports, key=lambda one: (one.name, one.id))
+            _member(observation, report, problems)
+            for report in sorted(observation.reports, key=lambda member: (member.name, member.id))
         ],
         events=events,
         samples=samples,
     )
 
 
-def _member(seen: Observation, report: MemberReport, problems: Sequence[OverviewProblem]) -> OverviewMember:
+def _member(observation: Observation, report: MemberReport, problems: Sequence[OverviewProblem]) -> OverviewMember:
     status, current = report.status, report.current
-    missing = "Unreachable" if seen.is_unreachable(report.id) else "Unknown"
+    missing = "Unreachable" if observation.is_unreachable(report.id) else "Unknown"
     return OverviewMember(
         id=report.id,
         name=report.name,
         client_url=report.client_url,
-        voter=report.id in seen.voters,
+        voter=report.id in observation.voters,
         health=_health(report, problems),
         reachable=current is not None,
-        role=_role(seen, report),
+        role=_role(observation, report),
         state=current.state if current is not None else missing,
-        commit_lag=seen.commit_lag(report.id),
+        commit_lag=observation.commit_lag(report.id),
         report_age_seconds=round(report.age_seconds, 1) if report.age_seconds is not None else None,
         version=status.version if status else None,
         term=status.term if status else None,
@@ -77,11 +72,14 @@ def _health(report: MemberReport, problems: Sequence[OverviewProblem]) -> Level:
     return "warning" if "warning" in severities or is_isolated else "healthy"
 
 
-def _role(seen: Observation, report: MemberReport) -> str | None:
+def _role(observation: Observation, report: MemberReport) -> str | None:
     status = report.current
-    if report.id == seen.leader:
+    if report.id == observation.leader:
         return "leader"
-    if any(learner.id == report.id for learner in seen.configuration.learners) and report.id not in seen.voters:
+    if (
+        any(learner.id == report.id for learner in observation.configuration.learners)
+        and report.id not in observation.voters
+    ):
         return "learner"
     if status is None or status.state not in (*VOTING_STATES, State.DRAINING):
         return None

@@ -24,41 +24,43 @@ class Timeline:
         self._by_kind: dict[str, dict[str, OverviewEvent]] = {}
         self.events: list[OverviewEvent] = []  # newest first
 
-    def merge(self, witness: str, events: Iterable[EventModel], now_ms: int) -> None:
-        """Adds the events that the member `witness` reported at `now_ms`. Events of unknown kinds are ignored."""
+    def merge(self, reporter: str, events: Iterable[EventModel], now_ms: int) -> None:
+        """Adds the events that the member `reporter` reported at `now_ms`. Events of unknown kinds are ignored."""
         for event in events:
-            if (described := _describe(witness, event)) is None:
+            if (described := _describe(reporter, event)) is None:
                 continue
             key, text = described
-            known = self._by_kind.setdefault(event.kind, {})
+            events_by_key = self._by_kind.setdefault(event.kind, {})
             time_ms = now_ms - round(event.age_seconds * 1000)
-            if key not in known or time_ms < known[key].time_ms:
-                known[key] = OverviewEvent(time_ms=time_ms, kind=event.kind, text=text)
-        for kind, known in self._by_kind.items():
-            self._by_kind[kind] = dict(sorted(known.items(), key=lambda item: item[1].time_ms)[-EVENTS_PER_KIND:])
-        merged = [event for known in self._by_kind.values() for event in known.values()]
+            if key not in events_by_key or time_ms < events_by_key[key].time_ms:
+                events_by_key[key] = OverviewEvent(time_ms=time_ms, kind=event.kind, text=text)
+        for kind, events_by_key in self._by_kind.items():
+            self._by_kind[kind] = dict(
+                sorted(events_by_key.items(), key=lambda item: item[1].time_ms)[-EVENTS_PER_KIND:]
+            )
+        merged = [event for events_by_key in self._by_kind.values() for event in events_by_key.values()]
         self.events = sorted(merged, key=lambda event: event.time_ms, reverse=True)
 
 
-def _describe(witness: str, event: EventModel) -> tuple[str, str] | None:
-    """Returns a deduplication key and a description for an event that the member `witness` reported.
+def _describe(reporter: str, event: EventModel) -> tuple[str, str] | None:
+    """Returns a deduplication key and a description for an event that the member `reporter` reported.
 
     If several members report the same event, their reports get the same key.
     """
-    name, leader, own_key = name_of(witness), name_of(event.leader or ""), f"{witness} {event.id}"
+    name, leader, own_key = name_of(reporter), name_of(event.leader or ""), f"{reporter} {event.id}"
     match event.kind:
         case "started":
             return own_key, f"{name} started"
         case "elected":
             return str(event.term), f"{leader} was elected leader for term {event.term}"
-        case "leader_lost" if event.leader == witness:
+        case "leader_lost" if event.leader == reporter:
             return f"{event.term} stepped down", f"{leader} stepped down as the leader of term {event.term}"
         case "leader_lost":
             return str(event.term), f"{name} lost contact with {leader}, the leader of term {event.term}"
         case "membership":
-            changes = [f"{name_of(one)} became a voter" for one in event.voters]
-            changes += [f"{name_of(one)} became a learner" for one in event.learners]
-            changes += [f"{name_of(one)} was removed" for one in event.removed]
+            changes = [f"{name_of(node_id)} became a voter" for node_id in event.voters]
+            changes += [f"{name_of(node_id)} became a learner" for node_id in event.learners]
+            changes += [f"{name_of(node_id)} was removed" for node_id in event.removed]
             return f"{event.term}.{event.index} {changes}", ", ".join(changes)
         case "snapshot_taken":
             return own_key, f"{name} took a snapshot at index {event.index}"

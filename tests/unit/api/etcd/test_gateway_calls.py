@@ -42,8 +42,8 @@ class Procedure:
     def on_requests_end(self) -> None:
         self.events.put_nowait("end")
 
-    def on_room(self) -> None:
-        self.events.put_nowait("room")
+    def on_writable(self) -> None:
+        self.events.put_nowait("writable")
 
     def on_cancel(self) -> None:
         self.events.put_nowait("cancel")
@@ -55,8 +55,8 @@ class Procedure:
     async def send_parts(self, part: bytes, count: int) -> None:
         self.call.begin_response(len(part) * count)
         for _ in range(count):
-            while not self.call.has_room:
-                await self.until("room")
+            while not self.call.is_writable:
+                await self.until("writable")
             self.call.send_part(part)
 
 

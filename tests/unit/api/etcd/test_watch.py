@@ -238,8 +238,8 @@ async def test_response_is_aborted_if_the_sweep_removes_previous_versions_from_i
 async def test_huge_revision_is_encoded_over_many_loop_iterations(member, call, monkeypatch):
     await write(member, encode(Txn((), tuple(PutKey(b"k%d" % n, b"") for n in range(12_000)))))
     encoded, per_iteration = [], []
-    fill = watch_responses._fill
-    monkeypatch.setattr(watch_responses, "_fill", lambda *arguments: encoded.append(fill(*arguments)))
+    fill = watch_responses._fill_key_value
+    monkeypatch.setattr(watch_responses, "_fill_key_value", lambda *arguments: encoded.append(fill(*arguments)))
     call.request(create_request={**ALL_KEYS, "start_revision": 2})
     while len(call.responses) < 2:
         await iterations(1)
@@ -252,8 +252,8 @@ async def test_watchers_on_different_streams_share_the_encoding(member, open_cal
     calls, filled = [open_call() for _ in range(3)], []
     for one in calls:
         await one.exchange(create_request={"key": b"a"})
-    fill = watch_responses._fill
-    monkeypatch.setattr(watch_responses, "_fill", lambda *arguments: filled.append(fill(*arguments)))
+    fill = watch_responses._fill_key_value
+    monkeypatch.setattr(watch_responses, "_fill_key_value", lambda *arguments: filled.append(fill(*arguments)))
     await write(member, encode_put(b"a", b"1"))
     assert ([keys(await one.take()) for one in calls], len(filled)) == ([[[b"a"]]] * 3, 1)
 

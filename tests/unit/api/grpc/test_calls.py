@@ -189,12 +189,12 @@ async def test_sender_is_notified_when_its_stream_has_room_again() -> None:
         response = await client.call(RESPONSES, message(b""))
         recorded = await server.started()
         recorded.call.send(bytes(MAX_BACKLOG_BYTES))
-        assert not recorded.call.has_room
+        assert not recorded.call.is_writable
         await client.synchronize()
         assert recorded.events == []
         await client.open_window(response)
         await client.synchronize()
-        assert (recorded.events, recorded.call.has_room) == (["room"], True)
+        assert (recorded.events, recorded.call.is_writable) == (["writable"], True)
 
 
 async def test_status_that_waits_for_the_window_is_not_replaced_by_the_reset() -> None:

@@ -9,7 +9,7 @@ from tests.support.raw_http2 import DATA, END_STREAM, PING, connect, frame, head
 
 from oarlock.api.grpc.connection import GrpcConnection
 from oarlock.api.grpc.frames import PREFACE
-from oarlock.api.http.connection import SETTLED_SECONDS, BoundedProtocol
+from oarlock.api.http.connection import MIN_IDLE_SECONDS, BoundedProtocol
 from oarlock.api.rpc import Code
 
 POST = b"POST / HTTP/1.1\r\nhost: test\r\ncontent-length: 0\r\n\r\n"
@@ -48,7 +48,7 @@ async def test_full_port_evicts_an_idle_grpc_connection_but_not_a_busy_one() -> 
         await idle.complete(ECHO, message(b""))
         for connection in server.connections:
             if connection.idle_since is not None:
-                connection.idle_since -= SETTLED_SECONDS
+                connection.idle_since -= MIN_IDLE_SECONDS
         async with connect(server.port) as new:
             await idle.until_disconnected()
             assert idle.goaways == [(1, ErrorCode.NO_ERROR)]
@@ -80,7 +80,7 @@ async def test_idle_timeout_closes_only_a_connection_without_streams() -> None:
 
 
 async def test_shutdown_serves_requests_in_transit_and_ends_streams(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("oarlock.api.grpc.connection.PARTING_SECONDS", 60)
+    monkeypatch.setattr("oarlock.api.grpc.connection.SHUTDOWN_GRACE_SECONDS", 60)
     monkeypatch.setattr("oarlock.api.grpc.connection.SHUTDOWN_SECONDS", 60)
     async with serving() as server, connect(server.port) as client:
         stream = await client.call(DUPLEX, end=False)
@@ -97,7 +97,7 @@ async def test_shutdown_serves_requests_in_transit_and_ends_streams(monkeypatch:
 
 async def test_request_above_the_last_stream_id_never_starts(monkeypatch: pytest.MonkeyPatch) -> None:
     """The late request arrives after the server has chosen the last stream ID, but before it has sent the GOAWAY."""
-    monkeypatch.setattr("oarlock.api.grpc.connection.PARTING_SECONDS", 60)
+    monkeypatch.setattr("oarlock.api.grpc.connection.SHUTDOWN_GRACE_SECONDS", 60)
     async with serving() as server, connect(server.port) as client:
         await client.call(UNARY, message(b""))
         await server.started()

@@ -294,13 +294,13 @@ async def test_stalled_streams_are_reset_until_half_of_the_response_memory_is_fr
         waiting = await server.started(5)
         for recorded in server.calls[:4]:
             recorded.call.send(bytes(MIB - 5))
-        assert not waiting.call.has_room
+        assert not waiting.call.is_writable
         large, small = await fast.complete(ECHO, message(bytes(5000))), await fast.complete(ECHO, message(b"x"))
         assert (large.code, large.outcome, small.code) == (Code.UNAVAILABLE, "unknown", Code.OK)
         server.sweep(0, 1, 2)
         await slow.synchronize()
         assert [response.reset for response in stalled] == [ErrorCode.INTERNAL_ERROR] * 2 + [None] * 2
-        assert [recorded.events for recorded in server.calls] == [["cancel"], ["cancel"], [], [], ["room"]]
+        assert [recorded.events for recorded in server.calls] == [["cancel"], ["cancel"], [], [], ["writable"]]
         assert server.rejected_calls == {"too_many_response_bytes": 3}
 
 

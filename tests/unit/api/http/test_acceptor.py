@@ -59,7 +59,7 @@ async def accepted_by_turn(waiting, room, failures=0):
 
 
 async def test_pending_connections_are_accepted_in_batches(monkeypatch):
-    monkeypatch.setattr(accepting, "MAX_AT_ONCE", 20)
+    monkeypatch.setattr(accepting, "ACCEPTS_PER_ITERATION", 20)
     assert await accepted_by_turn(50, room=1000) == [20, 20, 10]
 
 
@@ -68,7 +68,7 @@ async def test_port_over_its_limit_accepts_one_connection_per_loop_iteration():
 
 
 async def test_port_out_of_file_descriptors_pauses_and_loses_no_connection(monkeypatch):
-    monkeypatch.setattr(accepting, "AGAIN_SECONDS", 0)
+    monkeypatch.setattr(accepting, "ACCEPT_RETRY_SECONDS", 0)
     with capture_logs() as logs:
         assert await accepted_by_turn(3, room=1000, failures=2) == [3]
     assert [line["event"] for line in logs] == ["connection_not_accepted"] * 2

@@ -7,7 +7,7 @@ import asyncio
 import pytest
 from tests.unit.api.http.support import LIMITS, Port
 
-from oarlock.api.http.connection import SETTLED_SECONDS, UNTIL_CLOSED
+from oarlock.api.http.connection import MIN_IDLE_SECONDS, UNTIL_CLOSED
 from oarlock.api.http.limits import Limits
 
 GET = b"GET /v1/kv/a HTTP/1.1\r\nhost: x\r\n\r\n"
@@ -228,7 +228,7 @@ async def test_a_full_port_closes_the_connection_that_was_idle_longest() -> None
     await port.settle()
     for protocol in (first, second):
         assert protocol.idle_since is not None
-        protocol.idle_since -= SETTLED_SECONDS
+        protocol.idle_since -= MIN_IDLE_SECONDS
     _, new = port.connect()
     assert (closed.closed, kept.closed, new.closed) == (True, False, False)
     assert port.rejected["idle_longest"] == 1
@@ -352,7 +352,7 @@ async def test_connection_over_the_limit_is_rejected_with_503() -> None:
 
 async def test_request_that_arrives_during_shutdown_gets_a_response(monkeypatch: pytest.MonkeyPatch) -> None:
     """Cut off, a write would have an unknown outcome. The answer is the last one there; an idle connection ends."""
-    monkeypatch.setattr("oarlock.api.http.connection.PARTING_SECONDS", 0)
+    monkeypatch.setattr("oarlock.api.http.connection.SHUTDOWN_GRACE_SECONDS", 0)
     port = Port()
     busy, answered = port.connect()
     idle, silent = port.connect()

@@ -14,10 +14,10 @@ from tests.unit.api.http.support import Port
 from tests.unit.api.support import issued
 
 from oarlock.api.client_port import ClientApp
-from oarlock.api.http.connection import MAX_UNLIKE
+from oarlock.api.http.connection import MAX_CACHE_MISSES
 from oarlock.api.http.counters import HttpCounts
 from oarlock.api.http.fast_path import FastRequest
-from oarlock.api.http.response_writer import BURST_BODY_BYTES
+from oarlock.api.http.response_writer import MAX_BATCHED_BODY_BYTES
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -151,10 +151,10 @@ async def test_two_requests_in_one_read_go_through_the_parser(member: RunningMem
 async def test_cache_is_disabled_if_the_headers_change_with_every_request(member: RunningMember) -> None:
     port = port_of(member)
     client = Client(port)
-    for number in range(MAX_UNLIKE + 2):
+    for number in range(MAX_CACHE_MISSES + 2):
         assert b" 20" in await client.ask(put("a", b"v", f"Idempotency-Key: {number}\r\n"))
-    assert not client.protocol.heads._known
-    assert client.protocol.unlike == MAX_UNLIKE
+    assert not client.protocol.header_cache._scopes
+    assert client.protocol.cache_misses == MAX_CACHE_MISSES
 
 
 async def test_late_result_after_a_timeout_sends_no_second_response(member: RunningMember) -> None:
@@ -180,7 +180,7 @@ async def test_cached_request_in_flight_handles_shutdown_and_disconnect(member: 
     for client in clients:
         client.protocol.data_received(put("a", b"v"))
         assert client.parsed == 1
-        assert client.protocol not in client.protocol.resting
+        assert client.protocol not in client.protocol.idle_connections
     closing.protocol.shutdown()
     leaving.protocol.connection_lost(None)
     assert not closing.transport.closed, "the request is answered first"
@@ -218,13 +218,13 @@ async def test_batched_response_handles_disconnect_half_close_and_pipelining(
     monkeypatch.setattr("tests.unit.api.http.support.LIMITS", member.limits)  # for more than two connections
     port = port_of(member)
     leaving, closing, piping, large = clients = [Client(port) for _ in range(4)]
-    values = {"first": b"<1>", "second": b"<2>", "large": b"x" * (BURST_BODY_BYTES + 1)}
+    values = {"first": b"<1>", "second": b"<2>", "large": b"x" * (MAX_BATCHED_BODY_BYTES + 1)}
     for key, value in values.items():
         await leaving.ask(put(key, value))
     for client in clients:
         await client.ask(get("first"))
         client.transport.written = b""
-    burst = leaving.protocol.burst
+    burst = leaving.protocol.response_batch
     flush, due = burst._flush, asyncio.Event()
     burst._flush = due.set
     for client in clients:

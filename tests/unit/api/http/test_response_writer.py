@@ -7,7 +7,7 @@ from tests.unit.api.http.support import Port, Transport
 
 from oarlock.api.http.asgi import Receive, Scope, Send, respond
 from oarlock.api.http.header_bytes import encode_headers
-from oarlock.api.http.response_writer import SCOPE_KEY
+from oarlock.api.http.response_writer import WRITER_KEY
 
 HEADERS = [(b"etag", b'"7"'), (b"content-type", b"application/json")]
 
@@ -24,7 +24,7 @@ class Answering(Port):
         await receive()
         head = scope["method"] == "HEAD"
         if self.whole:
-            assert scope[SCOPE_KEY](self.status, encode_headers(HEADERS), self.body, head)
+            assert scope[WRITER_KEY](self.status, encode_headers(HEADERS), self.body, head)
         else:
             await respond(send, self.status, list(HEADERS), self.body, head=head)
 
@@ -62,7 +62,7 @@ async def test_single_write_response_is_declined_while_writing_is_paused() -> No
     protocol.data_received(b"PUT /a HTTP/1.1\r\nhost: x\r\ncontent-length: 1\r\n\r\n")
     protocol.pause_writing()
     assert protocol.active is not None
-    answer = protocol.active.scope[SCOPE_KEY]  # type: ignore[literal-required]
+    answer = protocol.active.scope[WRITER_KEY]  # type: ignore[literal-required]
     assert not answer(200, b"", b"v", False)
     assert transport.written == b""
     protocol.resume_writing()

@@ -32,11 +32,11 @@ from oarlock.api.http.asgi import (
     respond_and_close,
     until_disconnected,
 )
-from oarlock.api.http.connection import OWN_TIME, UNTIL_CLOSED
+from oarlock.api.http.connection import NO_BODY_TIMEOUT, UNTIL_CLOSED
 from oarlock.api.http.counters import OTHER, HttpCounts
 from oarlock.api.http.errors import BodyRejected
 from oarlock.api.http.limits import Limits
-from oarlock.api.http.response_writer import SCOPE_KEY, ResponseWriter
+from oarlock.api.http.response_writer import WRITER_KEY, ResponseWriter
 from oarlock.api.rpc import Code, Method, RpcError
 from oarlock.service.long_operations import Disconnected
 
@@ -56,7 +56,7 @@ class Gateway:
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         started = perf_counter()
-        writer = scope.pop(SCOPE_KEY, None)  # The writer refers to the scope, so it would create a reference cycle.
+        writer = scope.pop(WRITER_KEY, None)  # The writer refers to the scope, so it would create a reference cycle.
         route = ROUTES.get(scope["raw_path"])
         label = route.label if route is not None and scope["method"] == "POST" else OTHER
         status = await self._serve(scope, route, receive, send, writer)
@@ -84,7 +84,7 @@ class Gateway:
                 scope[UNTIL_CLOSED] = True
             method = self._methods[route.method_path]
             if method.client_streams:
-                scope[OWN_TIME] = True
+                scope[NO_BODY_TIMEOUT] = True
                 request = b""
             else:
                 request = parse_request(await self._body(headers, receive), route.request_type)
@@ -117,7 +117,7 @@ class Gateway:
             return await responder.unary()
         finally:
             call.cancel()
-            scope.pop(OWN_TIME, None)  # If the body is still open, the usual timeout closes the connection.
+            scope.pop(NO_BODY_TIMEOUT, None)  # If the body is still open, the usual timeout closes the connection.
             if reader is not None:
                 reader.cancel()
 

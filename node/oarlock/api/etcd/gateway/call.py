@@ -33,7 +33,7 @@ class GatewayCall:
     # -- for the procedure ------------------------------------------------------------------------------------------
 
     @property
-    def has_room(self) -> bool:
+    def is_writable(self) -> bool:
         return self._queued_bytes < MAX_QUEUED_BYTES
 
     def reply(self, message: bytes) -> None:
@@ -119,10 +119,10 @@ class GatewayCall:
         await self.wait_for_output()
         if not self._queue:
             return None
-        had_room, entry = self.has_room, self._queue.popleft()
+        was_writable, entry = self.is_writable, self._queue.popleft()
         self._queued_bytes -= _weight(entry)
-        if self.has_room and not had_room and not self.ended and self.listener is not None:
-            self.listener.on_room()
+        if self.is_writable and not was_writable and not self.ended and self.listener is not None:
+            self.listener.on_writable()
         return entry
 
 

@@ -80,36 +80,36 @@ def parse_request(document: bytes, request_type: type[Message]) -> bytes:
     if not isinstance(members, _Object):
         raise invalid("a request must be a JSON object")
     request = request_type()
-    _fill(request, members, 0)
+    _fill_message(request, members, 0)
     return request.SerializeToString()
 
 
-def _fill(message: Any, members: _Object, depth: int) -> None:
+def _fill_message(message: Any, members: _Object, depth: int) -> None:
     if depth > MAX_DEPTH:
         raise invalid(f"it has more than {MAX_DEPTH} levels of nested messages")
     fields = _fields_of(message.DESCRIPTOR)
-    taken: dict[str, str] = {}
+    names_by_slot: dict[str, str] = {}
     for name, value in members:
         field = fields.get(name)
         if field is None or value is None:
             continue
-        if field.slot in taken:
-            raise invalid(f'the field "{name}" conflicts with the earlier field "{taken[field.slot]}"')
-        taken[field.slot] = name
+        if field.slot in names_by_slot:
+            raise invalid(f'the field "{name}" conflicts with the earlier field "{names_by_slot[field.slot]}"')
+        names_by_slot[field.slot] = name
         try:
             if not field.repeated:
                 if field.convert is not None:
                     setattr(message, field.name, field.convert(value))
                 else:
                     getattr(message, field.name).SetInParent()
-                    _fill(getattr(message, field.name), _object(value), depth + 1)
+                    _fill_message(getattr(message, field.name), _parse_object(value), depth + 1)
             elif not isinstance(value, list):
                 raise ValueError("expected an array")
             elif field.convert is not None:
                 getattr(message, field.name).extend([field.convert(item) for item in value])
             else:
                 for item in value:
-                    _fill(getattr(message, field.name).add(), _object(item), depth + 1)
+                    _fill_message(getattr(message, field.name).add(), _parse_object(item), depth + 1)
         except ValueError as error:
             raise invalid(f'the field "{name}" of {message.DESCRIPTOR.name} is invalid: {error}') from None
 
@@ -128,34 +128,34 @@ def _converter(field: FieldDescriptor) -> Callable[[Any], Any] | None:
         return None
     if field.enum_type is not None:
         numbers: dict[str, int] = {value.name: value.number for value in field.enum_type.values}
-        return partial(_enum, numbers)
+        return partial(_parse_enum, numbers)
     if field.type == field.TYPE_BOOL:
-        return _bool
+        return _parse_bool
     if field.type == field.TYPE_BYTES:
-        return _bytes
-    return _string if field.type == field.TYPE_STRING else _integer
+        return _parse_bytes
+    return _parse_string if field.type == field.TYPE_STRING else _parse_integer
 
 
-def _object(value: Any) -> _Object:
+def _parse_object(value: Any) -> _Object:
     if not isinstance(value, _Object):
         raise ValueError("expected an object")
     return value
 
 
-def _bool(value: Any) -> bool:
+def _parse_bool(value: Any) -> bool:
     if not isinstance(value, bool):
         raise ValueError("expected true or false")
     return value
 
 
-def _string(value: Any) -> str:
+def _parse_string(value: Any) -> str:
     if type(value) is not str:
         raise ValueError("expected a string")
     value.encode()  # This rejects unpaired surrogates.
     return value
 
 
-def _bytes(value: Any) -> bytes:
+def _parse_bytes(value: Any) -> bytes:
     """Decodes standard or URL-safe base64, with or without padding, and ignores line breaks."""
     if type(value) is not str or not value.isascii():
         raise ValueError("expected a string in base64")
@@ -170,7 +170,7 @@ def _bytes(value: Any) -> bytes:
         raise ValueError("expected a string in base64") from None
 
 
-def _integer(value: Any) -> int:
+def _parse_integer(value: Any) -> int:
     """Accepts a number or a string, also in forms such as `1.0` and `1e3`. Protobuf checks the range."""
     if isinstance(value, str) and _NUMBER.fullmatch(value):
         number = Decimal(value)
@@ -179,9 +179,9 @@ def _integer(value: Any) -> int:
     raise ValueError("expected a 64-bit integer")
 
 
-def _enum(numbers: dict[str, int], value: Any) -> int:
+def _parse_enum(numbers: dict[str, int], value: Any) -> int:
     if isinstance(value, _Number):
-        return _integer(value)
+        return _parse_integer(value)
     if not isinstance(value, str) or value not in numbers:
         raise ValueError(f"expected one of {', '.join(numbers)}")
     return numbers[value]
@@ -210,8 +210,8 @@ class DocumentSplitter:
             del buffer[: first.start() if first else None]
             if buffer and not buffer.startswith(b"{"):
                 raise invalid("a request must be a JSON object")
-        while found := (_IN_STRING if self._in_string else _STRUCTURE).search(buffer, self._position):
-            mark, self._position = found[0], found.end()
+        while match := (_IN_STRING if self._in_string else _STRUCTURE).search(buffer, self._position):
+            mark, self._position = match[0], match.end()
             self._marks += 1
             if self._marks > 4 * MAX_PARTS:  # A member of an object has up to four quotes.
                 raise _too_many_values()

@@ -67,14 +67,14 @@ def _converter(descriptor: FieldDescriptor) -> Callable[[Any], Any] | None:
         convert = str
     if not is_repeated(descriptor):
         return convert
-    return list if convert is None else partial(_each, convert)
+    return list if convert is None else partial(_convert_each, convert)
 
 
 def _enum_name(names: dict[int, str], number: int) -> str | int:
     return names.get(number, number)
 
 
-def _each(convert: Callable[[Any], Any], values: Any) -> list[Any]:
+def _convert_each(convert: Callable[[Any], Any], values: Any) -> list[Any]:
     return list(map(convert, values))
 
 
@@ -129,8 +129,8 @@ class Transcoder:
         """
         data, message = self._input, self._open[-1]
         try:
-            tag, start = _varint(data, position)
-            length, start = _varint(data, start)
+            tag, start = _decode_varint(data, position)
+            length, start = _decode_varint(data, start)
         except IndexError:
             return None
         end = start if tag & 7 == _VARINT else start + length
@@ -161,7 +161,7 @@ class Transcoder:
         return b"".join(output)
 
 
-def _varint(data: bytearray, position: int) -> tuple[int, int]:
+def _decode_varint(data: bytearray, position: int) -> tuple[int, int]:
     """Returns the value and the position after it. Raises IndexError if the value is incomplete."""
     value = shift = 0
     while (byte := data[position]) & 0x80:

@@ -91,7 +91,9 @@ class Probes:
             names = [path.rpartition("/")[2]]
         # A restart does not help a member that cannot serve reads yet, so any response proves that it is alive.
         failures = {name: "" if path.startswith("/livez") else await self._failure(name) for name in names}
-        lines = "".join(f"[-]{name} failed: {why}\n" if why else f"[+]{name} ok\n" for name, why in failures.items())
+        lines = "".join(
+            f"[-]{name} failed: {detail}\n" if detail else f"[+]{name} ok\n" for name, detail in failures.items()
+        )
         if any(failures.values()):
             return False, lines.encode()
         return True, (f"{lines}ok\n" if "verbose" in query else "ok\n").encode()

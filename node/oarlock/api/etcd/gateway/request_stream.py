@@ -70,10 +70,10 @@ class RequestStream:
 
     def _reserve(self, size: int) -> None:
         """Counts the incomplete request against the budget that all request bodies share."""
-        self._bodies.give(self._reserved)
+        self._bodies.release(self._reserved)
         self._reserved = 0
         if size > self._max_bytes:
             raise body_too_large(self._max_bytes)
         if size:
-            self._bodies.take(size)
+            self._bodies.reserve(size)
             self._reserved = size

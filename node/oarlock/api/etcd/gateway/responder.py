@@ -193,7 +193,7 @@ class Responder:
             self._held = [encode(error)]
             await self._flush(last=True)
         elif self._writer is not None:  # Other ASGI servers abort the connection when the application returns.
-            self._writer.stream().end(whole=False)
+            self._writer.stream().end(complete=False)
         return 200
 
 

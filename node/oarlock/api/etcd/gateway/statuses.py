@@ -46,5 +46,5 @@ def error_body(error: RpcError) -> bytes:
 def stream_error_body(error: RpcError) -> bytes:
     """Encodes `error` as the line of JSON that ends a failed stream."""
     status = http_status(error)
-    older = {"grpc_code": error.code, "http_code": status, "http_status": HTTPStatus(status).phrase}
-    return msgspec.json.encode({"error": {"code": error.code, "message": error.message, **older}}) + b"\n"
+    legacy_fields = {"grpc_code": error.code, "http_code": status, "http_status": HTTPStatus(status).phrase}
+    return msgspec.json.encode({"error": {"code": error.code, "message": error.message, **legacy_fields}}) + b"\n"
