@@ -89,7 +89,7 @@ class _Connection(asyncio.Protocol):
 
 
 class LoadClient:
-    """`async with Lean(seconds) as http: await http.request("GET", url)`."""
+    """`async with LoadClient(seconds) as http: await http.request("GET", url)`."""
 
     def __init__(self, seconds: float, trust: Trust | None = None) -> None:
         self._seconds, self._trust = seconds, trust
