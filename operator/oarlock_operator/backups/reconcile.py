@@ -41,6 +41,21 @@ log = structlog.get_logger(__name__)
 
 IDLE_SECONDS, WAITING_SECONDS, BUSY_SECONDS, AT_ONCE_SECONDS = 30.0, 15.0, 3.0, 0.5
 
+# The values of the log field `step`. They are released, so they stay the same if a class is renamed.
+STEP_LABELS: dict[type, str] = {
+    plan.Create: "Create",
+    plan.EndJob: "EndJob",
+    plan.EndPod: "EndPod",
+    plan.Annotate: "Annotate",
+    plan.Hold: "Hold",
+    plan.Release: "Release",
+    plan.Expire: "Expire",
+    final_backup.HoldCluster: "HoldCluster",
+    final_backup.OwnClaim: "OwnClaim",
+    final_backup.LetGo: "LetGo",
+    final_backup.Drop: "Drop",
+}
+
 
 class BackupReconciler:
     """Reconciles the backups of one namespace.
@@ -184,7 +199,7 @@ class BackupReconciler:
         """
         if step is None:
             return
-        what, kind = _name(step), type(step).__name__
+        what, kind = _name(step), STEP_LABELS[type(step)]
         key = (kind, what, _version(step))
         if not self._retries.begin(key, what, self._wall()):
             self._pending = True

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import random
-from typing import Any
+from typing import Any, get_args
 
 import pytest
 from tests.operator.backups.support import (
@@ -24,7 +24,9 @@ from tests.operator.planner.support import healthy, ids, told
 
 from oarlock_operator import names
 from oarlock_operator.api.base import Manifest
-from oarlock_operator.backups.reconcile import BackupReconciler
+from oarlock_operator.backups.final_backup import FinalStep
+from oarlock_operator.backups.plan import BackupStep
+from oarlock_operator.backups.reconcile import STEP_LABELS, BackupReconciler
 from oarlock_operator.manager.watches import BackupEvents
 from oarlock_operator.metrics import Metrics
 
@@ -293,3 +295,7 @@ async def test_cluster_and_backup_reconcilers_complete_a_deletion_together() -> 
     assert cluster not in sim.objects
     sim.settle()
     assert owners() == []
+
+
+def test_every_step_has_a_label_for_the_log() -> None:
+    assert set(STEP_LABELS) == set(get_args(BackupStep | FinalStep))
