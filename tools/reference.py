@@ -44,10 +44,10 @@ def render_backup_guide() -> str:
 def generated() -> dict[str, str]:
     """Returns the generated sections, keyed by the names in their markers."""
     return {
-        **_of(crd.definition(), ""),
-        **_of(crd.user_definition(), "user_"),
-        **_of(crd.backup_definition(), "backup_"),
-        **_of(crd.schedule_definition(), "schedule_"),
+        **_of(crd.build_cluster_definition(), ""),
+        **_of(crd.build_user_definition(), "user_"),
+        **_of(crd.build_backup_definition(), "backup_"),
+        **_of(crd.build_schedule_definition(), "schedule_"),
     }
 
 

@@ -40,11 +40,11 @@ from oarlock_kubectl.global_flags import HELP, RootWithGlobalFlags
 from oarlock_kubectl.kubectl import CLUSTERS, Kubectl
 from oarlock_kubectl.list_backups import backups
 from oarlock_kubectl.member_commands import TOKEN_FILE, own_url
-from oarlock_kubectl.observe import find, read
+from oarlock_kubectl.observe import find_cluster, observe_cluster
 from oarlock_kubectl.observed_state import ObservedCluster
 from oarlock_kubectl.options import ContextOption, KubeconfigOption, NameArgument, NamespaceOption, connect, object_name
 from oarlock_kubectl.recover import detach, recover
-from oarlock_kubectl.render import members, members_rows, summary, tree
+from oarlock_kubectl.render import format_member_rows, render_tree, summarize_cluster, summarize_members
 from oarlock_kubectl.restore.command import restore
 from oarlock_operator import names
 
@@ -64,8 +64,8 @@ app = typer.Typer(
 )
 
 
-def _version(wanted: bool) -> None:
-    if wanted:
+def _print_version(desired: bool) -> None:
+    if desired:
         typer.echo(f"kubectl-raft {__version__}")
         raise typer.Exit
 
@@ -73,7 +73,8 @@ def _version(wanted: bool) -> None:
 @app.callback()
 def root(
     version: Annotated[
-        bool, typer.Option("--version", callback=_version, is_eager=True, help="Print the plugin's version and exit.")
+        bool,
+        typer.Option("--version", callback=_print_version, is_eager=True, help="Print the plugin's version and exit."),
     ] = False,
 ) -> None:
     """Inspect, diagnose, back up and recover RaftClusters."""
@@ -101,54 +102,60 @@ def status(
       kubectl raft status three -n prod --watch
     """
     kubectl = connect(namespace, context, kubeconfig)
-    seen = read(kubectl, name)
+    observed = observe_cluster(kubectl, name)
     if not watch:
-        print_result(json.dumps(summary(seen), indent=2)) if output is Output.JSON else _show_tree(seen)
+        print_result(json.dumps(summarize_cluster(observed), indent=2)) if output is Output.JSON else _show_tree(
+            observed
+        )
         return
     if output is Output.JSON or not stdout_is_terminal():
-        _follow(kubectl, seen, output)
-    with Live(tree(seen), console=_console(), screen=True, auto_refresh=False) as live:
+        _watch_status(kubectl, observed, output)
+    with Live(render_tree(observed), console=_make_console(), screen=True, auto_refresh=False) as live:
         while True:
             time.sleep(PAUSE_SECONDS)
-            live.update(_look(kubectl, seen.name), refresh=True)
+            live.update(_render_status(kubectl, observed.name), refresh=True)
 
 
-def _console() -> Console:
+def _make_console() -> Console:
     return Console(markup=False, emoji=False, highlight=False, width=None if stdout_is_terminal() else PIPED_WIDTH)
 
 
-def _show_tree(seen: ObservedCluster) -> None:
-    console = _console()
+def _show_tree(observed: ObservedCluster) -> None:
+    console = _make_console()
     with console.capture() as text:
-        console.print(tree(seen), end="")
+        console.print(render_tree(observed), end="")
     print_result(text.get().rstrip("\n"))
 
 
-def _look(kubectl: Kubectl, name: str) -> RenderableType:
+def _render_status(kubectl: Kubectl, name: str) -> RenderableType:
     """Returns the status tree.
 
     If the status cannot be read, returns the error text instead, so that --watch survives an API server outage.
     """
     try:
-        return tree(read(kubectl, name))
+        return render_tree(observe_cluster(kubectl, name))
     except CommandError as e:
         return Text(printable(redacted(str(e))))
 
 
-def _follow(kubectl: Kubectl, seen: ObservedCluster, output: Output) -> None:
+def _watch_status(kubectl: Kubectl, observed: ObservedCluster, output: Output) -> None:
     """Prints the status once, and again whenever it changes.
 
     This function implements --watch if the output is JSON or goes to a pipe.
     """
     last = None
     while True:
-        told = summary(seen)
-        now = {**told, "operator_renewed": None, "members": [{**one, "free_bytes": None} for one in told["members"]]}
+        cluster_summary = summarize_cluster(observed)
+        now = {
+            **cluster_summary,
+            "operator_renewed": None,
+            "members": [{**member, "free_bytes": None} for member in cluster_summary["members"]],
+        }
         if now != last:
-            print_result(json.dumps(told)) if output is Output.JSON else _show_tree(seen)
+            print_result(json.dumps(cluster_summary)) if output is Output.JSON else _show_tree(observed)
         last = now
         time.sleep(PAUSE_SECONDS)
-        seen = read(kubectl, seen.name)
+        observed = observe_cluster(kubectl, observed.name)
 
 
 @app.command("members", cls=OutputCommand)
@@ -167,15 +174,19 @@ def list_members(
 
       kubectl raft members three -o json
     """
-    seen = read(connect(namespace, context, kubeconfig), name)
-    if seen.configuration is None:
+    observed = observe_cluster(connect(namespace, context, kubeconfig), name)
+    if observed.configuration is None:
         raise CommandError(
-            f"no member of {seen.name} reported the member list. To find the cause, run: "
-            f"kubectl raft doctor {seen.name}"
+            f"no member of {observed.name} reported the member list. To find the cause, run: "
+            f"kubectl raft doctor {observed.name}"
         )
-    if seen.leader is None:
+    if observed.leader is None:
         print_note("there is no leader, so this list may be stale. It comes from the member with the most recent log")
-    print_result(json.dumps(members(seen), indent=2) if output is Output.JSON else table(members_rows(seen)))
+    print_result(
+        json.dumps(summarize_members(observed), indent=2)
+        if output is Output.JSON
+        else table(format_member_rows(observed))
+    )
 
 
 @app.command("transfer", cls=OutputCommand)
@@ -203,24 +214,24 @@ def transfer(
     if names.ordinal_of_pod(cluster, pod) is None:
         raise CommandError(f"{pod} is not the name of a member's Pod: expected CLUSTER-ORDINAL, such as three-1", USAGE)
     kubectl = connect(namespace, context, kubeconfig)
-    seen = read(kubectl, cluster)
-    if seen.leader is None:
+    observed = observe_cluster(kubectl, cluster)
+    if observed.leader is None:
         raise CommandError(
             f"{cluster} has no leader. To find the cause, run: kubectl raft doctor {cluster}", reason="no_leader"
         )
-    target = next((one for one in seen.voters() if names.member_name(one) == pod), None)
+    target = next((voter for voter in observed.voters() if names.member_name(voter) == pod), None)
     if target is None:
         raise CommandError(
             f"{pod} is not a voter of {cluster}. To list the voters, run: kubectl raft members {cluster}",
             reason="unknown_member",
         )
-    leader = seen.pod(names.member_name(seen.leader.node_id)) or seen.pods[0]
-    seconds = seen.timing.transfer_seconds
+    leader = observed.pod(names.member_name(observed.leader.node_id)) or observed.pods[0]
+    seconds = observed.timing.transfer_seconds
     wait = f"--timeout={seconds:g}"
-    asked = ("member", "transfer", target, TOKEN_FILE, f"--peer={own_url(leader)}", wait)
-    told = kubectl.member(leader["metadata"]["name"], *asked, changes=True, seconds=seconds + 10)
-    print_note(f"{names.member_name(told['leader'])} is the leader in term {told['term']}")
-    print_change("", told, output)
+    arguments = ("member", "transfer", target, TOKEN_FILE, f"--peer={own_url(leader)}", wait)
+    response = kubectl.member(leader["metadata"]["name"], *arguments, changes=True, seconds=seconds + 10)
+    print_note(f"{names.member_name(response['leader'])} is the leader in term {response['term']}")
+    print_change("", response, output)
 
 
 @app.command("pause", cls=OutputCommand)
@@ -239,7 +250,7 @@ def pause(
 
       kubectl raft pause three
     """
-    cluster = _annotate(connect(namespace, context, kubeconfig), name, "=true")
+    cluster = _annotate_paused(connect(namespace, context, kubeconfig), name, "=true")
     print_note(
         f"{cluster} is paused, so the operator will not repair it. To resume, run: kubectl raft resume {cluster}"
     )
@@ -260,17 +271,17 @@ def resume(
 
       kubectl raft resume three
     """
-    cluster = _annotate(connect(namespace, context, kubeconfig), name, "-")
+    cluster = _annotate_paused(connect(namespace, context, kubeconfig), name, "-")
     print_note(f"{cluster} is resumed, so the operator manages it again")
     print_change("", {"name": cluster, "paused": False}, output)
 
 
-def _annotate(kubectl: Kubectl, name: str | None, value: str) -> str:
+def _annotate_paused(kubectl: Kubectl, name: str | None, value: str) -> str:
     """Changes the pause annotation, and returns the cluster's name.
 
     `value` is the suffix for `kubectl annotate`: `=true` sets the annotation, and `-` removes it.
     """
-    cluster = str(find(kubectl, name)["metadata"]["name"])
+    cluster = str(find_cluster(kubectl, name)["metadata"]["name"])
     kubectl.change("annotate", f"{CLUSTERS}/{cluster}", f"{names.PAUSED_ANNOTATION}{value}", "--overwrite")
     return cluster
 
@@ -299,21 +310,23 @@ def doctor(
 
       kubectl raft doctor three
     """
-    seen = read(connect(namespace, context, kubeconfig), name, around=True)
-    found, unseen = examine(seen), sorted(set(seen.denied.values()))
+    observed = observe_cluster(connect(namespace, context, kubeconfig), name, with_surroundings=True)
+    findings, unseen = examine(observed), sorted(set(observed.denied.values()))
     if output is Output.JSON:
         print_result(
-            json.dumps({"name": seen.name, "findings": [asdict(one) for one in found], "missing_rights": unseen})
+            json.dumps(
+                {"name": observed.name, "findings": [asdict(finding) for finding in findings], "missing_rights": unseen}
+            )
         )
     else:
-        print_result("\n\n".join(map(_written, found)) or f"{seen.name}: no problems were found")
-        for one in unseen:
-            print_note(f"not examined: {one}")
-    if found:
+        print_result("\n\n".join(map(_format_finding, findings)) or f"{observed.name}: no problems were found")
+        for denial in unseen:
+            print_note(f"not examined: {denial}")
+    if findings:
         raise typer.Exit(FAILED)
 
 
-def _written(finding: Finding) -> str:
+def _format_finding(finding: Finding) -> str:
     commands = "".join(f"\n    {printable(command)}" for command in finding.commands)
     what, why, section = map(printable, (finding.what, finding.why, finding.section))
     return f"{what}\n  why: {why}\n  next:{commands}\n  more: {section}"

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from itertools import pairwise
 
 from oarlock.cli.output import CommandError
-from oarlock_kubectl.global_flags import split
+from oarlock_kubectl.global_flags import split_global_flags
 from oarlock_kubectl.kubectl import BACKUPS, CLUSTERS, Kubectl
 
 NO_FILES = ":4"  # The last line of output is a directive to the shell. This value turns off file name completion.
@@ -18,26 +18,26 @@ NO_FILES = ":4"  # The last line of output is a directive to the shell. This val
 
 def main() -> None:
     try:
-        proposals = propose(sys.argv[1:])
+        proposals = propose_completions(sys.argv[1:])
     except CommandError:
         proposals = []
     print(*proposals, NO_FILES, sep="\n")
 
 
-def propose(words: Sequence[str]) -> list[str]:
+def propose_completions(words: Sequence[str]) -> list[str]:
     """Returns the commands, RaftClusters, Pods or RaftBackups that complete the last word. Raises CommandError."""
-    begun = words[-1] if words else ""
+    prefix = words[-1] if words else ""
     if len(words) < 2:
         from oarlock_kubectl.app import app
 
-        return [name for command in app.registered_commands if (name := command.name or "").startswith(begun)]
+        return [name for command in app.registered_commands if (name := command.name or "").startswith(prefix)]
     kind = "pods" if words[0] == "transfer" else BACKUPS if words[-2] == "--from" else CLUSTERS
     label = ("-l", "oarlock.dev/cluster") if words[0] == "transfer" else ()
-    found = Kubectl((*_place(words), *split(words[:-1])[0])).get(kind, *label).items
-    return sorted(name for one in found if (name := one["metadata"]["name"]).startswith(begun))
+    objects = Kubectl((*_find_connection_options(words), *split_global_flags(words[:-1])[0])).get(kind, *label).items
+    return sorted(name for item in objects if (name := item["metadata"]["name"]).startswith(prefix))
 
 
-def _place(words: Sequence[str]) -> tuple[str, ...]:
+def _find_connection_options(words: Sequence[str]) -> tuple[str, ...]:
     """Returns the --namespace, --context and --kubeconfig options among the words."""
     options = {
         "-n": "--namespace",
@@ -45,8 +45,8 @@ def _place(words: Sequence[str]) -> tuple[str, ...]:
         "--context": "--context",
         "--kubeconfig": "--kubeconfig",
     }
-    given = [f"{options[one]}={value}" for one, value in pairwise(words) if one in options and value]
-    return (*given, *(one for one in words if one.startswith(("--namespace=", "--context=", "--kubeconfig="))))
+    given = [f"{options[word]}={value}" for word, value in pairwise(words) if word in options and value]
+    return (*given, *(word for word in words if word.startswith(("--namespace=", "--context=", "--kubeconfig="))))
 
 
 if __name__ == "__main__":

@@ -11,7 +11,7 @@ import typer
 from oarlock.cli.options import OutputOption
 from oarlock.cli.output import UNKNOWN, USAGE, CommandError, Output, print_change, print_note
 from oarlock_kubectl.kubectl import BACKUPS, Kubectl, missing_permission
-from oarlock_kubectl.observe import find
+from oarlock_kubectl.observe import find_cluster
 from oarlock_kubectl.options import (
     ContextOption,
     KubeconfigOption,
@@ -24,7 +24,7 @@ from oarlock_operator import names
 from oarlock_operator.api.base import ReadOnlyManifest
 
 SCHEDULES = f"{names.SCHEDULE_PLURAL}.{names.GROUP}"
-LOOK_SECONDS = 2.0
+POLL_SECONDS = 2.0
 
 
 def backup(
@@ -62,64 +62,69 @@ def backup(
       kubectl raft backup three --claim backups
     """
     kubectl = connect(namespace, context, kubeconfig)
-    cluster = find(kubectl, name)["metadata"]["name"]
+    cluster = find_cluster(kubectl, name)["metadata"]["name"]
     if claim:
-        asked = order(cluster, {"persistentVolumeClaim": {"claimName": claim}})
+        manifest = build_backup(cluster, {"persistentVolumeClaim": {"claimName": claim}})
     else:
-        asked = _like_schedule(kubectl, cluster, schedule)
-    made = kubectl.create(asked)["metadata"]["name"]
-    told = wait(lambda: kubectl.get(BACKUPS, made).items, made, timeout)
-    print_change(told["location"], {"name": made, **told}, output)
+        manifest = _build_backup_like_schedule(kubectl, cluster, schedule)
+    backup_name = kubectl.create(manifest)["metadata"]["name"]
+    result = wait_for_backup(lambda: kubectl.get(BACKUPS, backup_name).items, backup_name, timeout)
+    print_change(result["location"], {"name": backup_name, **result}, output)
 
 
-def _like_schedule(kubectl: Kubectl, cluster: str, schedule: str) -> dict[str, Any]:
-    found = kubectl.get(SCHEDULES, *([schedule] if schedule else []))
-    if found.denied:
-        raise missing_permission(found.denied)
-    asked = order(cluster, destination(found.items, cluster))
-    asked["spec"] |= next(taking(one["spec"]) for one in found.items if one["spec"]["cluster"]["name"] == cluster)
-    return asked
+def _build_backup_like_schedule(kubectl: Kubectl, cluster: str, schedule: str) -> dict[str, Any]:
+    objects = kubectl.get(SCHEDULES, *([schedule] if schedule else []))
+    if objects.denied:
+        raise missing_permission(objects.denied)
+    manifest = build_backup(cluster, find_destination(objects.items, cluster))
+    manifest["spec"] |= next(
+        extract_backup_options(item["spec"]) for item in objects.items if item["spec"]["cluster"]["name"] == cluster
+    )
+    return manifest
 
 
-def taking(spec: ReadOnlyManifest) -> dict[str, Any]:
+def extract_backup_options(spec: ReadOnlyManifest) -> dict[str, Any]:
     """Takes the spec of a RaftBackup or a schedule, and returns the fields that a Job needs to reach the store."""
     return {field: spec[field] for field in ("destination", "serviceAccountName", "job") if spec.get(field)}
 
 
-def destination(schedules: Sequence[ReadOnlyManifest], cluster: str) -> ReadOnlyManifest:
+def find_destination(schedules: Sequence[ReadOnlyManifest], cluster: str) -> ReadOnlyManifest:
     """Returns the destination of the cluster's schedules.
 
     Raises CommandError if the cluster has no schedule, or if its schedules have different destinations.
     """
-    ours = {
-        one["metadata"]["name"]: one["spec"]["destination"]
-        for one in schedules
-        if one["spec"]["cluster"]["name"] == cluster
+    by_schedule = {
+        schedule["metadata"]["name"]: schedule["spec"]["destination"]
+        for schedule in schedules
+        if schedule["spec"]["cluster"]["name"] == cluster
     }
-    places = list(ours.values())
-    if not places:
+    destinations = list(by_schedule.values())
+    if not destinations:
         raise CommandError(
             f"{cluster} has no matching RaftBackupSchedule to take the destination from: choose a destination with "
             "--claim, or create a RaftBackup",
             USAGE,
         )
-    if any(place != places[0] for place in places):
-        text = f"the schedules of {cluster} have different destinations: use --schedule with one of {', '.join(ours)}"
+    if any(destination != destinations[0] for destination in destinations):
+        text = (
+            f"the schedules of {cluster} have different destinations: use --schedule with one of "
+            f"{', '.join(by_schedule)}"
+        )
         raise CommandError(text, USAGE)
-    return dict(places[0])
+    return dict(destinations[0])
 
 
-def order(cluster: str, place: ReadOnlyManifest) -> dict[str, Any]:
+def build_backup(cluster: str, destination: ReadOnlyManifest) -> dict[str, Any]:
     return {
         "apiVersion": names.API_VERSION,
         "kind": names.BACKUP_KIND,
         "metadata": {"generateName": f"{cluster}-"},
-        "spec": {"cluster": {"name": cluster}, "destination": place},
+        "spec": {"cluster": {"name": cluster}, "destination": destination},
     }
 
 
-def wait(
-    look: Callable[[], Sequence[ReadOnlyManifest]],
+def wait_for_backup(
+    read_backups: Callable[[], Sequence[ReadOnlyManifest]],
     name: str,
     seconds: float,
     monotonic: Callable[[], float] = time.monotonic,
@@ -129,23 +134,24 @@ def wait(
 
     Raises CommandError if the RaftBackup fails, is deleted, or does not finish in time.
     """
-    deadline, said = monotonic() + seconds, ""
+    deadline, last_message = monotonic() + seconds, ""
     while True:
-        status = _status(look, name)
-        for one in status.get("conditions", ()):
-            if one["type"] != "Succeeded":
+        status = _read_status(read_backups, name)
+        for condition in status.get("conditions", ()):
+            if condition["type"] != "Succeeded":
                 continue
-            if one["status"] == "True":
-                if one.get("reason") == "Unchecked":
-                    print_note(f"warning: the RaftBackup {name} is unchecked. {one['message']}")
+            if condition["status"] == "True":
+                if condition.get("reason") == "Unchecked":
+                    print_note(f"warning: the RaftBackup {name} is unchecked. {condition['message']}")
                 return {key: status.get(key) for key in ("location", "sizeBytes", "sha256")}
-            if one["status"] == "False":
+            if condition["status"] == "False":
                 raise CommandError(
-                    f"the RaftBackup {name} did not succeed. {one['reason']}: {one['message']}", reason="backup_failed"
+                    f"the RaftBackup {name} did not succeed. {condition['reason']}: {condition['message']}",
+                    reason="backup_failed",
                 )
-            if one["message"] != said:
-                said = one["message"]
-                print_note(f"{name}: {said}")
+            if condition["message"] != last_message:
+                last_message = condition["message"]
+                print_note(f"{name}: {last_message}")
         if monotonic() > deadline:
             sent = status.get("transferredBytes", 0) / 2**20
             text = (
@@ -153,19 +159,19 @@ def wait(
                 f"kubectl get raftbackup {name}"
             )
             raise CommandError(text, UNKNOWN, reason="no_answer")
-        sleep(LOOK_SECONDS)
+        sleep(POLL_SECONDS)
 
 
-def _status(look: Callable[[], Sequence[ReadOnlyManifest]], name: str) -> ReadOnlyManifest:
+def _read_status(read_backups: Callable[[], Sequence[ReadOnlyManifest]], name: str) -> ReadOnlyManifest:
     """Returns the RaftBackup's status, which is empty if the API server is unavailable.
 
     Raises CommandError if the RaftBackup was deleted.
     """
     try:
-        found = look()
+        backups = read_backups()
     except CommandError as e:
         print_note(f"{e}; still waiting for the backup")
         return {}
-    if not found:
+    if not backups:
         raise CommandError(f"the RaftBackup {name} was deleted before it finished", UNKNOWN)
-    return found[0].get("status") or {}
+    return backups[0].get("status") or {}

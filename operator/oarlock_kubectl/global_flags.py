@@ -25,22 +25,22 @@ SWITCHES = ("--insecure-skip-tls-verify", "--disable-compression", "--match-serv
 HELP = "Every command also accepts kubectl's connection flags, such as --as, --user, --server and --token."
 _UNIT_SECONDS = {"": 1.0, "s": 1.0, "ms": 0.001, "m": 60.0, "h": 3600.0}
 
-GIVEN: ContextVar[tuple[str, ...]] = ContextVar("global_flags", default=())
+GIVEN_FLAGS: ContextVar[tuple[str, ...]] = ContextVar("global_flags", default=())
 
 
 class RootWithGlobalFlags(RootGroup):
-    """The root command. It removes kubectl's global flags from the arguments, and stores them in `GIVEN`."""
+    """The root command. It removes kubectl's global flags from the arguments, and stores them in `GIVEN_FLAGS`."""
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
-        options: list[Any] = [one for command in self.commands.values() for one in command.params]
-        own = {name for one in options if not getattr(one, "is_flag", True) for name in one.opts}
-        flags, rest = split(args, own)
-        token = GIVEN.set(flags)
-        ctx.call_on_close(lambda: GIVEN.reset(token))
+        options: list[Any] = [parameter for command in self.commands.values() for parameter in command.params]
+        own = {name for option in options if not getattr(option, "is_flag", True) for name in option.opts}
+        flags, rest = split_global_flags(args, own)
+        token = GIVEN_FLAGS.set(flags)
+        ctx.call_on_close(lambda: GIVEN_FLAGS.reset(token))
         return super().parse_args(ctx, rest)
 
 
-def split(words: Sequence[str], own: Collection[str] = ()) -> tuple[tuple[str, ...], list[str]]:
+def split_global_flags(words: Sequence[str], own: Collection[str] = ()) -> tuple[tuple[str, ...], list[str]]:
     """Returns the global flags as `--name=value`, and the remaining arguments.
 
     `own` lists the plugin's own options that take a value. Their values are never treated as global flags.
@@ -57,7 +57,7 @@ def split(words: Sequence[str], own: Collection[str] = ()) -> tuple[tuple[str, .
     return tuple(flags), rest + left
 
 
-def request_seconds(flags: Sequence[str]) -> float:
+def parse_request_timeout(flags: Sequence[str]) -> float:
     """Returns the value of `--request-timeout`, or 0 if it is absent."""
     last = dict(flag.partition("=")[::2] for flag in flags).get("--request-timeout", "")
     return sum(float(number) * _UNIT_SECONDS[unit] for number, unit in re.findall(r"(\d+(?:\.\d+)?)(ms|[smh]?)", last))

@@ -104,7 +104,7 @@ class Kubectl:
         command = ["kubectl", *arguments[:1], *self.options, *arguments[1:]]
         seconds += self.extra_seconds
         try:
-            done = subprocess.run(
+            result = subprocess.run(
                 command, input=given, capture_output=True, encoding="utf-8", errors="replace", timeout=seconds
             )
         except FileNotFoundError:
@@ -114,23 +114,23 @@ class Kubectl:
         except subprocess.TimeoutExpired:
             text = f"kubectl {arguments[0]} timed out after {seconds:.0f} s"
             raise CommandError(text, UNKNOWN, reason="no_answer") from None
-        return KubectlResult(done.returncode, done.stdout, done.stderr)
+        return KubectlResult(result.returncode, result.stdout, result.stderr)
 
     def get(self, *arguments: str) -> FoundObjects:
         """Runs `kubectl get`. Raises CommandError for any failure except a missing permission."""
-        asked = ("get", "-o", "json", "--ignore-not-found", *arguments)
+        get_arguments = ("get", "-o", "json", "--ignore-not-found", *arguments)
         try:
-            done = self.run(*asked, seconds=GET_SECONDS)
+            result = self.run(*get_arguments, seconds=GET_SECONDS)
         except CommandError as e:
             if e.reason != "no_answer" or not self.has_login:
                 raise
             with _LOGIN:  # The login may have expired during a long-running command.
                 self._log_in()
-            done = self.run(*asked, seconds=GET_SECONDS)
-        denied = denials(done.errors)
-        if done.code and not denied:
-            raise kubectl_error(done)
-        body = _printed(done) if done.output.strip() else {"items": []}
+            result = self.run(*get_arguments, seconds=GET_SECONDS)
+        denied = parse_denials(result.errors)
+        if result.code and not denied:
+            raise kubectl_error(result)
+        body = _parse_output(result) if result.output.strip() else {"items": []}
         return FoundObjects(tuple(body.get("items", [body])), denied)
 
     def now(self) -> datetime:
@@ -138,23 +138,23 @@ class Kubectl:
 
         The server's time is preferred, because the timestamps in objects come from the server's clock.
         """
-        done = self.run("auth", "whoami", "-o", "json")
-        stamp = _printed(done)["metadata"].get("creationTimestamp") if done.code == 0 else None
+        result = self.run("auth", "whoami", "-o", "json")
+        stamp = _parse_output(result)["metadata"].get("creationTimestamp") if result.code == 0 else None
         return datetime.fromisoformat(stamp) if stamp else datetime.now(UTC)
 
     def change(self, *arguments: str) -> None:
         """Runs a kubectl command that modifies an object. Raises CommandError if it fails."""
-        done = self.run(*arguments)
-        if done.code:
-            raise kubectl_error(done)
+        result = self.run(*arguments)
+        if result.code:
+            raise kubectl_error(result)
 
     def create(self, manifest: ReadOnlyManifest, *options: str) -> ReadOnlyManifest:
         """Creates an object, and returns it as the API server stored it. Raises CommandError."""
-        done = self.run("create", "-f", "-", "-o", "json", *options, given=json.dumps(manifest))
-        if done.code:
-            raise kubectl_error(done, FAILED if "--dry-run=server" in options else UNKNOWN)
-        made: ReadOnlyManifest = _printed(done, UNKNOWN)
-        return made
+        result = self.run("create", "-f", "-", "-o", "json", *options, given=json.dumps(manifest))
+        if result.code:
+            raise kubectl_error(result, FAILED if "--dry-run=server" in options else UNKNOWN)
+        created: ReadOnlyManifest = _parse_output(result, UNKNOWN)
+        return created
 
     def forward_port(self, pod: str, port: int) -> PortForward:
         """Forwards a free local port to the Pod's port, and returns once kubectl is listening. Raises CommandError."""
@@ -178,80 +178,82 @@ class Kubectl:
 
     def member(self, pod: str, *arguments: str, changes: bool = False, seconds: float = EXEC_SECONDS) -> Any:
         """Runs `oarlock` in the Pod and returns its JSON output. Raises CommandError with the command's exit code."""
-        done = self.run("exec", pod, "-c", "oarlock", "--", "oarlock", *arguments, "--json", seconds=seconds)
-        if done.code:
-            raise told(done) or kubectl_error(done, UNKNOWN if changes else FAILED)
+        result = self.run("exec", pod, "-c", "oarlock", "--", "oarlock", *arguments, "--json", seconds=seconds)
+        if result.code:
+            raise parse_member_error(result) or kubectl_error(result, UNKNOWN if changes else FAILED)
         try:
-            return json.loads(done.output)
+            return json.loads(result.output)
         except ValueError:
-            raise CommandError(f"the output of oarlock in {pod} is not JSON: {done.output[:200]!r}", UNKNOWN) from None
+            raise CommandError(
+                f"the output of oarlock in {pod} is not JSON: {result.output[:200]!r}", UNKNOWN
+            ) from None
 
 
 # -- parsing kubectl's output (pure) -----------------------------------------------------------------------------------
 
 
-def _printed(done: KubectlResult, code: int = FAILED) -> Any:
+def _parse_output(result: KubectlResult, code: int = FAILED) -> Any:
     """Returns the JSON that kubectl printed.
 
     Raises CommandError with the exit code `code` if the output is not JSON. This can happen if a wrapper script around
     kubectl prints additional text.
     """
     try:
-        return json.loads(done.output)
+        return json.loads(result.output)
     except ValueError as e:
         text = f"the output of kubectl is not JSON ({e}): check whether a wrapper or an alias of kubectl prints text"
         raise CommandError(text, code, reason="kubectl_failed") from None
 
 
-def denials(errors: str) -> dict[str, str]:
+def parse_denials(errors: str) -> dict[str, str]:
     """Returns a description of each missing permission in kubectl's stderr, keyed by the kind of object."""
-    found = {}
+    denied = {}
     for line in errors.splitlines():
         if "Forbidden" in line and (match := _FORBIDDEN.search(line)):
             where = f" in namespace {match['where']}" if match["where"] else ""
-            found[match["what"]] = f"you may not {match['verb']} {match['what']}{where}"
-    return found
+            denied[match["what"]] = f"you may not {match['verb']} {match['what']}{where}"
+    return denied
 
 
-def missing_permission(rights: Mapping[str, str]) -> CommandError:
-    text = f"{'; '.join(rights.values())}: see docs/guides/kubectl-plugin.md for the required permissions"
+def missing_permission(denied: Mapping[str, str]) -> CommandError:
+    text = f"{'; '.join(denied.values())}: see docs/guides/kubectl-plugin.md for the required permissions"
     return CommandError(text, reason="forbidden")
 
 
-def told(done: KubectlResult) -> CommandError | None:
+def parse_member_error(result: KubectlResult) -> CommandError | None:
     """Returns the error that `oarlock` printed in a Pod, or None.
 
     That error is one line of JSON, and kubectl prints its own error after it.
     """
-    for line in done.errors.splitlines():
+    for line in result.errors.splitlines():
         if line.startswith("{"):
             try:
                 problem = json.loads(line)
                 detail = str(problem["detail"])
             except (ValueError, KeyError, TypeError):
                 continue
-            code = done.code if done.code in (FAILED, USAGE, UNKNOWN) else UNKNOWN
+            code = result.code if result.code in (FAILED, USAGE, UNKNOWN) else UNKNOWN
             return CommandError(detail, code, reason=str(problem.get("code", "failed")), problem=problem)
     return None
 
 
-def kubectl_error(done: KubectlResult, code: int = FAILED) -> CommandError:
+def kubectl_error(result: KubectlResult, code: int = FAILED) -> CommandError:
     """Returns an error that explains why kubectl failed.
 
     The error's exit code is FAILED if kubectl's output proves that the request changed nothing. Otherwise, the exit
     code is the value of the parameter `code`.
     """
-    if rights := denials(done.errors):
-        return missing_permission(rights)
-    lines = [line for line in done.errors.splitlines() if line.strip() and not re.match(r"[EWI]\d{4} ", line)]
-    said = (
+    if denied := parse_denials(result.errors):
+        return missing_permission(denied)
+    lines = [line for line in result.errors.splitlines() if line.strip() and not re.match(r"[EWI]\d{4} ", line)]
+    message = (
         re.sub(r"^(error|Error from server)(: | \((\w+)\): )", "", lines[-1]) if lines else "failed without a message"
     )
-    if unknown := re.search(r'have a resource type "([^"]+)"', said):
+    if unknown := re.search(r'have a resource type "([^"]+)"', message):
         text = (
             f"this Kubernetes cluster has no resource type {unknown[1]}: install or upgrade the operator, or choose a "
             "different --context"
         )
         return CommandError(text, reason="not_installed")
-    nothing = "(NotFound)" in done.errors or "unable to upgrade connection" in done.errors
-    return CommandError(f"kubectl: {said}", FAILED if nothing else code, reason="kubectl_failed")
+    nothing_ran = "(NotFound)" in result.errors or "unable to upgrade connection" in result.errors
+    return CommandError(f"kubectl: {message}", FAILED if nothing_ran else code, reason="kubectl_failed")

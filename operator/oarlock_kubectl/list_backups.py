@@ -15,7 +15,7 @@ from oarlock.cli.safe_text import table
 from oarlock_kubectl import store_options
 from oarlock_kubectl.listing_pod import ListingPod
 from oarlock_kubectl.options import ContextOption, KubeconfigOption, NamespaceOption, connect
-from oarlock_kubectl.restore.latest_backup import is_of, origin
+from oarlock_kubectl.restore.latest_backup import belongs_to, format_origin
 from oarlock_operator.backups.listing_format import CatalogEntry
 
 HEADINGS = ("TAKEN", "CLUSTER", "CLUSTER ID", "REVISION", "SIZE", "STATE", "LOCATION")
@@ -53,33 +53,51 @@ def backups(
       kubectl raft backups --from pvc://backups --of prod/three
     """
     source = argument_text(source, "--from")
-    place = store_options.located(source, store_options.s3_settings(endpoint, region, credentials, hosted), root=True)
+    destination = store_options.parse_location(
+        source, store_options.s3_settings(endpoint, region, credentials, hosted), root=True
+    )
     lister = ListingPod(connect(namespace, context, kubeconfig), time.monotonic() + timeout, image, overrides)
-    entries = [one for one in lister.list({**place, "serviceAccountName": account}).entries if not of or is_of(one, of)]
-    entries.sort(key=lambda one: one.taken.taken_at if one.taken else "")
+    entries = [
+        entry
+        for entry in lister.list({**destination, "serviceAccountName": account}).entries
+        if not of or belongs_to(entry, of)
+    ]
+    entries.sort(key=lambda entry: entry.taken.taken_at if entry.taken else "")
     if output is Output.JSON:
-        print_result(json.dumps([_described(source, one) for one in entries]))
+        print_result(json.dumps([_describe_entry(source, entry) for entry in entries]))
     elif entries:
-        print_result(table([HEADINGS, *(_row(source, one) for one in entries)]))
+        print_result(table([HEADINGS, *(_format_row(source, entry) for entry in entries)]))
     else:
         print_note(f"{source} has no backups{f' of {of}' if of else ''}")
-    if unreadable := [one for one in entries if one.state == "Unreadable"]:
+    if unreadable := [entry for entry in entries if entry.state == "Unreadable"]:
         print_note(
             f"{len(unreadable)} of the listed directories could not be read, for example {unreadable[-1].directory}: "
             f"{unreadable[-1].problem}"
         )
 
 
-def _described(source: str, entry: CatalogEntry) -> dict[str, Any]:
-    known = {"location": store_options.below(source, entry.directory), "state": entry.state, "problem": entry.problem}
-    if (taken := entry.taken) is None:
-        return known
-    return known | taken.model_copy(update={"owner": taken.owned_by}).model_dump(mode="json")
+def _describe_entry(source: str, entry: CatalogEntry) -> dict[str, Any]:
+    summary = {
+        "location": store_options.join_location(source, entry.directory),
+        "state": entry.state,
+        "problem": entry.problem,
+    }
+    if (backup_manifest := entry.taken) is None:
+        return summary
+    return summary | backup_manifest.model_copy(update={"owner": backup_manifest.owned_by}).model_dump(mode="json")
 
 
-def _row(source: str, entry: CatalogEntry) -> tuple[object, ...]:
+def _format_row(source: str, entry: CatalogEntry) -> tuple[object, ...]:
     unchecked = entry.state == "Complete" and entry.taken is not None and entry.taken.unchecked
-    taken, last = entry.taken, ("Unchecked" if unchecked else entry.state, store_options.below(source, entry.directory))
-    if taken is None:
+    backup_manifest = entry.taken
+    last = ("Unchecked" if unchecked else entry.state, store_options.join_location(source, entry.directory))
+    if backup_manifest is None:
         return ("-", "-", "-", "-", "-", *last)
-    return (taken.taken_at, origin(taken), taken.cluster_id, taken.revision, f"{taken.size_bytes / 2**20:.1f}Mi", *last)
+    return (
+        backup_manifest.taken_at,
+        format_origin(backup_manifest),
+        backup_manifest.cluster_id,
+        backup_manifest.revision,
+        f"{backup_manifest.size_bytes / 2**20:.1f}Mi",
+        *last,
+    )

@@ -42,15 +42,16 @@ class ListingPod:
     image: str = ""
     overrides: str = ""
 
-    def list(self, place: Mapping[str, Any]) -> StoreListing:
+    def list(self, destination_fields: Mapping[str, Any]) -> StoreListing:
         """Lists the backups in a backup store. Raises CommandError.
 
-        `place` has the fields of a RaftBackup's `destination`, and optionally a `serviceAccountName` for the Pod.
+        `destination_fields` has the fields of a RaftBackup's `destination`, and optionally a `serviceAccountName` for
+        the Pod.
         """
-        wanted = pod(place, self.image or self._operator_image(), self.end - time.monotonic())
-        meta = self.kubectl.create(self._overridden(wanted))["metadata"]
+        desired = build_pod(destination_fields, self.image or self._operator_image(), self.end - time.monotonic())
+        meta = self.kubectl.create(self._apply_overrides(desired))["metadata"]
         try:
-            _check(self._wait(meta["name"]))
+            _check_exit(self._wait(meta["name"]))
             log = self.kubectl.run("logs", meta["name"], "-c", CONTAINER, seconds=LOG_SECONDS)
         finally:
             self._delete(meta["name"])
@@ -67,8 +68,8 @@ class ListingPod:
 
     def _operator_image(self) -> str:
         for scope in (("-A",), ()):  # The user may have access to only this namespace.
-            for one in self.kubectl.get("deployments.apps", *scope, "-l", OPERATOR).items:
-                for container in one.get("spec", {}).get("template", {}).get("spec", {}).get("containers", ()):
+            for item in self.kubectl.get("deployments.apps", *scope, "-l", OPERATOR).items:
+                for container in item.get("spec", {}).get("template", {}).get("spec", {}).get("containers", ()):
                     if container["name"] == "operator":
                         return str(container["image"])
         text = (
@@ -77,14 +78,14 @@ class ListingPod:
         )
         raise CommandError(text, reason="not_installed")
 
-    def _overridden(self, wanted: ReadOnlyManifest) -> ReadOnlyManifest:
+    def _apply_overrides(self, desired: ReadOnlyManifest) -> ReadOnlyManifest:
         if not self.overrides:
-            return wanted
+            return desired
         patch = ("patch", "--local", "-f", "-", "-o", "json", f"--patch={self.overrides}")
-        done = self.kubectl.run(*patch, given=json.dumps(wanted))
-        if done.code:
-            raise CommandError(f"--overrides is not a valid patch for a Pod: {kubectl_error(done)}", USAGE)
-        patched: ReadOnlyManifest = json.loads(done.output)
+        result = self.kubectl.run(*patch, given=json.dumps(desired))
+        if result.code:
+            raise CommandError(f"--overrides is not a valid patch for a Pod: {kubectl_error(result)}", USAGE)
+        patched: ReadOnlyManifest = json.loads(result.output)
         return patched
 
     def _wait(self, name: str) -> ReadOnlyManifest:
@@ -92,21 +93,21 @@ class ListingPod:
 
         It does not wait for the Pod to finish, because a sidecar may keep the Pod running.
         """
-        said = ""
+        last_message = ""
         while True:
-            found = self.kubectl.get("pods", name)
-            if found.denied:
-                raise missing_permission(found.denied)
-            if not found.items:
+            objects = self.kubectl.get("pods", name)
+            if objects.denied:
+                raise missing_permission(objects.denied)
+            if not objects.items:
                 raise CommandError(
                     f"the Pod {name} was deleted before it finished listing the backups", reason="listing_failed"
                 )
-            ended, why = progress(found.items[0])
+            ended, why = read_progress(objects.items[0])
             if ended is not None:
                 return ended
-            if why != said:
+            if why != last_message:
                 print_note(f"{name}: {why}")
-            said = why
+            last_message = why
             if time.monotonic() > self.end:
                 raise CommandError(f"timed out while listing the backups ({why}): increase --timeout", reason="timeout")
             time.sleep(PAUSE_SECONDS)
@@ -118,19 +119,19 @@ class ListingPod:
             print_note(f"the Pod {name} could not be deleted: {e}")
 
 
-def pod(place: Mapping[str, Any], image: str, seconds: float) -> dict[str, Any]:
+def build_pod(destination_fields: Mapping[str, Any], image: str, seconds: float) -> dict[str, Any]:
     """Returns the Pod's manifest.
 
     The manifest sets no user ID, because OpenShift assigns one. It sets all resource requests and limits, because a
     quota may require them.
     """
     try:
-        destination = Destination.model_validate(place)
+        destination = Destination.model_validate(destination_fields)
     except ValidationError as e:
         first = e.errors()[0]
         raise CommandError(f"the backup store's {first['loc'][-1]} is not valid: {first['msg']}", USAGE) from None
     order = JobOrder(action="list", cluster="", destination=destination).model_dump_json(exclude_defaults=True)
-    volumes, mounted, environment = store_mounts.of_store(destination, read_only=True)
+    volumes, mounted, environment = store_mounts.build_store_mounts(destination, read_only=True)
     container = {
         "name": CONTAINER,
         "image": image,
@@ -153,26 +154,32 @@ def pod(place: Mapping[str, Any], image: str, seconds: float) -> dict[str, Any]:
         "securityContext": {"runAsNonRoot": True, "seccompProfile": {"type": "RuntimeDefault"}},
         "containers": [container],
         "volumes": volumes,
-        **({"serviceAccountName": place["serviceAccountName"]} if place.get("serviceAccountName") else {}),
+        **(
+            {"serviceAccountName": destination_fields["serviceAccountName"]}
+            if destination_fields.get("serviceAccountName")
+            else {}
+        ),
     }
     meta = {"generateName": "oarlock-list-", "labels": {"app.kubernetes.io/name": "oarlock-backup"}}
     return {"apiVersion": "v1", "kind": "Pod", "metadata": meta, "spec": spec}
 
 
-def progress(found: ReadOnlyManifest) -> tuple[ReadOnlyManifest | None, str]:
+def read_progress(pod: ReadOnlyManifest) -> tuple[ReadOnlyManifest | None, str]:
     """Returns the container's terminated state if it has exited, or else a description of what the Pod is doing.
 
     Raises CommandError if the Pod will never run.
     """
-    status = found.get("status", {})
+    status = pod.get("status", {})
     state: ReadOnlyManifest = next(
-        (one["state"] for one in status.get("containerStatuses", ()) if one["name"] == CONTAINER), {}
+        (container["state"] for container in status.get("containerStatuses", ()) if container["name"] == CONTAINER), {}
     )
     if "terminated" in state:
         return state["terminated"], ""
     if "running" in state:
         return None, "reading the backup store"
-    unscheduled = (one for one in status.get("conditions", ()) if one.get("reason") == "Unschedulable")
+    unscheduled = (
+        condition for condition in status.get("conditions", ()) if condition.get("reason") == "Unschedulable"
+    )
     cause = status if status.get("phase") == "Failed" else state.get("waiting") or next(unscheduled, {})
     why = ": ".join(filter(None, (cause.get("reason"), cause.get("message")))) or "starting"
     no_claim = "persistentvolumeclaim" in why and "not found" in why
@@ -181,7 +188,7 @@ def progress(found: ReadOnlyManifest) -> tuple[ReadOnlyManifest | None, str]:
     return None, why
 
 
-def _check(ended: ReadOnlyManifest) -> None:
+def _check_exit(ended: ReadOnlyManifest) -> None:
     """Raises CommandError if the container failed, with the program's own error message if there is one."""
     if ended.get("exitCode") == 0:
         return

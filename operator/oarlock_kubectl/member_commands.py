@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from oarlock_operator import names
 from oarlock_operator.api.base import ReadOnlyManifest
-from oarlock_operator.state.tls_stage import of_template
+from oarlock_operator.state.tls_stage import stage_of_template
 
 TOKEN_FILE = "--token-file=/etc/oarlock/token/token"
 
@@ -16,5 +16,5 @@ def own_url(pod: ReadOnlyManifest) -> str:
     """
     name, meta = pod["metadata"]["name"], pod["metadata"]
     cluster = meta["labels"][names.CLUSTER_LABEL]
-    scheme = of_template(dict(pod)).scheme
+    scheme = stage_of_template(dict(pod)).scheme
     return names.peer_url(cluster, meta["namespace"], name, scheme) if scheme == "https" else "http://127.0.0.1:2380"

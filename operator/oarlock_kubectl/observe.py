@@ -15,69 +15,69 @@ from pydantic import ValidationError
 
 from oarlock.cli.output import USAGE, CommandError
 from oarlock.wire.admin_models import StatusResponse
-from oarlock_kubectl.doctor.backup_and_user_checks import without_cluster
+from oarlock_kubectl.doctor.backup_and_user_checks import list_orphans
 from oarlock_kubectl.kubectl import CLUSTERS, FoundObjects, Kubectl, missing_permission
 from oarlock_kubectl.member_commands import TOKEN_FILE, own_url
-from oarlock_kubectl.observed_state import EXEC, ObservedCluster, OutsideNamespace, is_ready, why_absent
+from oarlock_kubectl.observed_state import EXEC, ObservedCluster, OutsideNamespace, explain_pod_absence, is_ready
 from oarlock_operator import names
 from oarlock_operator.api.base import ReadOnlyManifest
 from oarlock_operator.state.timing import timing_of_pod
 
-Told = TypeVar("Told")
+Result = TypeVar("Result")
 
 DEPENDENTS = (names.BACKUP_PLURAL, names.SCHEDULE_PLURAL, names.USER_PLURAL)
 OPERATOR = "app.kubernetes.io/name=oarlock-operator"
 
 
-def read(kubectl: Kubectl, name: str | None, *, around: bool = False) -> ObservedCluster:
+def observe_cluster(kubectl: Kubectl, name: str | None, *, with_surroundings: bool = False) -> ObservedCluster:
     """Reads the named cluster, or the only cluster in the namespace. Raises CommandError.
 
-    If `around` is True, also reads the additional objects that `kubectl raft doctor` needs.
+    If `with_surroundings` is True, also reads the additional objects that `kubectl raft doctor` needs.
     """
     label = f"{names.CLUSTER_LABEL}={name}" if name else names.CLUSTER_LABEL
-    questions: list[Callable[[], Any]] = [
+    calls: list[Callable[[], Any]] = [
         lambda: kubectl.get(CLUSTERS, *([name] if name else []), "--show-managed-fields"),
         lambda: kubectl.get("pods,persistentvolumeclaims", "-l", label),
         lambda: kubectl.get("poddisruptionbudgets.policy,leases.coordination.k8s.io"),
         kubectl.now,
     ]
-    if around:
-        questions += [lambda: read_around(kubectl), lambda: _dependents(kubectl, DEPENDENTS)]
-    clusters, children, shared, now, *rest = together(questions)
+    if with_surroundings:
+        calls += [lambda: read_surroundings(kubectl), lambda: _read_dependents(kubectl, DEPENDENTS)]
+    clusters, children, shared, now, *rest = run_concurrently(calls)
     dependents: FoundObjects = rest[1] if rest else FoundObjects(())
-    cluster = chosen(clusters, name, without_cluster(dependents.items))
-    found, denied = (*children.items, *shared.items), {**children.denied, **shared.denied}
+    cluster = choose_cluster(clusters, name, list_orphans(dependents.items))
+    objects, denied = (*children.items, *shared.items), {**children.denied, **shared.denied}
     outside = OutsideNamespace()
     if rest:
         outside, more = rest[0]
         others = set((cluster["spec"].get("auth") or {}).get("userNamespaces") or ()) - {
             cluster["metadata"]["namespace"]
         }
-        elsewhere = [_dependents(kubectl, [names.USER_PLURAL], "-n", one) for one in sorted(others)]
-        dependents = _joined([dependents, *elsewhere])
+        elsewhere = [_read_dependents(kubectl, [names.USER_PLURAL], "-n", namespace) for namespace in sorted(others)]
+        dependents = _merge_objects([dependents, *elsewhere])
         denied = {**more, **dependents.denied, **denied}
     name = cluster["metadata"]["name"]
-    pods = _of(found, "Pod", name)
-    answers, silent = ask(kubectl, pods)
-    if not answers and any(why.reason == "forbidden" for why in silent.values()):
+    pods = _select_children(objects, "Pod", name)
+    statuses, silent = query_members(kubectl, pods)
+    if not statuses and any(why.reason == "forbidden" for why in silent.values()):
         denied[EXEC] = "you may not run commands in pods (kubectl exec), so no member was queried"
-    leases = [one for one in found if one["kind"] == "Lease" and one["metadata"]["name"] == names.lease(name)]
+    leases = [item for item in objects if item["kind"] == "Lease" and item["metadata"]["name"] == names.lease(name)]
     return ObservedCluster(
         cluster=cluster,
         now=now,
         pods=pods,
-        claims=_of(found, "PersistentVolumeClaim", name),
-        budgets=tuple(one for one in found if one["kind"] == "PodDisruptionBudget"),
+        claims=_select_children(objects, "PersistentVolumeClaim", name),
+        budgets=tuple(item for item in objects if item["kind"] == "PodDisruptionBudget"),
         lease=leases[0] if leases else None,
-        statuses=answers,
-        silent={pod: str(why) for pod, why in silent.items()},
+        statuses=statuses,
+        query_errors={pod: str(why) for pod, why in silent.items()},
         denied=denied,
-        around=outside,
+        surroundings=outside,
         dependents=dependents.items,
     )
 
 
-def _dependents(kubectl: Kubectl, plurals: Sequence[str], *options: str) -> FoundObjects:
+def _read_dependents(kubectl: Kubectl, plurals: Sequence[str], *options: str) -> FoundObjects:
     """Reads the objects of several custom resources, with a single kubectl call if possible.
 
     If the CRD of a kind is not installed, that kind is treated as having no objects.
@@ -87,27 +87,27 @@ def _dependents(kubectl: Kubectl, plurals: Sequence[str], *options: str) -> Foun
     except CommandError as error:
         if error.reason != "not_installed":
             raise
-    return _joined([_dependents(kubectl, [plural], *options) for plural in plurals if len(plurals) > 1])
+    return _merge_objects([_read_dependents(kubectl, [plural], *options) for plural in plurals if len(plurals) > 1])
 
 
-def _joined(found: Sequence[FoundObjects]) -> FoundObjects:
-    denied = {what: why for one in found for what, why in one.denied.items()}
-    return FoundObjects(tuple(item for one in found for item in one.items), denied)
+def _merge_objects(results: Sequence[FoundObjects]) -> FoundObjects:
+    denied = {what: why for objects in results for what, why in objects.denied.items()}
+    return FoundObjects(tuple(item for objects in results for item in objects.items), denied)
 
 
-def find(kubectl: Kubectl, name: str | None) -> ReadOnlyManifest:
+def find_cluster(kubectl: Kubectl, name: str | None) -> ReadOnlyManifest:
     """Returns the named RaftCluster, or the only one in the namespace, without related objects. Raises CommandError."""
-    return chosen(kubectl.get(CLUSTERS, *([name] if name else [])), name)
+    return choose_cluster(kubectl.get(CLUSTERS, *([name] if name else [])), name)
 
 
-def chosen(found: FoundObjects, name: str | None, orphans: Sequence[str] = ()) -> ReadOnlyManifest:
+def choose_cluster(objects: FoundObjects, name: str | None, orphans: Sequence[str] = ()) -> ReadOnlyManifest:
     """Returns the only RaftCluster that was found, or raises CommandError.
 
     `orphans` are objects that refer to a missing RaftCluster. The error lists them if no RaftCluster was found.
     """
-    if found.denied:
-        raise missing_permission(found.denied)
-    if not found.items:
+    if objects.denied:
+        raise missing_permission(objects.denied)
+    if not objects.items:
         which = f"no RaftCluster {name}" if name else "no RaftCluster"
         text = (
             f"there is {which} in this namespace: choose a different namespace with -n, or list all RaftClusters with "
@@ -116,20 +116,20 @@ def chosen(found: FoundObjects, name: str | None, orphans: Sequence[str] = ()) -
         if orphans:
             text += f". These objects refer to a RaftCluster that does not exist: {', '.join(orphans)}"
         raise CommandError(text, reason="not_found")
-    if len(found.items) > 1:
-        several = ", ".join(sorted(one["metadata"]["name"] for one in found.items))
+    if len(objects.items) > 1:
+        several = ", ".join(sorted(item["metadata"]["name"] for item in objects.items))
         raise CommandError(
             f"there are several RaftClusters in this namespace, so specify one of them: {several}", USAGE
         )
-    return found.items[0]
+    return objects.items[0]
 
 
-def read_around(kubectl: Kubectl) -> tuple[OutsideNamespace, dict[str, str]]:
+def read_surroundings(kubectl: Kubectl) -> tuple[OutsideNamespace, dict[str, str]]:
     """Reads the operator's Deployment and Pods, the RaftCluster CRD, the Nodes and the Nodes' Leases.
 
     Also returns the permissions that the user lacks, keyed by the field of `OutsideNamespace` that could not be filled.
     """
-    operators, definitions, nodes, heartbeats = together(
+    operators, definitions, nodes, heartbeats = run_concurrently(
         [
             lambda: kubectl.get("deployments.apps,pods", "-A", "-l", OPERATOR),
             lambda: kubectl.get("customresourcedefinitions.apiextensions.k8s.io", CLUSTERS),
@@ -138,76 +138,90 @@ def read_around(kubectl: Kubectl) -> tuple[OutsideNamespace, dict[str, str]]:
         ]
     )
     denied = {
-        what: "; ".join(found.denied.values())
-        for what, found in {
+        what: "; ".join(objects.denied.values())
+        for what, objects in {
             "operators": operators,
             "definition": definitions,
             "nodes": nodes,
             "heartbeats": heartbeats,
         }.items()
-        if found.denied
+        if objects.denied
     }
     definition = definitions.items[0] if definitions.items else None
     return OutsideNamespace(operators.items, definition, nodes.items, heartbeats.items), denied
 
 
-def ask(
+def query_members(
     kubectl: Kubectl, pods: Iterable[ReadOnlyManifest]
 ) -> tuple[dict[str, StatusResponse], dict[str, CommandError]]:
     """Returns the status of each member, and an error for each running Pod that returned no status.
 
     Both results are keyed by Pod name.
     """
-    running = {one["metadata"]["name"]: one for one in sorted(pods, key=is_ready, reverse=True) if not why_absent(one)}
-    answers: dict[str, StatusResponse] = {}
+    running = {
+        pod["metadata"]["name"]: pod for pod in sorted(pods, key=is_ready, reverse=True) if not explain_pod_absence(pod)
+    }
+    statuses: dict[str, StatusResponse] = {}
     silent: dict[str, CommandError] = {}
     first = next(iter(running), None)
-    rounds = [[first], [one for one in running if one != first]] if first else []
+    rounds = [[first], [pod_name for pod_name in running if pod_name != first]] if first else []
     for pods_of_round in rounds:
-        missing = [one for one in pods_of_round if one not in answers]
+        missing = [pod_name for pod_name in pods_of_round if pod_name not in statuses]
         if any(why.reason == "forbidden" for why in silent.values()):
             break  # The permission is missing for the other Pods too.
-        for name, told in zip(missing, together([_question(kubectl, running[one]) for one in missing]), strict=True):
-            if isinstance(told, CommandError):
-                silent[name] = told
+        for name, result in zip(
+            missing,
+            run_concurrently([_make_status_query(kubectl, running[pod_name]) for pod_name in missing]),
+            strict=True,
+        ):
+            if isinstance(result, CommandError):
+                silent[name] = result
             else:
-                answers = {**told, **answers}
-    return answers, {name: why for name, why in silent.items() if name not in answers}
+                statuses = {**result, **statuses}
+    return statuses, {name: why for name, why in silent.items() if name not in statuses}
 
 
-def _question(kubectl: Kubectl, pod: ReadOnlyManifest) -> Callable[[], dict[str, StatusResponse] | CommandError]:
-    def question() -> dict[str, StatusResponse] | CommandError:
+def _make_status_query(
+    kubectl: Kubectl, pod: ReadOnlyManifest
+) -> Callable[[], dict[str, StatusResponse] | CommandError]:
+    def query_status() -> dict[str, StatusResponse] | CommandError:
         name = pod["metadata"]["name"]
         timeout = f"--timeout={timing_of_pod(pod).read_seconds - 1:g}"  # for each member that does not respond
         try:
-            return understood(kubectl.member(name, "member", "status", TOKEN_FILE, timeout, f"--peer={own_url(pod)}"))
+            return parse_statuses(
+                kubectl.member(name, "member", "status", TOKEN_FILE, timeout, f"--peer={own_url(pod)}")
+            )
         except CommandError as e:
             return e
 
-    return question
+    return query_status
 
 
-def understood(told: Any) -> dict[str, StatusResponse]:
+def parse_statuses(output: Any) -> dict[str, StatusResponse]:
     """Parses the output of `oarlock member status` into statuses keyed by Pod name. Raises CommandError."""
     try:
-        answers = [
-            StatusResponse.model_validate_json(json.dumps(one)) for one in dict(told).values() if one is not None
+        statuses = [
+            StatusResponse.model_validate_json(json.dumps(raw_status))
+            for raw_status in dict(output).values()
+            if raw_status is not None
         ]
     except (ValidationError, ValueError, TypeError) as e:
         raise CommandError(f"the status that a member returned cannot be parsed: {e}") from None
-    return {names.member_name(one.node_id): one for one in answers}
+    return {names.member_name(status.node_id): status for status in statuses}
 
 
-def together(questions: Sequence[Callable[[], Told]]) -> list[Told]:
+def run_concurrently(calls: Sequence[Callable[[], Result]]) -> list[Result]:
     """Runs the calls concurrently and returns their results in order.
 
     If several calls fail, raises the exception of the earliest call in the list.
     """
-    with ThreadPoolExecutor(max(1, len(questions))) as threads:
-        return [one.result() for one in [threads.submit(question) for question in questions]]
+    with ThreadPoolExecutor(max(1, len(calls))) as threads:
+        return [future.result() for future in [threads.submit(call) for call in calls]]
 
 
-def _of(found: Iterable[Mapping[str, Any]], kind: str, cluster: str) -> tuple[ReadOnlyManifest, ...]:
-    ours = [one for one in found if one["kind"] == kind]
-    mine = [one for one in ours if (one["metadata"].get("labels") or {}).get(names.CLUSTER_LABEL) == cluster]
-    return tuple(sorted(mine, key=lambda one: str(one["metadata"]["name"])))
+def _select_children(objects: Iterable[Mapping[str, Any]], kind: str, cluster: str) -> tuple[ReadOnlyManifest, ...]:
+    of_kind = [item for item in objects if item["kind"] == kind]
+    of_cluster = [
+        item for item in of_kind if (item["metadata"].get("labels") or {}).get(names.CLUSTER_LABEL) == cluster
+    ]
+    return tuple(sorted(of_cluster, key=lambda item: str(item["metadata"]["name"])))

@@ -48,9 +48,9 @@ class ObservedCluster:
     budgets: tuple[ReadOnlyManifest, ...] = ()  # all PodDisruptionBudgets in the namespace
     lease: ReadOnlyManifest | None = None
     statuses: Mapping[str, StatusResponse] = field(default_factory=dict)
-    silent: Mapping[str, str] = field(default_factory=dict)
+    query_errors: Mapping[str, str] = field(default_factory=dict)
     denied: Mapping[str, str] = field(default_factory=dict)  # missing permissions by kind, such as `pods`
-    around: OutsideNamespace = field(default_factory=OutsideNamespace)
+    surroundings: OutsideNamespace = field(default_factory=OutsideNamespace)
     dependents: tuple[
         ReadOnlyManifest, ...
     ] = ()  # RaftBackups, schedules and RaftUsers of any cluster; only for `doctor`
@@ -81,13 +81,13 @@ class ObservedCluster:
         return Status.model_validate(self.cluster.get("status") or {})
 
     def condition(self, kind: str) -> Condition | None:
-        return next((one for one in self.status.conditions if one.type == kind), None)
+        return next((condition for condition in self.status.conditions if condition.type == kind), None)
 
     @property
     def renewed(self) -> datetime | None:
         """The time at which an operator last renewed its Lease on this cluster, according to the operator's clock."""
-        told = (self.lease or {}).get("spec", {}).get("renewTime")
-        return datetime.fromisoformat(told) if told else None
+        renew_time = (self.lease or {}).get("spec", {}).get("renewTime")
+        return datetime.fromisoformat(renew_time) if renew_time else None
 
     @property
     def managed(self) -> bool:
@@ -115,59 +115,59 @@ class ObservedCluster:
         A deposed leader may still report itself as the leader. If several members claim the role, the member with the
         highest term is therefore chosen.
         """
-        leading = [one for one in self.statuses.values() if one.role is Role.LEADER]
-        return max(leading, key=lambda one: one.term, default=None)
+        leading = [status for status in self.statuses.values() if status.role is Role.LEADER]
+        return max(leading, key=lambda status: status.term, default=None)
 
     @cached_property
     def configuration(self) -> ConfigurationModel | None:
         """The leader's configuration or, if there is no leader, the configuration of the member with the newest log."""
-        told = [one for one in self.statuses.values() if one.configuration is not None]
-        best = self.leader or max(told, key=lambda one: (one.last_term, one.last_index), default=None)
+        statuses = [status for status in self.statuses.values() if status.configuration is not None]
+        best = self.leader or max(statuses, key=lambda status: (status.last_term, status.last_index), default=None)
         return best.configuration if best is not None else None
 
     def pod(self, name: str) -> ReadOnlyManifest | None:
-        return next((one for one in self.pods if one["metadata"]["name"] == name), None)
+        return next((pod for pod in self.pods if pod["metadata"]["name"] == name), None)
 
     def claim(self, pod: str) -> ReadOnlyManifest | None:
-        return next((one for one in self.claims if one["metadata"]["name"] == f"data-{pod}"), None)
+        return next((claim for claim in self.claims if claim["metadata"]["name"] == f"data-{pod}"), None)
 
     def voters(self) -> tuple[str, ...]:
         """Returns the voters' node IDs. If no member reports a configuration, uses the RaftCluster's status instead."""
         if self.configuration is not None:
-            return tuple(one.id for one in self.configuration.voters)
-        return tuple(one.node_id for one in self.status.members if one.suffrage == "Voter")
+            return tuple(member.id for member in self.configuration.voters)
+        return tuple(member.node_id for member in self.status.members if member.suffrage == "Voter")
 
-    def takes_part(self, node_id: str) -> bool:
+    def is_participating(self, node_id: str) -> bool:
         """Returns True if the member responds with this node ID, has a healthy disk, and can reach a leader."""
-        said = self.statuses.get(names.member_name(node_id))
-        return said is not None and said.node_id == node_id and said.state in (State.PARTICIPATING, State.LAGGING)
+        status = self.statuses.get(names.member_name(node_id))
+        return status is not None and status.node_id == node_id and status.state in (State.PARTICIPATING, State.LAGGING)
 
-    def places(self) -> Iterator[str]:
+    def list_pod_names(self) -> Iterator[str]:
         """Yields the cluster's Pod names, sorted by ordinal.
 
         A missing Pod is included if the replica count calls for it, or if it belongs to a known member.
         """
-        known = {names.member_name(one) for one in self.voters()} | set(self.statuses)
-        known |= {one["metadata"]["name"] for one in self.pods}
+        pod_names = {names.member_name(voter) for voter in self.voters()} | set(self.statuses)
+        pod_names |= {pod["metadata"]["name"] for pod in self.pods}
         if "pods" not in self.denied:
-            known |= {names.pod(self.name, n) for n in range(self.replicas)}
-        ours = ((names.ordinal_of_pod(self.name, one), one) for one in known)
-        return (name for _, name in sorted((n, name) for n, name in ours if n is not None))
+            pod_names |= {names.pod(self.name, n) for n in range(self.replicas)}
+        ordinals_and_names = ((names.ordinal_of_pod(self.name, pod_name), pod_name) for pod_name in pod_names)
+        return (name for _, name in sorted((n, name) for n, name in ordinals_and_names if n is not None))
 
 
-def is_ready(thing: ReadOnlyManifest | None) -> bool:
+def is_ready(manifest: ReadOnlyManifest | None) -> bool:
     """Returns True if the Pod or Node is Ready."""
-    conditions = (thing or {}).get("status", {}).get("conditions", ())
-    return any(one["type"] == "Ready" and one["status"] == "True" for one in conditions)
+    conditions = (manifest or {}).get("status", {}).get("conditions", ())
+    return any(condition["type"] == "Ready" and condition["status"] == "True" for condition in conditions)
 
 
-def lag(seen: ObservedCluster, said: StatusResponse) -> int:
+def count_lag(observed: ObservedCluster, status: StatusResponse) -> int:
     """Returns the number of committed log entries that the member has not applied."""
-    committed = max((one.commit_index for one in seen.statuses.values()), default=0)
-    return max(0, committed - said.applied_index)
+    committed = max((member_status.commit_index for member_status in observed.statuses.values()), default=0)
+    return max(0, committed - status.applied_index)
 
 
-def why_absent(pod: ReadOnlyManifest | None) -> str:
+def explain_pod_absence(pod: ReadOnlyManifest | None) -> str:
     """Returns why the Pod is not running according to Kubernetes, or an empty string if it is running."""
     if pod is None:
         return "the Pod does not exist"

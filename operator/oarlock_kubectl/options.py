@@ -7,7 +7,7 @@ from typing import Annotated
 
 import typer
 
-from oarlock_kubectl.global_flags import GIVEN, request_seconds
+from oarlock_kubectl.global_flags import GIVEN_FLAGS, parse_request_timeout
 from oarlock_kubectl.kubectl import Kubectl
 
 
@@ -46,5 +46,5 @@ KubeconfigOption = Annotated[
 
 def connect(namespace: str | None, context: str | None, kubeconfig: str | None) -> Kubectl:
     given = {"namespace": namespace, "context": context, "kubeconfig": kubeconfig}
-    options = (*(f"--{name}={value}" for name, value in given.items() if value), *GIVEN.get())
-    return Kubectl(options, request_seconds(options)).logged_in()
+    options = (*(f"--{name}={value}" for name, value in given.items() if value), *GIVEN_FLAGS.get())
+    return Kubectl(options, parse_request_timeout(options)).logged_in()

@@ -23,7 +23,7 @@ from oarlock.cli.revision_options import BumpRevisionOption, MinRevisionOption
 from oarlock.revision_jump import DEFAULT_JUMP, RevisionJump
 from oarlock.stdio import printable
 from oarlock_kubectl.kubectl import CLUSTERS, Kubectl
-from oarlock_kubectl.observe import find
+from oarlock_kubectl.observe import find_cluster
 from oarlock_kubectl.options import ContextOption, KubeconfigOption, NameArgument, NamespaceOption, connect
 from oarlock_operator import names
 from oarlock_operator.api.base import ReadOnlyManifest
@@ -71,14 +71,14 @@ def recover(
     if cancelling and jump != DEFAULT_JUMP:
         raise CommandError("--bump-revision and --min-revision cannot be combined with --cancel", USAGE)
     kubectl = connect(namespace, context, kubeconfig)
-    cluster = find(kubectl, name)
-    follow = RecoveryTracker(
+    cluster = find_cluster(kubectl, name)
+    tracker = RecoveryTracker(
         kubectl, cluster["metadata"]["name"], cluster["metadata"]["uid"], time.monotonic() + timeout
     )
     if cancelling:
-        _cancel(follow, cluster, output)
+        _cancel(tracker, cluster, output)
     else:
-        _request(follow, cluster, _unneeded, output, jump, ask=not yes)
+        _request_recovery(tracker, cluster, _explain_unneeded, output, jump, prompt=not yes)
 
 
 def detach(
@@ -103,48 +103,48 @@ def detach(
       kubectl raft detach three -n staging
     """
     kubectl = connect(namespace, context, kubeconfig)
-    meta = find(kubectl, name)["metadata"]
-    follow = RecoveryTracker(kubectl, meta["name"], meta["uid"], time.monotonic() + timeout)
+    meta = find_cluster(kubectl, name)["metadata"]
+    tracker = RecoveryTracker(kubectl, meta["name"], meta["uid"], time.monotonic() + timeout)
     if not names.is_paused(meta.get("annotations")):
-        follow.until(_is_identified)
+        tracker.until(_is_identified)
     jump = RevisionJump(bump_revision or 0, min_revision or 0)
-    _request(follow, find(kubectl, meta["name"]), _not_a_copy, output, jump, ask=not yes)
+    _request_recovery(tracker, find_cluster(kubectl, meta["name"]), _explain_not_a_copy, output, jump, prompt=not yes)
 
 
-def _request(
-    follow: RecoveryTracker,
+def _request_recovery(
+    tracker: RecoveryTracker,
     cluster: ReadOnlyManifest,
     refusal: Callable[[ReadOnlyManifest], str],
     output: Output,
     jump: RevisionJump,
     *,
-    ask: bool,
+    prompt: bool,
 ) -> None:
     """Requests a recovery unless one is in progress, and waits until it finishes. Raises CommandError."""
-    latch = _status(cluster).recovery
-    if jump != DEFAULT_JUMP and _status(cluster).known_revision is None:
+    recovery = _parse_status(cluster).recovery
+    if jump != DEFAULT_JUMP and _parse_status(cluster).known_revision is None:
         why = "the operator does not support --bump-revision and --min-revision: upgrade the operator and its CRDs"
         raise CommandError(why, USAGE)
-    if latch is None or latch.outcome:
-        if why := _paused(cluster) or refusal(cluster):
+    if recovery is None or recovery.outcome:
+        if why := _explain_paused(cluster) or refusal(cluster):
             raise CommandError(why, reason="not_needed")
         preset = cluster["metadata"].get("annotations") or {}
-        options = {name: preset[name] for name in names.JUMP_ANNOTATIONS if name in preset and latch is None}
-        _confirm(cluster, ask=ask)
-        follow.annotate(None)  # An earlier request may still be set, and the operator runs each request only once.
-        follow.until(lambda status: status.recovery is None)
-        follow.annotate(follow.uid, options | _jump_annotations(jump))
+        options = {name: preset[name] for name in names.JUMP_ANNOTATIONS if name in preset and recovery is None}
+        _confirm(cluster, prompt=prompt)
+        tracker.annotate(None)  # An earlier request may still be set, and the operator runs each request only once.
+        tracker.until(lambda status: status.recovery is None)
+        tracker.annotate(tracker.uid, options | _jump_annotations(jump))
     elif not _jump_annotations(jump).items() <= (cluster["metadata"].get("annotations") or {}).items():
         why = (
             "a recovery with different revision options is in progress: omit the options, or cancel the recovery first"
         )
         raise CommandError(why, USAGE)
-    done = follow.until(lambda status: status.recovery is not None and bool(status.recovery.outcome))
-    follow.annotate(None)
-    assert done.recovery is not None, "the wait ends only when the recovery has an outcome"
-    if done.recovery.outcome != "Recovered":
+    final_status = tracker.until(lambda status: status.recovery is not None and bool(status.recovery.outcome))
+    tracker.annotate(None)
+    assert final_status.recovery is not None, "the wait ends only when the recovery has an outcome"
+    if final_status.recovery.outcome != "Recovered":
         print_note("enough members came back to form a quorum, so no recovery was needed and no data was lost")
-    print_change(done.cluster_id, _told(done.recovery, done.cluster_id), output)
+    print_change(final_status.cluster_id, _summarize_recovery(final_status.recovery, final_status.cluster_id), output)
 
 
 def _jump_annotations(jump: RevisionJump) -> dict[str, str]:
@@ -156,51 +156,51 @@ class RecoveryTracker:
 
     def __init__(self, kubectl: Kubectl, name: str, uid: str, end: float):
         self.name, self.uid = name, uid
-        self._kubectl, self._end, self._said = kubectl, end, ""
+        self._kubectl, self._deadline, self._last_message = kubectl, end, ""
 
     def annotate(self, value: str | None, options: Mapping[str, str] | None = None) -> None:
         """Sets the recovery annotation and its `options`, or removes them if `value` is None. Raises CommandError."""
-        wanted = {names.RECOVER_ANNOTATION: value, **dict.fromkeys(names.JUMP_ANNOTATIONS), **(options or {})}
-        changes = [f"{name}-" if text is None else f"{name}={text}" for name, text in wanted.items()]
+        desired = {names.RECOVER_ANNOTATION: value, **dict.fromkeys(names.JUMP_ANNOTATIONS), **(options or {})}
+        changes = [f"{name}-" if text is None else f"{name}={text}" for name, text in desired.items()]
         self._kubectl.change("annotate", f"{CLUSTERS}/{self.name}", *changes, "--overwrite")
 
     def until(self, reached: Callable[[Status], bool]) -> Status:
         """Waits until the status satisfies `reached`, and prints the operator's progress. Raises CommandError."""
         while True:
-            cluster = find(self._kubectl, self.name)
+            cluster = find_cluster(self._kubectl, self.name)
             if cluster["metadata"]["uid"] != self.uid:
                 raise CommandError(f"{self.name} was deleted and re-created during this command", reason="not_found")
-            status = _status(cluster)
+            status = _parse_status(cluster)
             if reached(status):
                 return status
-            now = _condition(status, "Progressing")
-            if now != self._said:
+            now = _describe_condition(status, "Progressing")
+            if now != self._last_message:
                 print_note(printable(now))
-            self._said = now
-            if time.monotonic() > self._end:
+            self._last_message = now
+            if time.monotonic() > self._deadline:
                 why = f"timed out, but the operator keeps working. Run the same command again to keep waiting. {now}"
                 raise CommandError(why, UNKNOWN, reason="timeout")
             time.sleep(PAUSE_SECONDS)
 
 
-def _cancel(follow: RecoveryTracker, cluster: ReadOnlyManifest, output: Output) -> None:
-    before = _status(cluster)
-    follow.annotate(None)
-    after = follow.until(lambda status: status.recovery is None)
+def _cancel(tracker: RecoveryTracker, cluster: ReadOnlyManifest, output: Output) -> None:
+    before = _parse_status(cluster)
+    tracker.annotate(None)
+    after = tracker.until(lambda status: status.recovery is None)
     if before.recovery is not None and after.cluster_id not in ("", before.recovery.cluster_id):
         raise CommandError(
             f"it is too late to cancel: the cluster was already recovered, with the cluster ID {after.cluster_id}",
             reason="recovered",
         )
     print_note("the recovery is canceled: the cluster was not recovered, and no member remains frozen")
-    print_change("", {"name": follow.name, "cluster_id": after.cluster_id}, output)
+    print_change("", {"name": tracker.name, "cluster_id": after.cluster_id}, output)
 
 
-def _confirm(cluster: ReadOnlyManifest, *, ask: bool) -> None:
-    """Prints the cluster's state and what may be lost. With `ask`, raises CommandError unless the user confirms."""
-    name, status = cluster["metadata"]["name"], _status(cluster)
-    if _reason(status, "Degraded") in (COPIED, RESTORED):
-        print_note(printable(_condition(status, "Degraded")))
+def _confirm(cluster: ReadOnlyManifest, *, prompt: bool) -> None:
+    """Prints the cluster's state and what may be lost. With `prompt`, raises CommandError unless the user confirms."""
+    name, status = cluster["metadata"]["name"], _parse_status(cluster)
+    if _find_reason(status, "Degraded") in (COPIED, RESTORED):
+        print_note(printable(_describe_condition(status, "Degraded")))
         print_note(
             "the data on the newest readable volume will be kept, and the data on the other volumes will be "
             "quarantined (moved to a separate directory). Revision numbers will jump ahead. If these volumes predate "
@@ -208,10 +208,10 @@ def _confirm(cluster: ReadOnlyManifest, *, ask: bool) -> None:
         )
         question = f"Turn {name} into a new cluster with this data? This cannot be undone"
     else:
-        print_note(printable(_condition(status, "Available")))
+        print_note(printable(_describe_condition(status, "Available")))
         print_note("if a write was stored only on the lost members, it will be lost")
         question = f"Recover {name} from the remaining members? This cannot be undone"
-    if not ask:
+    if not prompt:
         return
     if not stdin_is_terminal():
         raise CommandError("stdin is not a terminal, so this cannot be confirmed: add --yes", USAGE)
@@ -219,10 +219,10 @@ def _confirm(cluster: ReadOnlyManifest, *, ask: bool) -> None:
         raise CommandError("the recovery was not confirmed, so nothing was changed", reason="declined")
 
 
-def _unneeded(cluster: ReadOnlyManifest) -> str:
+def _explain_unneeded(cluster: ReadOnlyManifest) -> str:
     """Returns why a recovery is impossible or unnecessary, or an empty string if a recovery may help."""
-    name, available = cluster["metadata"]["name"], _condition(_status(cluster), "Available")
-    if _reason(_status(cluster), "Degraded") in (COPIED, RESTORED):
+    name, available = cluster["metadata"]["name"], _describe_condition(_parse_status(cluster), "Available")
+    if _find_reason(_parse_status(cluster), "Degraded") in (COPIED, RESTORED):
         return ""
     if available.startswith("DataLost"):
         return f"{name} has no data left to recover from. {available}"
@@ -231,15 +231,17 @@ def _unneeded(cluster: ReadOnlyManifest) -> str:
     return ""
 
 
-def _not_a_copy(cluster: ReadOnlyManifest) -> str:
-    name, status = cluster["metadata"]["name"], _status(cluster)
-    if _reason(status, "Degraded") == COPIED:
+def _explain_not_a_copy(cluster: ReadOnlyManifest) -> str:
+    name, status = cluster["metadata"]["name"], _parse_status(cluster)
+    if _find_reason(status, "Degraded") == COPIED:
         return ""
-    said = _condition(status, "Degraded" if _reason(status, "Degraded") == RESTORED else "Available")
-    return f"{name} is not reported as a copy of another cluster, so nothing was detached. {said}"
+    description = _describe_condition(
+        status, "Degraded" if _find_reason(status, "Degraded") == RESTORED else "Available"
+    )
+    return f"{name} is not reported as a copy of another cluster, so nothing was detached. {description}"
 
 
-def _paused(cluster: ReadOnlyManifest) -> str:
+def _explain_paused(cluster: ReadOnlyManifest) -> str:
     meta = cluster["metadata"]
     if not names.is_paused(meta.get("annotations")):
         return ""
@@ -254,26 +256,30 @@ def _is_identified(status: Status) -> bool:
     For example, it returns False right after a backup tool has restored the cluster's Kubernetes objects, because the
     members have not started yet.
     """
-    return _reason(status, "Available") not in ("", "QuorumUncertain", "AwaitingBootstrap", "ForeignVolumes")
+    return _find_reason(status, "Available") not in ("", "QuorumUncertain", "AwaitingBootstrap", "ForeignVolumes")
 
 
-def _reason(status: Status, kind: str) -> str:
-    return next((one.reason for one in status.conditions if one.type == kind), "")
+def _find_reason(status: Status, kind: str) -> str:
+    return next((condition.reason for condition in status.conditions if condition.type == kind), "")
 
 
-def _condition(status: Status, kind: str) -> str:
-    found = next((one for one in status.conditions if one.type == kind), None)
-    return f"{found.reason}: {found.message}" if found is not None else "The operator has not reported a status yet."
+def _describe_condition(status: Status, kind: str) -> str:
+    condition = next((candidate for candidate in status.conditions if candidate.type == kind), None)
+    return (
+        f"{condition.reason}: {condition.message}"
+        if condition is not None
+        else "The operator has not reported a status yet."
+    )
 
 
-def _status(cluster: ReadOnlyManifest) -> Status:
+def _parse_status(cluster: ReadOnlyManifest) -> Status:
     return Status.model_validate(cluster.get("status") or {})
 
 
-def _told(latch: RecoveryStatus, cluster_id: str) -> dict[str, object]:
+def _summarize_recovery(recovery: RecoveryStatus, cluster_id: str) -> dict[str, object]:
     return {
-        "outcome": latch.outcome,
+        "outcome": recovery.outcome,
         "cluster_id": cluster_id,
-        "recovered_from": latch.cluster_id,
-        "lost_members": list(latch.lost),
+        "recovered_from": recovery.cluster_id,
+        "lost_members": list(recovery.lost),
     }

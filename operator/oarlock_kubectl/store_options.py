@@ -46,7 +46,7 @@ def s3_settings(endpoint: str, region: str, credentials: str, hosted: bool) -> d
     return {"endpoint": endpoint, "region": region, "credentialsSecretName": credentials, "virtualHostedStyle": hosted}
 
 
-def located(location: str, s3: Mapping[str, Any], *, root: bool = False) -> dict[str, Any]:
+def parse_location(location: str, s3: Mapping[str, Any], *, root: bool = False) -> dict[str, Any]:
     """Converts a pvc:// or s3:// URL to the `destination` field of a RaftBackup. Raises CommandError.
 
     The URL must include a directory. If `root` is True, a bucket or PVC without a directory is accepted too.
@@ -66,11 +66,11 @@ def directory_of(location: str) -> str:
     return location.partition("://")[2].partition("/")[2].strip("/")
 
 
-def below(location: str, directory: str) -> str:
+def join_location(location: str, directory: str) -> str:
     return "/".join(filter(None, (location.rstrip("/"), directory)))
 
 
-def at(destination: Mapping[str, Any], directory: str) -> dict[str, Any]:
+def replace_directory(destination: Mapping[str, Any], directory: str) -> dict[str, Any]:
     """Returns a destination in the same bucket or PVC as `destination`, but with a different directory."""
     if destination.get("s3"):
         return {"s3": {**destination["s3"], "prefix": directory}}

@@ -50,8 +50,10 @@ def main() -> None:
     try:
         settings = Settings()
     except ValidationError as error:
-        wrong = [f"{PREFIX}{str(one['loc'][0]).upper()}={one['input']}: {one['msg']}" for one in error.errors()]
-        parser.error("; ".join(wrong))
+        problems = [
+            f"{PREFIX}{str(detail['loc'][0]).upper()}={detail['input']}: {detail['msg']}" for detail in error.errors()
+        ]
+        parser.error("; ".join(problems))
     logs.configure(settings.log_level, settings.log_format)
     try:
         with contextlib.suppress(asyncio.CancelledError):  # cancelled by SIGTERM or SIGINT

@@ -30,13 +30,13 @@ from oarlock.wire.recovery_steps import AdminCall
 from . import names
 from .state.observed import Endpoint
 
-_Answer = TypeVar("_Answer", bound=BaseModel)
+_Response = TypeVar("_Response", bound=BaseModel)
 
 COPY_TIMEOUT = httpx.Timeout(300.0, connect=5.0)
 """The timeout for each chunk of a snapshot download. The member takes the snapshot before it sends the first chunk."""
 
-MAX_SECURE = 1000
-OWN_DAYS = 2  # validity of the operator's client certificate, which is reissued every day
+MAX_TLS_CLIENTS = 1000
+CLIENT_CERTIFICATE_DAYS = 2  # validity of the operator's client certificate, which is reissued every day
 
 
 class MemberError(Exception):
@@ -54,10 +54,10 @@ class MemberClient:
 
     def __init__(self, http: httpx.AsyncClient):
         self._http = http
-        self._secure: OrderedDict[object, httpx.AsyncClient] = OrderedDict()
+        self._tls_clients: OrderedDict[object, httpx.AsyncClient] = OrderedDict()
 
     async def close(self) -> None:
-        for client in (self._http, *self._secure.values()):
+        for client in (self._http, *self._tls_clients.values()):
             await client.aclose()
 
     async def status(self, endpoint: Endpoint) -> admin_models.StatusResponse:
@@ -131,12 +131,12 @@ class MemberClient:
         falls back to the client port. This fallback works only while authentication is disabled.
         """
         client, headers = await self._client(endpoint), {"Authorization": f"Bearer {endpoint.token}"}
-        ways: tuple[tuple[int, str, dict[str, str]], ...] = (
+        routes: tuple[tuple[int, str, dict[str, str]], ...] = (
             (names.PEER_PORT, "/admin/snapshot", headers),
             (names.CLIENT_PORT, "/v1/snapshot?fresh=true", {}),
         )
-        for port, path, sent in ways:
-            url, extensions = url_of(endpoint, port), _extensions(endpoint)
+        for port, path, sent in routes:
+            url, extensions = url_of(endpoint, port), _build_extensions(endpoint)
             try:
                 async with client.stream(
                     "GET", url + path, headers=sent, timeout=COPY_TIMEOUT, extensions=extensions
@@ -145,18 +145,23 @@ class MemberClient:
                         continue
                     if not response.is_success:
                         await response.aread()
-                        raise _refusal(response)
+                        raise _parse_error_response(response)
                     yield response
                     return
             except httpx.HTTPError as error:
-                raise _silence(error) from error
+                raise _convert_transport_error(error) from error
 
     async def _call(
-        self, method: str, call: str, endpoint: Endpoint, answer: type[_Answer], request: BaseModel | None = None
-    ) -> _Answer:
+        self,
+        method: str,
+        call: str,
+        endpoint: Endpoint,
+        response_type: type[_Response],
+        request: BaseModel | None = None,
+    ) -> _Response:
         response = await self._send(method, call, endpoint, request)
         try:
-            return answer.model_validate_json(response.content)
+            return response_type.model_validate_json(response.content)
         except ValidationError as error:
             why = f"the member's response to /admin/{call} is not valid: {error.errors()[0]['msg']}"
             raise MemberError(why, "bad_answer") from error
@@ -176,33 +181,35 @@ class MemberClient:
                 headers=headers,
                 content=content,
                 timeout=httpx.Timeout(seconds, connect=timing.read_seconds / 3),
-                extensions=_extensions(endpoint),
+                extensions=_build_extensions(endpoint),
             )
         except httpx.HTTPError as error:
-            raise _silence(error) from error
+            raise _convert_transport_error(error) from error
         if response.is_success:
             return response
-        raise _refusal(response)
+        raise _parse_error_response(response)
 
     async def _client(self, endpoint: Endpoint) -> httpx.AsyncClient:
         """Returns an HTTP client that trusts the cluster's CAs and, if possible, presents a client certificate.
 
-        When more than `MAX_SECURE` clients are cached, the least recently used client is closed.
+        When more than `MAX_TLS_CLIENTS` clients are cached, the least recently used client is closed.
         """
         if not endpoint.host:
             return self._http
         now = datetime.now(UTC)
         cluster = endpoint.host.partition(".")[2], endpoint.authorities, endpoint.signer, now.date()
-        if cluster not in self._secure:
-            context = _trusting(endpoint.authorities)
+        if cluster not in self._tls_clients:
+            context = _build_tls_context(endpoint.authorities)
             if endpoint.signer is not None:
                 # This certificate identifies the operator, so that members can log who made a change.
-                load_pair(context, *issue(endpoint.signer, names.MANAGER, [names.MANAGER], now, OWN_DAYS))
-            self._secure[cluster] = httpx.AsyncClient(verify=context, trust_env=False)
-        self._secure.move_to_end(cluster)
-        if len(self._secure) > MAX_SECURE:
-            await self._secure.popitem(last=False)[1].aclose()
-        return self._secure[cluster]
+                load_pair(
+                    context, *issue(endpoint.signer, names.MANAGER, [names.MANAGER], now, CLIENT_CERTIFICATE_DAYS)
+                )
+            self._tls_clients[cluster] = httpx.AsyncClient(verify=context, trust_env=False)
+        self._tls_clients.move_to_end(cluster)
+        if len(self._tls_clients) > MAX_TLS_CLIENTS:
+            await self._tls_clients.popitem(last=False)[1].aclose()
+        return self._tls_clients[cluster]
 
 
 def url_of(endpoint: Endpoint, port: int) -> str:
@@ -210,15 +217,15 @@ def url_of(endpoint: Endpoint, port: int) -> str:
     return f"{'https' if endpoint.host else 'http'}://{host}:{port}"
 
 
-def _extensions(endpoint: Endpoint) -> dict[str, str]:
+def _build_extensions(endpoint: Endpoint) -> dict[str, str]:
     return {"sni_hostname": endpoint.host} if endpoint.host else {}
 
 
-def _silence(error: httpx.HTTPError) -> MemberError:
+def _convert_transport_error(error: httpx.HTTPError) -> MemberError:
     return MemberError(f"{type(error).__name__}{f': {error}' if str(error) else ''}")
 
 
-def _refusal(response: httpx.Response) -> MemberError:
+def _parse_error_response(response: httpx.Response) -> MemberError:
     try:
         problem = Problem.model_validate_json(response.content)
     except ValidationError:
@@ -226,7 +233,7 @@ def _refusal(response: httpx.Response) -> MemberError:
     return MemberError(problem.detail, problem.code, response.status_code)
 
 
-def _trusting(authorities: str) -> ssl.SSLContext:
+def _build_tls_context(authorities: str) -> ssl.SSLContext:
     """Returns a TLS context that trusts these CAs. Raises MemberError if they are missing or invalid."""
     try:
         return client_context(pem.certificates(authorities.encode(), "ca.crt"))

@@ -13,13 +13,13 @@ class Backoff:
         self._last: object = None
         self._seconds = 0.0
 
-    def after(self, outcome: object, first: float, most: float = LONGEST_SECONDS) -> float:
+    def after(self, outcome: object, first: float, max_seconds: float = LONGEST_SECONDS) -> float:
         """Returns the delay in seconds before the next attempt.
 
         The delay is `first` if `outcome` has changed since the previous call. Otherwise, the delay doubles, up to
-        `most`.
+        `max_seconds`.
         """
         again = outcome == self._last
-        self._seconds = min(most, max(first, SHORTEST_SECONDS, 2 * self._seconds)) if again else first
+        self._seconds = min(max_seconds, max(first, SHORTEST_SECONDS, 2 * self._seconds)) if again else first
         self._last = outcome
         return self._seconds

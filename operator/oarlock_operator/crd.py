@@ -23,13 +23,13 @@ from .api.user import UserSpec, UserStatus
 
 Schema = dict[str, Any]
 
-_LETTERS = {
+_NAME_PATTERN_RULE = {
     "rule": "self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')",
     "message": "metadata.name must consist of lowercase letters, digits and dashes, and must start with a letter",
 }
 
 
-def _name_rules(longest: int) -> list[Schema]:
+def _build_name_rules(longest: int) -> list[Schema]:
     """Returns the validation rules for `metadata.name`.
 
     The length is limited because other names are derived from this name. For example, the StatefulSet controller gives
@@ -40,10 +40,10 @@ def _name_rules(longest: int) -> list[Schema]:
         "rule": f"size(self.metadata.name) <= {longest}",
         "message": f"metadata.name must have at most {longest} characters",
     }
-    return [_LETTERS, size]
+    return [_NAME_PATTERN_RULE, size]
 
 
-def structural(schema: Schema) -> Schema:
+def make_structural(schema: Schema) -> Schema:
     """Converts a pydantic JSON schema to a Kubernetes structural schema.
 
     References are inlined, titles are dropped, and `X | None` becomes an optional X.
@@ -81,34 +81,34 @@ def structural(schema: Schema) -> Schema:
     return cast(Schema, walk(schema))
 
 
-def definition() -> dict[str, Any]:
+def build_cluster_definition() -> dict[str, Any]:
     """Returns the CustomResourceDefinition of RaftCluster."""
-    spec = structural(Spec.model_json_schema(by_alias=True))
+    spec = make_structural(Spec.model_json_schema(by_alias=True))
     spec["description"] = "The desired state of the cluster."
     spec["x-kubernetes-validations"] = SPEC_RULES
     spec["default"] = {}  # applies the defaults even if an object has no spec; /scale needs the replica count
     for name in ("storage",):
         spec["properties"][name]["default"] = {}
     spec["properties"]["storage"]["properties"]["retention"]["default"] = {}
-    status = _status(Status, "The observed state of the cluster.")
+    status = _build_status_schema(Status, "The observed state of the cluster.")
     columns = [
         ("Ready", "integer", ".status.readyReplicas", "Number of members whose Pod is Ready"),
         ("Status", "string", '.status.conditions[?(@.type=="Available")].reason', "Reason of the Available condition"),
         ("Leader", "string", ".status.leader", "Name of the leader's Pod"),
         ("Term", "integer", ".status.term", "Raft term of the leader"),
         ("Version", "string", ".status.version", "Lowest Oarlock version among the voters"),
-        ("Progress", "string", _condition("Progressing", "reason"), "Reason of the Progressing condition"),
-        ("Health", "string", _condition("Degraded", "reason"), "Reason of the Degraded condition"),
+        ("Progress", "string", _format_condition_path("Progressing", "reason"), "Reason of the Progressing condition"),
+        ("Health", "string", _format_condition_path("Degraded", "reason"), "Reason of the Degraded condition"),
     ]
     scale = {
         "specReplicasPath": ".spec.replicas",
         "statusReplicasPath": ".status.replicas",
         "labelSelectorPath": ".status.selector",
     }
-    return _definition(
+    return _build_definition(
         (names.KIND, names.PLURAL, ["raft"]),
         "RaftCluster describes an Oarlock cluster, which is a linearizable, durable key-value store based on Raft.",
-        _name_rules(40),
+        _build_name_rules(40),
         spec,
         status,
         columns,
@@ -116,30 +116,30 @@ def definition() -> dict[str, Any]:
     )
 
 
-def user_definition() -> dict[str, Any]:
+def build_user_definition() -> dict[str, Any]:
     """Returns the CustomResourceDefinition of RaftUser."""
-    spec = structural(UserSpec.model_json_schema(by_alias=True))
+    spec = make_structural(UserSpec.model_json_schema(by_alias=True))
     spec["description"] = "The cluster that the user accesses, and the user's permissions in that cluster."
     columns = [
         ("Cluster", "string", ".spec.cluster.name", "Name of the RaftCluster"),
         ("Ready", "string", '.status.conditions[?(@.type=="Ready")].status', "Whether the Secret has a valid token"),
-        ("Reason", "string", _condition("Ready", "reason"), "Reason of the Ready condition"),
+        ("Reason", "string", _format_condition_path("Ready", "reason"), "Reason of the Ready condition"),
     ]
-    return _definition(
+    return _build_definition(
         (names.USER_KIND, names.USER_PLURAL, []),
         "RaftUser describes a client of a RaftCluster and its permissions. The operator issues a token for the client "
         "and stores it in a Secret that has the same name as the RaftUser.",
-        _name_rules(50),
+        _build_name_rules(50),
         spec,
-        _status(UserStatus, "The observed state of the user's token."),
+        _build_status_schema(UserStatus, "The observed state of the user's token."),
         columns,
         {},
     )
 
 
-def backup_definition() -> dict[str, Any]:
+def build_backup_definition() -> dict[str, Any]:
     """Returns the CustomResourceDefinition of RaftBackup."""
-    spec = structural(BackupSpec.model_json_schema(by_alias=True))
+    spec = make_structural(BackupSpec.model_json_schema(by_alias=True))
     spec["description"] = "The cluster to back up and the destination of the backup. Only spec.job can be changed."
     same = [
         f"has(self.{name}) == has(oldSelf.{name}) && (!has(self.{name}) || self.{name} == oldSelf.{name})"
@@ -154,61 +154,61 @@ def backup_definition() -> dict[str, Any]:
     ]
     columns = [
         ("Cluster", "string", ".spec.cluster.name", "Name of the RaftCluster"),
-        ("Succeeded", "string", _condition("Succeeded", "status"), "Whether the backup is stored"),
-        ("Reason", "string", _condition("Succeeded", "reason"), "Reason of the Succeeded condition"),
+        ("Succeeded", "string", _format_condition_path("Succeeded", "status"), "Whether the backup is stored"),
+        ("Reason", "string", _format_condition_path("Succeeded", "reason"), "Reason of the Succeeded condition"),
         ("Bytes", "integer", ".status.transferredBytes", "Number of bytes transferred so far"),
         ("Taken", "date", ".status.startTime", "Time when the backup started"),
-        ("Problem", "string", _condition("Stalled", "message"), "Why the backup's Job cannot run"),
+        ("Problem", "string", _format_condition_path("Stalled", "message"), "Why the backup's Job cannot run"),
     ]
-    return _definition(
+    return _build_definition(
         (names.BACKUP_KIND, names.BACKUP_PLURAL, ["rbk"]),
         "RaftBackup describes a single backup of a RaftCluster. The operator takes the backup once.",
-        _name_rules(52),
+        _build_name_rules(52),
         spec,
-        _status(BackupStatus, "The progress and the location of the backup."),
+        _build_status_schema(BackupStatus, "The progress and the location of the backup."),
         columns,
         {},
     )
 
 
-def schedule_definition() -> dict[str, Any]:
+def build_schedule_definition() -> dict[str, Any]:
     """Returns the CustomResourceDefinition of RaftBackupSchedule."""
-    spec = structural(ScheduleSpec.model_json_schema(by_alias=True))
+    spec = make_structural(ScheduleSpec.model_json_schema(by_alias=True))
     spec["description"] = "The cluster to back up, the schedule, the destination and the retention policy."
     spec["properties"]["retention"]["default"] = {}
     columns = [
         ("Cluster", "string", ".spec.cluster.name", "Name of the RaftCluster"),
         ("Schedule", "string", ".spec.schedule", "Schedule in cron format"),
-        ("Ready", "string", _condition("Ready", "status"), "Whether backups are taken on schedule"),
-        ("Reason", "string", _condition("Ready", "reason"), "Reason of the Ready condition"),
+        ("Ready", "string", _format_condition_path("Ready", "status"), "Whether backups are taken on schedule"),
+        ("Reason", "string", _format_condition_path("Ready", "reason"), "Reason of the Ready condition"),
         ("Last success", "date", ".status.lastSuccessTime", "Time when the last successful backup started"),
         ("Next", "string", ".status.nextScheduleTime", "Time when the next backup is due"),
     ]
-    return _definition(
+    return _build_definition(
         (names.SCHEDULE_KIND, names.SCHEDULE_PLURAL, ["rbks"]),
         "RaftBackupSchedule creates RaftBackups on a cron schedule and deletes the backups that have expired.",
-        _name_rules(40),
+        _build_name_rules(40),
         spec,
-        _status(ScheduleStatus, "The observed state of the schedule."),
+        _build_status_schema(ScheduleStatus, "The observed state of the schedule."),
         columns,
         {},
     )
 
 
-def _condition(type_: str, field: str) -> str:
+def _format_condition_path(type_: str, field: str) -> str:
     return f'.status.conditions[?(@.type=="{type_}")].{field}'
 
 
-def _status(model: type[Model], description: str) -> Schema:
-    status = structural(model.model_json_schema(by_alias=True, mode="validation"))
+def _build_status_schema(model: type[Model], description: str) -> Schema:
+    status = make_structural(model.model_json_schema(by_alias=True, mode="validation"))
     status["description"] = description
     for field in status["properties"].values():
         field.pop("default", None)  # the operator writes every field, so a default would only hide an omission
     return status
 
 
-def _definition(
-    called: tuple[str, str, list[str]],
+def _build_definition(
+    resource_names: tuple[str, str, list[str]],
     description: str,
     rules: list[Schema],
     spec: Schema,
@@ -216,8 +216,8 @@ def _definition(
     columns: list[tuple[str, str, str, str]],
     subresources: Schema,
 ) -> dict[str, Any]:
-    """Builds a CustomResourceDefinition. `called` contains the kind, the plural name and the short names."""
-    kind, plural, short = called
+    """Builds a CustomResourceDefinition. `resource_names` contains the kind, the plural name and the short names."""
+    kind, plural, short = resource_names
     return {
         "apiVersion": "apiextensions.k8s.io/v1",
         "kind": "CustomResourceDefinition",
@@ -267,10 +267,10 @@ def _definition(
 
 
 DEFINITIONS = {
-    names.PLURAL: definition,
-    names.USER_PLURAL: user_definition,
-    names.BACKUP_PLURAL: backup_definition,
-    names.SCHEDULE_PLURAL: schedule_definition,
+    names.PLURAL: build_cluster_definition,
+    names.USER_PLURAL: build_user_definition,
+    names.BACKUP_PLURAL: build_backup_definition,
+    names.SCHEDULE_PLURAL: build_schedule_definition,
 }
 
 

@@ -16,16 +16,16 @@ def selects(selector: Mapping[str, Any] | None, labels: Mapping[str, str]) -> bo
         return False
     expressions = selector.get("matchExpressions") or []
     same = all(labels.get(key) == value for key, value in (selector.get("matchLabels") or {}).items())
-    return same and all(_holds(one, labels) for one in expressions)
+    return same and all(_matches_expression(expression, labels) for expression in expressions)
 
 
-def _holds(expression: Mapping[str, Any], labels: Mapping[str, str]) -> bool:
-    value, wanted = labels.get(expression["key"]), expression.get("values") or []
+def _matches_expression(expression: Mapping[str, Any], labels: Mapping[str, str]) -> bool:
+    value, desired = labels.get(expression["key"]), expression.get("values") or []
     match expression["operator"]:
         case "In":
-            return value in wanted
+            return value in desired
         case "NotIn":
-            return value not in wanted
+            return value not in desired
         case "Exists":
             return value is not None
         case "DoesNotExist":

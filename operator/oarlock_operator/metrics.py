@@ -19,25 +19,25 @@ from .planner import actions
 
 # The values of the label `action`. They are released, so they stay the same if a class is renamed.
 ACTION_LABELS: dict[type, str] = {
-    actions.WriteLatch: "WriteLatch",
+    actions.WriteBootstrap: "WriteLatch",
     actions.Bootstrap: "Bootstrap",
-    actions.Note: "Note",
+    actions.RecordVolumeUid: "Note",
     actions.Reset: "Reset",
     actions.Configure: "Configure",
     actions.StartDrain: "StartDrain",
     actions.EndDrain: "EndDrain",
     actions.Transfer: "Transfer",
     actions.DeleteVolume: "DeleteVolume",
-    actions.TakeVolume: "TakeVolume",
+    actions.AdoptVolume: "TakeVolume",
     actions.RemovePod: "RemovePod",
     actions.WriteOperation: "WriteOperation",
     actions.WriteRollout: "WriteRollout",
     actions.WriteTokens: "WriteTokens",
     actions.WriteRecovery: "WriteRecovery",
     actions.Recover: "Recover",
-    actions.Wake: "Wake",
+    actions.Unfreeze: "Wake",
     actions.TakeSnapshot: "TakeSnapshot",
-    actions.KeepRights: "KeepRights",
+    actions.ReconcileAuth: "KeepRights",
 }
 
 LOG_LINES_DROPPED: Metric[None] = Metric(

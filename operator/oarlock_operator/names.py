@@ -118,7 +118,7 @@ PROGRESS_PORT = 2382
 
 MANAGER = "oarlock-operator"
 STATUS_MANAGER = "oarlock-operator-status"
-LATCH_MANAGER = "oarlock-operator-latch"
+BOOTSTRAP_MANAGER = "oarlock-operator-latch"
 OPERATION_MANAGER = "oarlock-operator-operation"
 REFRESH_MANAGER = "oarlock-operator-refresh"
 VOLUME_MANAGER = "oarlock-operator-volume"
@@ -129,7 +129,7 @@ LAST_BACKUP_MANAGER = "oarlock-operator-last-backup"
 FINAL_MANAGER = "oarlock-operator-final-backup"
 
 
-def asks_to_recover(annotations: Mapping[str, str], uid: str) -> bool:
+def requests_recovery(annotations: Mapping[str, str], uid: str) -> bool:
     """Returns True if the annotations request a quorum recovery of the RaftCluster with this UID.
 
     A user may copy a manifest that includes the annotation. The annotation then has no effect on the copy, because it

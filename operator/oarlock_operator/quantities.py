@@ -7,12 +7,12 @@ from decimal import Decimal
 from kubernetes.utils.quantity import parse_quantity
 
 
-def quantity(text: str | int) -> Decimal:
+def evaluate_quantity(text: str | int) -> Decimal:
     """Returns the numeric value of a quantity. Raises ValueError if `text` is not a valid quantity."""
     return Decimal(parse_quantity(text))  # type: ignore[no-untyped-call]  # has no annotations
 
 
-def readable(size: str | int) -> str:
+def format_size(size: str | int) -> str:
     """Returns a size with a unit. Some storage drivers report capacities as plain numbers of bytes."""
     if not str(size).isdecimal():
         return str(size)

@@ -18,10 +18,10 @@ from oarlock_operator import names
 from oarlock_operator.api.base import Manifest
 from oarlock_operator.backups.job_protocol import JobOutcome
 from oarlock_operator.controller import observe
-from oarlock_operator.controller.namespace_limits import new_defaults
+from oarlock_operator.controller.namespace_limits import choose_defaults
 from oarlock_operator.k8s.client import KubeError
 from oarlock_operator.planner import pod_templates
-from oarlock_operator.resources.statefulset import sample_pod
+from oarlock_operator.resources.statefulset import build_sample_pod
 from oarlock_operator.state.observed import ObservedState
 
 
@@ -111,9 +111,11 @@ DEFAULT = {"cpu": "100m", "memory": "128Mi"}
 
 async def first_pod(port: Port, **spec: Manifest) -> Manifest:
     """Returns the first pod of a new cluster as the API server admits it. Raises KubeError if it is rejected."""
-    world = ObservedState(observe.cluster(await port.kube.apply(asking(port, **spec))), default_image="a:1")
-    world = replace(world, new_defaults=await new_defaults(port.kube, world))
-    return await port.kube.create(sample_pod("demo", port.namespace, pod_templates.rendered(world)), dry_run=True)
+    world = ObservedState(observe.parse_cluster(await port.kube.apply(asking(port, **spec))), default_image="a:1")
+    world = replace(world, new_defaults=await choose_defaults(port.kube, world))
+    return await port.kube.create(
+        build_sample_pod("demo", port.namespace, pod_templates.render_spec(world)), dry_run=True
+    )
 
 
 def requests(pod: Manifest) -> Manifest:
@@ -131,7 +133,7 @@ class Passes:
         self.woken = 0
         self.closed = False
 
-    async def one_pass(self, *, woken: bool) -> float | None:
+    async def reconcile(self, *, woken: bool) -> float | None:
         self.woken += woken
         return 600.0
 

@@ -28,13 +28,13 @@ class Operator:
 
         self.now = datetime.now(UTC)
         self._passes = BackupReconciler(
-            real.namespace, kube=real.kube, image="a:1", metrics=Metrics(), wall=lambda: self.now, ask=ask
+            real.namespace, kube=real.kube, image="a:1", metrics=Metrics(), wall=lambda: self.now, fetch_progress=ask
         )
 
     async def run(self, passes: int = 3) -> None:
         for _ in range(passes):
             self.now += timedelta(seconds=3)
-            await self._passes.one_pass(woken=True)
+            await self._passes.reconcile(woken=True)
 
 
 async def restored(real: Port, server: ApiServer, *finalizers: str) -> Manifest:

@@ -25,7 +25,12 @@ async def test_scheduled_backup_is_created_and_its_result_is_recorded(real: Port
         return None
 
     passes = BackupReconciler(
-        real.namespace, kube=real.kube, image="oarlock/operator:test", metrics=Metrics(), wall=lambda: now, ask=ask
+        real.namespace,
+        kube=real.kube,
+        image="oarlock/operator:test",
+        metrics=Metrics(),
+        wall=lambda: now,
+        fetch_progress=ask,
     )
 
     async def one() -> Manifest:
@@ -41,22 +46,22 @@ async def test_scheduled_backup_is_created_and_its_result_is_recorded(real: Port
     )
     spec = {**SPEC, "schedule": "0 * * * *", "retention": {"keepLast": 1}}
     await real.kube.create(manifest(real, names.API_VERSION, names.SCHEDULE_KIND, "hourly", spec=spec))
-    await passes.one_pass(woken=True)
+    await passes.reconcile(woken=True)
     now += timedelta(hours=1)
     for _ in range(3):
-        await passes.one_pass(woken=True)
+        await passes.reconcile(woken=True)
     made = await one()
     name = made["metadata"]["name"]
     assert made["spec"]["destination"]["s3"].items() >= {**S3, "prefix": "", "region": "us-east-1"}.items()
 
     await ends(real, f"{name}-take", JobOutcome(location="s3://here", taken=BackupManifest.model_validate(TAKEN)))
-    await passes.one_pass(woken=True)
+    await passes.reconcile(woken=True)
     told = (await one())["status"]
     assert [(c["type"], c["status"], c["reason"]) for c in told["conditions"]] == [("Succeeded", "True", "Verified")]
     assert (told["location"], told["index"], told["sizeBytes"]) == ("s3://here", 2**40, 9)
     version = (await one())["metadata"]["resourceVersion"]
     for _ in range(2):
-        await passes.one_pass(woken=True)
+        await passes.reconcile(woken=True)
     assert (await one())["metadata"]["resourceVersion"] == version, "a quiet backup causes writes"
 
 
@@ -70,17 +75,17 @@ async def test_finalizer_keeps_a_backup_until_its_stored_data_is_deleted(real: P
         image="oarlock/operator:test",
         metrics=Metrics(),
         wall=lambda: datetime.now(UTC),
-        ask=ask,
+        fetch_progress=ask,
     )
     made = await real.kube.create(backup(real, deletionPolicy="Delete"))
     for _ in range(2):
-        await passes.one_pass(woken=True)
+        await passes.reconcile(woken=True)
     await ends(real, "one-find", JobOutcome(not_found=True))
-    await passes.one_pass(woken=True)
+    await passes.reconcile(woken=True)
     await real.kube.delete(made, unchanged=False)
-    await passes.one_pass(woken=True)
+    await passes.reconcile(woken=True)
     await ends(real, "one-delete", JobOutcome(location="s3://here"))
-    await passes.one_pass(woken=True)
+    await passes.reconcile(woken=True)
     assert await real.kube.get(names.API_VERSION, names.BACKUP_KIND, real.namespace, "one") is None
 
 
@@ -91,13 +96,18 @@ async def test_required_final_backup_blocks_cluster_deletion_until_it_is_turned_
         return None
 
     passes = BackupReconciler(
-        real.namespace, kube=real.kube, image="a:1", metrics=Metrics(), wall=lambda: datetime.now(UTC), ask=ask
+        real.namespace,
+        kube=real.kube,
+        image="a:1",
+        metrics=Metrics(),
+        wall=lambda: datetime.now(UTC),
+        fetch_progress=ask,
     )
     asked = {"replicas": 1, "finalBackup": "Required"}
     await refused(real.kube.create(manifest(real, names.API_VERSION, names.KIND, spec=asked)), 422)
     asked["finalBackupDestination"] = {"s3": S3}
     await real.kube.create(manifest(real, names.API_VERSION, names.KIND, spec=asked))
-    await passes.one_pass(woken=True)
+    await passes.reconcile(woken=True)
     latch = {"bootstrap": {"seed": "demo-0", "nodeID": "demo-0-a", "clusterID": "c"}}
     await real.kube.apply(manifest(real, names.API_VERSION, names.KIND, status=latch), subresource="status")
     labels = {names.CLUSTER_LABEL: "demo"}
@@ -111,14 +121,14 @@ async def test_required_final_backup_blocks_cluster_deletion_until_it_is_turned_
     assert made is not None
     assert made["metadata"]["finalizers"] == [names.FINAL_FINALIZER]
     await real.kube.delete(made, unchanged=False)
-    await passes.one_pass(woken=True)
+    await passes.reconcile(woken=True)
     (last,) = await real.kube.list(names.API_VERSION, names.BACKUP_KIND, real.namespace)
     assert last["metadata"]["labels"][names.FINAL_LABEL] == made["metadata"]["uid"]
     meta = {"finalizers": [names.FINAL_FINALIZER]}  # it stood in what `kubectl get -o yaml` had said
     changed = manifest(real, names.API_VERSION, names.KIND, metadata=meta, spec={"finalBackup": "None"})
     await real.kube.apply(changed, manager="person")
     for _ in range(3):
-        await passes.one_pass(woken=True)
+        await passes.reconcile(woken=True)
     assert await one() is None
 
 

@@ -107,13 +107,13 @@ async def test_a_cluster_is_scaled_by_its_scale_subresource(real: Port, server: 
 async def test_api_server_accepts_the_events_of_the_operator(real: Port) -> None:
     made = await real.kube.create(cluster(real))
     happening = events.StatusChange("Tested", "Somebody looked.")
-    await events.post(real.kube, observe.cluster(made), [happening], datetime.now(UTC))
+    await events.post(real.kube, observe.parse_cluster(made), [happening], datetime.now(UTC))
     (event,) = await real.kube.list("v1", "Event", real.namespace)
     assert (event["reason"], event["involvedObject"]["uid"]) == ("Tested", made["metadata"]["uid"])
 
 
 async def test_a_pod_is_read_as_the_api_server_writes_it(real: Port) -> None:
-    found = observe.pod("demo", await pod(real))
+    found = observe.parse_pod("demo", await pod(real))
     assert found is not None
     assert (found.ready, found.terminating, found.node) == (True, False, "node-0")
     assert abs(found.created - time.time()) < 60

@@ -12,7 +12,7 @@ from tests.charts.rendering import CLUSTER, OPERATOR, manifests
 
 from oarlock_operator.api.base import Manifest
 from oarlock_operator.controller import observe
-from oarlock_operator.controller.namespace_limits import new_defaults
+from oarlock_operator.controller.namespace_limits import choose_defaults
 from oarlock_operator.k8s.client import KubeError
 from oarlock_operator.state.observed import ObservedState
 
@@ -59,9 +59,9 @@ async def test_a_quota_on_limits_needs_resources_in_the_spec(server: ApiServer, 
 
 async def test_no_defaults_are_chosen_before_a_new_quota_is_counted(server: ApiServer, real: Port) -> None:
     add_quota(server, real, {"pods": "9"}, counted=False)
-    world = ObservedState(observe.cluster(await real.kube.apply(asking(real))), default_image="a:1")
+    world = ObservedState(observe.parse_cluster(await real.kube.apply(asking(real))), default_image="a:1")
     with pytest.raises(KubeError, match="status unknown for quota"):
-        await new_defaults(real.kube, world)
+        await choose_defaults(real.kube, world)
 
 
 @pytest.mark.parametrize("chart", [OPERATOR, CLUSTER], ids=lambda chart: chart.name)

@@ -93,9 +93,9 @@ def test_the_role_may_adopt_a_secret_where_owner_references_are_enforced(
 async def test_services_change_to_dual_stack_and_back(real: Port) -> None:
     for policy, families in ((None, ["IPv4"]), ("PreferDualStack", ["IPv4", "IPv6"]), ("SingleStack", ["IPv4"])):
         shape = {"ipFamilyPolicy": policy} if policy else {}
-        cluster = observe.cluster(await real.kube.apply(asking(real, service={**shape, "perPod": shape})))
-        wanted = [services.client_service(cluster), services.peers_service(cluster)]
-        for service in (*wanted, *services.pod_services(cluster, [0])):
+        cluster = observe.parse_cluster(await real.kube.apply(asking(real, service={**shape, "perPod": shape})))
+        wanted = [services.build_client_service(cluster), services.build_peers_service(cluster)]
+        for service in (*wanted, *services.build_pod_services(cluster, [0])):
             live = await real.kube.apply(service)
             assert (live["spec"]["ipFamilies"], covers(live, service)) == (families, True)
 

@@ -16,7 +16,7 @@ from tests.support.releases import RELEASED, extract
 from oarlock_operator import crd, names
 from oarlock_operator.api.base import Manifest
 from oarlock_operator.controller import observe
-from oarlock_operator.controller.pod_admission_check import template_rejection
+from oarlock_operator.controller.pod_admission_check import find_template_rejection
 from oarlock_operator.resources import statefulset
 from oarlock_operator.resources.common import covers
 from oarlock_operator.state.observed import ObservedState, Pod
@@ -106,7 +106,7 @@ async def test_cluster_stored_by_an_earlier_release_can_be_changed_and_deleted(
         made = await real.kube.create({**cluster(real), "spec": OLD})
         assert made["spec"]["storage"] == OLD["storage"]
     finally:
-        serve(server, real.namespace, crd.definition(), f"after-{release}")
+        serve(server, real.namespace, crd.build_cluster_definition(), f"after-{release}")
     said = cluster(real, status={"leader": "demo-0"})
     told = await real.kube.apply(said, manager=names.STATUS_MANAGER, subresource="status")
     assert covers(told["spec"], made["spec"])
@@ -121,11 +121,11 @@ async def test_cluster_stored_by_an_earlier_release_can_be_changed_and_deleted(
 
 async def world(port: Port, before: Manifest | None = None, **after: Any) -> ObservedState:
     """A cluster with one pod, whose spec changes from one thing to the other; the StatefulSet is as before."""
-    first = observe.cluster(await port.kube.apply(asking(port, **(before or {}))))
-    made = statefulset.statefulset(first, 1, statefulset.template(first, "a:1"), None)
+    first = observe.parse_cluster(await port.kube.apply(asking(port, **(before or {}))))
+    made = statefulset.build_statefulset(first, 1, statefulset.build_template(first, "a:1"), None)
     live = await port.kube.apply(made)
     assert covers(live, made), "a quiet cluster would be written to for ever"
-    second = observe.cluster(await port.kube.apply(asking(port, **after)))
+    second = observe.parse_cluster(await port.kube.apply(asking(port, **after)))
     pod = Pod("demo-0", "1", 0, "", ready=True, terminating=False)
     return ObservedState(second, statefulset=live, pods=(pod,), default_image="a:1")
 
@@ -147,7 +147,7 @@ async def world(port: Port, before: Manifest | None = None, **after: Any) -> Obs
 async def test_dry_run_detects_a_rejected_pod_template_without_creating_a_pod(
     real: Port, spec: Manifest, why: str
 ) -> None:
-    told = await template_rejection(real.kube, await world(real, **spec))
+    told = await find_template_rejection(real.kube, await world(real, **spec))
     assert why in told if why else not told, told
     assert await real.kube.list("v1", "Pod", real.namespace) == [], "it only asked"
 
@@ -157,7 +157,7 @@ async def test_dry_run_detects_pod_security_violations_and_exceeded_quotas(serve
     label = {"metadata": {"labels": {"pod-security.kubernetes.io/enforce": "restricted"}}}
     merge = {"content-type": "application/merge-patch+json"}
     server.http.patch(f"/api/v1/namespaces/{real.namespace}", json=label, headers=merge).raise_for_status()
-    assert "violates PodSecurity" in await template_rejection(
+    assert "violates PodSecurity" in await find_template_rejection(
         real.kube, await world(real, pod={"containerSecurityContext": {}})
     )
     full = {"pods": "1", "requests.cpu": "1"}
@@ -167,8 +167,8 @@ async def test_dry_run_detects_pod_security_violations_and_exceeded_quotas(serve
     server.http.patch(f"{quotas}/full/status", json=status, headers=merge).raise_for_status()
     one, two = ({"resources": {"requests": {"cpu": cpu}}} for cpu in ("1", "1500m"))
     label_only = await world(real, before=one, **one, pod={"labels": {"team": "a"}})
-    assert await template_rejection(real.kube, label_only) == ""
-    assert "exceeded quota: full" in await template_rejection(real.kube, await world(real, before=one, **two))
+    assert await find_template_rejection(real.kube, label_only) == ""
+    assert "exceeded quota: full" in await find_template_rejection(real.kube, await world(real, before=one, **two))
 
 
 async def test_service_account_can_be_removed_from_the_pod_template(real: Port) -> None:
@@ -176,7 +176,9 @@ async def test_service_account_can_be_removed_from_the_pod_template(real: Port) 
     seen = await world(real, before={"pod": WHOLE})
     assert seen.statefulset is not None
     assert seen.statefulset["spec"]["template"]["spec"]["serviceAccountName"] == "mine"
-    wanted = statefulset.statefulset(seen.cluster, 1, statefulset.template(seen.cluster, "a:1"), seen.statefulset)
+    wanted = statefulset.build_statefulset(
+        seen.cluster, 1, statefulset.build_template(seen.cluster, "a:1"), seen.statefulset
+    )
     now = await real.kube.apply(wanted)
     assert covers(now, wanted)
     assert "serviceAccountName" not in now["spec"]["template"]["spec"]

@@ -30,7 +30,7 @@ from oarlock_operator.api.base import Manifest
 from oarlock_operator.backups import job_manifest, observed_state
 from oarlock_operator.backups.job_protocol import JobOrder
 from oarlock_operator.controller import act, observe
-from oarlock_operator.controller.namespace_limits import new_defaults
+from oarlock_operator.controller.namespace_limits import choose_defaults
 from oarlock_operator.diagnosis.diagnose import diagnose
 from oarlock_operator.k8s.client import Kube
 from oarlock_operator.planner import children
@@ -77,22 +77,22 @@ async def create(kube: Kube, kind: str, namespace: str, name: str, spec: Manifes
 async def create_children(kube: Kube, cluster: Cluster) -> ObservedState:
     """Performs the operator's own steps until nothing differs, which also shows that it does not write forever."""
     for _ in range(8):
-        world = await observe.objects(kube, cluster.namespace, cluster.name, cluster.uid)
+        world = await observe.read_objects(kube, cluster.namespace, cluster.name, cluster.uid)
         assert world is not None
         world = replace(world, default_image="oarlock/node:1", operator_namespace="2027", now=1.8e9)
-        world = replace(world, new_defaults=await new_defaults(kube, world))
-        if not (steps := children.ensure(world, diagnose(world))):
+        world = replace(world, new_defaults=await choose_defaults(kube, world))
+        if not (steps := children.plan_children(world, diagnose(world))):
             return world
         for step in steps:
-            await act.make(step, world, kube)
+            await act.perform_child_step(step, world, kube)
     raise AssertionError(f"the operator keeps writing: {steps}")
 
 
 def jobs(cluster: Cluster, raw: Manifest) -> Iterator[Manifest]:
-    backup = observed_state.backup(raw)
+    backup = observed_state.parse_backup(raw)
     for action in ("take", "delete", "find"):
         order = JobOrder(action=action, cluster=cluster.name, destination=backup.spec.destination)
-        yield job_manifest.job(
+        yield job_manifest.build_backup_job(
             observed_state.ObservedBackups(clusters={backup.spec.cluster.name: cluster}),
             backup,
             order,
@@ -100,7 +100,7 @@ def jobs(cluster: Cluster, raw: Manifest) -> Iterator[Manifest]:
         )
     if cluster.spec.bootstrap is not None and (restore := cluster.spec.bootstrap.restore) is not None:
         order = JobOrder(action="restore", cluster=cluster.name, destination=restore)
-        yield job_manifest.restore_job(cluster, order, "oarlock/operator:1", restore.service_account_name)
+        yield job_manifest.build_restore_job(cluster, order, "oarlock/operator:1", restore.service_account_name)
 
 
 @pytest.mark.parametrize("seed", SEEDS)
@@ -108,7 +108,7 @@ async def test_the_children_of_a_valid_cluster_are_accepted(server: ApiServer, r
     rng, kube = random.Random(seed), real.kube
     where, spec = namespace(server, rng), schema_values.value(rng, spec_schema(names.PLURAL))
     raw = await create(kube, names.KIND, where, schema_values.name(rng, 40), spec)
-    cluster = observe.cluster(raw)
+    cluster = observe.parse_cluster(raw)
     world = await create_children(kube, cluster)
     assert world.statefulset is not None
     tls = cluster.spec.tls
@@ -123,7 +123,12 @@ async def test_the_children_of_a_valid_cluster_are_accepted(server: ApiServer, r
         schema_values.name(rng, 52),
         schema_values.value(rng, spec_schema(names.BACKUP_PLURAL)),
     )
-    others = [claim, pod_of(world.statefulset), pdb.budget(cluster, 2), client_secrets.secret(world, None, "token")]
+    others = [
+        claim,
+        pod_of(world.statefulset),
+        pdb.build_budget(cluster, 2),
+        client_secrets.build_secret(world, None, "token"),
+    ]
     for manifest in (*others, *jobs(cluster, backup)):
         assert_accepted(server, manifest)
     for made in (raw, backup, *world.children.values()):  # Short names recur in other cases.

@@ -27,9 +27,9 @@ from oarlock_operator import names
 from oarlock_operator.api.spec import Spec
 from oarlock_operator.backups import listing_format
 from oarlock_operator.backups.job_protocol import JobOrder, JobOutcome
-from oarlock_operator.backups.recorded_spec import record
+from oarlock_operator.backups.recorded_spec import record_spec
 from oarlock_operator.backups.worker import listing
-from oarlock_operator.backups.worker.stores import StoreError, store
+from oarlock_operator.backups.worker.stores import StoreError, open_store
 
 pytestmark = pytest.mark.slow
 
@@ -68,7 +68,7 @@ class Site:
     def _run(self, pod: dict[str, Any]) -> dict[str, Any]:
         order = JobOrder.model_validate_json(pod["spec"]["containers"][0]["env"][0]["value"])
         try:
-            entries = asyncio.run(listing.entries(store(order.destination, "", {}, str(self.root / "claim"))))
+            entries = asyncio.run(listing.list_entries(open_store(order.destination, "", {}, str(self.root / "claim"))))
         except StoreError as error:
             return {"exitCode": 1, "message": JobOutcome(reason="StorageFailed", message=str(error)).model_dump_json()}
         (self.root / "log").write_text("\n".join(listing_format.encode(entries)))
@@ -88,7 +88,7 @@ def site(server: ApiServer, tmp_path: Path) -> Iterator[Site]:
     script = tmp_path / "kubectl"  # only a kubelet serves logs
     script.write_text(script.read_text().replace("\n", f'\n[ "$1" = logs ] && exec cat {tmp_path}/log\n', 1))
     made, stop = Site(server, shell, namespace, tmp_path, []), threading.Event()
-    spec = record(Spec.model_validate(SPEC))
+    spec = record_spec(Spec.model_validate(SPEC))
     for one in (entry(1, f"{namespace}/three"), entry(2, f"{namespace}/three", spec=spec), entry(3, "staging/three")):
         put(tmp_path / "claim/raft", one)
 

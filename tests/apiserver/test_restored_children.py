@@ -29,13 +29,13 @@ async def converge(kube: Kube, namespace: str, **spec: object) -> None:
     meta = {"name": "db", "namespace": namespace}
     made = await kube.create({"apiVersion": names.API_VERSION, "kind": names.KIND, "metadata": meta, "spec": spec})
     for _ in range(5):
-        world = await observe.objects(kube, namespace, "db", made["metadata"]["uid"])
+        world = await observe.read_objects(kube, namespace, "db", made["metadata"]["uid"])
         assert world is not None
         world = replace(world, default_image="oarlock/node:test")
-        if not (steps := children.ensure(world, diagnose(world))):
+        if not (steps := children.plan_children(world, diagnose(world))):
             return
         for step in steps:
-            await act.make(step, world, kube)
+            await act.perform_child_step(step, world, kube)
     pytest.fail(f"the operator repeats {steps}")
 
 

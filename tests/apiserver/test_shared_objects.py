@@ -14,7 +14,7 @@ from oarlock_operator.controller import act, observe
 from oarlock_operator.k8s.client import KubeError
 from oarlock_operator.planner.actions import WriteTokens
 from oarlock_operator.resources import pvc
-from oarlock_operator.resources.admin_secret import secret, tokens_in
+from oarlock_operator.resources.admin_secret import build_secret, tokens_in
 from oarlock_operator.state.observed import ObservedState
 
 
@@ -25,7 +25,7 @@ def coded(**tokens: str) -> dict[str, str]:
 async def look(port: Port) -> ObservedState:
     raw = await port.kube.get(names.API_VERSION, names.KIND, port.namespace, "demo")
     assert raw is not None
-    world = await observe.objects(port.kube, port.namespace, "demo", raw["metadata"]["uid"])
+    world = await observe.read_objects(port.kube, port.namespace, "demo", raw["metadata"]["uid"])
     assert world is not None
     return world
 
@@ -33,7 +33,7 @@ async def look(port: Port) -> ObservedState:
 async def write(port: Port, **tokens: str) -> dict[str, str]:
     world = await look(port)
     live = world.children["Secret/demo-admin"]
-    await act.act(WriteTokens(live, tokens, "1", "a step"), world, port.kube, MemberClient(None))  # type: ignore[arg-type]
+    await act.perform_action(WriteTokens(live, tokens, "1", "a step"), world, port.kube, MemberClient(None))  # type: ignore[arg-type]
     return tokens_in((await look(port)).children["Secret/demo-admin"])
 
 
@@ -44,14 +44,14 @@ async def test_previous_admin_token_is_removed_from_the_secret(real: Port, by: s
     await kube.create({"apiVersion": names.API_VERSION, "kind": names.KIND, "metadata": meta, "spec": {"replicas": 3}})
     world = await look(real)
     if by == "the operator":
-        await kube.create(secret(world.cluster, {"token": "old"}))
+        await kube.create(build_secret(world.cluster, {"token": "old"}))
         assert await write(real, token="old", next="new") == {"token": "old", "next": "new"}
         assert await write(real, token="new", previous="old") == {"token": "new", "previous": "old"}
     else:  # `kubectl apply` or Velero, of a backup that was taken in the middle of a replacement
         body = {"apiVersion": "v1", "kind": "Secret", "metadata": {**meta, "name": "demo-admin"}, "type": "Opaque"}
         await kube.apply({**body, "data": coded(token="new", previous="old")}, manager="velero")
         live = (await look(real)).children["Secret/demo-admin"]
-        taken = secret(world.cluster, {"token": "new", "previous": "old"})  # as ensure._secrets takes it over
+        taken = build_secret(world.cluster, {"token": "new", "previous": "old"})  # as ensure._secrets takes it over
         await kube.apply({**taken, "metadata": {**taken["metadata"], "uid": live["metadata"]["uid"]}})
     assert await write(real, token="new") == {"token": "new"}
 
@@ -76,12 +76,12 @@ async def test_pvc_owner_is_removed_even_if_the_volume_cannot_be_expanded(real: 
     status = {"phase": "Bound", "capacity": {"storage": "1Gi"}}
     await kube.apply({**claim, "metadata": named, "status": status}, manager="pv", subresource="status")
     (volume,) = (await look(real)).volumes
-    wanted = pvc.marked(cluster, volume)
+    wanted = pvc.build_metadata_patch(cluster, volume)
     assert wanted is not None
     await kube.apply(wanted)
     (volume,) = (await look(real)).volumes
     assert not volume.owners
-    too_large = pvc.grown(cluster, volume)
+    too_large = pvc.build_expansion_patch(cluster, volume)
     assert too_large is not None
     with pytest.raises(KubeError, match="resize"):
         await kube.apply(too_large)

@@ -28,7 +28,10 @@ async def test_reconcile_error_keeps_the_other_status_fields_and_is_later_overwr
     real: Port, server: ApiServer
 ) -> None:
     made, now = await real.kube.create(cluster(real)), datetime.now(UTC)
-    good = [{**one, "status": "True", "reason": "Fine"} for one in reconcile_errors.conditions(made, ValueError(), now)]
+    good = [
+        {**one, "status": "True", "reason": "Fine"}
+        for one in reconcile_errors.build_conditions(made, ValueError(), now)
+    ]
     status = manifest(real, names.API_VERSION, names.KIND, "demo", status={"leader": "demo-0", "conditions": good})
     await real.kube.apply(status, manager=names.STATUS_MANAGER, subresource="status")
     await reconcile_errors.report(real.kube, real.namespace, "demo", made["metadata"]["uid"], ValueError("a bug"), now)

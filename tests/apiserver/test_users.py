@@ -19,7 +19,7 @@ from oarlock_operator.controller.auth import AuthReconciler
 from oarlock_operator.diagnosis.diagnose import diagnose
 from oarlock_operator.manager import watches
 from oarlock_operator.manager.loops import Loops
-from oarlock_operator.planner.actions import IDLE, KeepRights
+from oarlock_operator.planner.actions import IDLE, ReconcileAuth
 from oarlock_operator.planner.rules.auth import reconcile_auth
 
 
@@ -51,13 +51,13 @@ async def test_raftuser_gets_a_secret_and_a_status(real: Port) -> None:
     async def passes() -> int:
         """Until nothing is left to do; how many steps it took."""
         for steps in range(10):
-            now = replace(healthy, access=await logins.look(healthy, diagnosis))
-            await logins.tell(now, datetime.now(UTC))
+            now = replace(healthy, access=await logins.observe(healthy, diagnosis))
+            await logins.write_statuses(now, datetime.now(UTC))
             decision = reconcile_auth(now, diagnosis, IDLE)
             if decision is None:
                 return steps
-            assert isinstance(decision, KeepRights)
-            await logins.do(decision, now, diagnosis)
+            assert isinstance(decision, ReconcileAuth)
+            await logins.perform(decision, now, diagnosis)
         raise AssertionError("it never ends")
 
     made = await real.kube.create(raftuser(real, read=["a/"]))

@@ -157,7 +157,9 @@ def test_members_are_found_by_the_label_and_port_that_the_operator_gives_them() 
     """Both are names in the operator's code."""
     monitor = render(metrics__podMonitor="Always")["PodMonitor/op-oarlock-operator-members"]["spec"]
     assert monitor["selector"] == {"matchExpressions": [{"key": names.CLUSTER_LABEL, "operator": "Exists"}]}
-    ports = {port["targetPort"]: port["port"] for port in services.peers_service(world().cluster)["spec"]["ports"]}
+    ports = {
+        port["targetPort"]: port["port"] for port in services.build_peers_service(world().cluster)["spec"]["ports"]
+    }
     (endpoint,) = monitor["podMetricsEndpoints"]
     assert ports[endpoint["port"]] == names.OPS_PORT
 

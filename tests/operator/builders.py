@@ -123,7 +123,7 @@ def world(
         spec=Spec.model_validate({"replicas": spec, "storage": storage or {}, "image": image}),
         status=Status(bootstrap=latch if founded else None, **(status or {})),
     )
-    template = statefulset.template(cluster.with_spec(image=live_image or image), "")
+    template = statefulset.build_template(cluster.with_spec(image=live_image or image), "")
     sts = {
         "kind": "StatefulSet",
         "metadata": {"generation": 1, "annotations": {names.TEMPLATE_ANNOTATION: template.hash}},
@@ -135,7 +135,7 @@ def world(
         statefulset=sts,
         pods=tuple(changed.values()),
         volumes=tuple(volumes) if volumes is not None else tuple(volume(o) for o in sorted(said)),
-        seen=tuple(
+        observations=tuple(
             MemberObservation(one, said[o], "" if said[o] else one.why or "connection refused")
             for o, one in changed.items()
         ),

@@ -110,12 +110,12 @@ class Scenario:
             operator._kube.operator_view.identity = ""  # type: ignore[attr-defined]  # it is a FakeKube
         self.operators.append(operator)
 
-    async def one_pass(self, operator: Reconciler) -> None:
+    async def reconcile(self, operator: Reconciler) -> None:
         self.counts["passes"] += 1
         self.sim.deceived = max(0, self.sim.deceived - 1)
         before = len(self.sim.writes) + len(self.sim.calls)
         try:
-            await operator.one_pass(woken=self.dice.random() < 0.8)
+            await operator.reconcile(woken=self.dice.random() < 0.8)
         except Crash:
             self.counts["crashes"] += 1
             if operator in self.operators:
@@ -134,7 +134,7 @@ class Scenario:
             self.sim.now += self.dice.choice((1.0, SECONDS_A_PASS, 40.0))
             if not self.operators:
                 self.hire()
-            await asyncio.gather(*(self.one_pass(operator) for operator in list(self.operators)))
+            await asyncio.gather(*(self.reconcile(operator) for operator in list(self.operators)))
 
     # ---- the scenario
 
@@ -200,7 +200,7 @@ class Scenario:
         for _ in range(3):
             self.sim.settle()
             self.sim.now += SECONDS_A_PASS
-            await self.one_pass(self.operators[0])
+            await self.reconcile(self.operators[0])
         return self.sim.writes[before:]
 
     def unfinished(self) -> str:

@@ -5,12 +5,12 @@ from __future__ import annotations
 from typing import Any, Literal
 
 from oarlock_operator.api.spec import USAGE, Spec
-from oarlock_operator.crd import structural
+from oarlock_operator.crd import make_structural
 
 
 def extreme_settings(limit: Literal["minimum", "maximum"]) -> dict[str, Any]:
     """Returns a spec in which every member setting is at one end of its range, and no switch has its default."""
-    schemas = structural(Spec.model_json_schema(by_alias=True))["properties"]
+    schemas = make_structural(Spec.model_json_schema(by_alias=True))["properties"]
     settings = {}
     for name, field in Spec.model_fields.items():
         if not USAGE[name].variable:

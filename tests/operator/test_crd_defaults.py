@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
-from oarlock_operator.crd import definition
+from oarlock_operator.crd import build_cluster_definition
 
 
 def defaults(schema: Any, path: str = "") -> Iterator[tuple[str, str, Any]]:
@@ -21,7 +21,7 @@ def defaults(schema: Any, path: str = "") -> Iterator[tuple[str, str, Any]]:
 
 
 def test_every_crd_default_is_valid_for_its_format() -> None:
-    found = list(defaults(definition()))
+    found = list(defaults(build_cluster_definition()))
     assert {kind for _, kind, _ in found} <= {"int32", "int64", "date-time"}, "a format that this test does not know"
     assert not [path for path, kind, value in found if kind == "date-time" or not isinstance(value, int)]
 

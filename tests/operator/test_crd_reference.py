@@ -10,7 +10,7 @@ from tools import reference
 from oarlock_operator import crd
 
 PAGE = Path(__file__).resolve().parents[2] / "docs/reference/custom-resources.md"
-SCHEMA = crd.definition()["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]
+SCHEMA = crd.build_cluster_definition()["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]
 
 
 def test_reference_page_matches_the_models() -> None:

@@ -42,10 +42,10 @@ async def test_apply_does_not_overwrite_a_foreign_object_created_after_the_read(
     sim.put({"apiVersion": "v1", "kind": "Service", "metadata": meta, "spec": {"ports": []}})
     kept = {"name", "namespace", "labels", "ownerReferences", "annotations"} | ({"uid"} if ours_was_seen else set())
     manifest = {**ours, "metadata": {field: ours["metadata"][field] for field in kept}}
-    world = await observe.objects(kube, "default", NAME, sim.objects[(names.KIND, NAME)]["metadata"]["uid"])
+    world = await observe.read_objects(kube, "default", NAME, sim.objects[(names.KIND, NAME)]["metadata"]["uid"])
     assert world is not None
     with pytest.raises(KubeError, match=r"409|422"):
-        await act.make(Apply(manifest), world, kube)
+        await act.perform_child_step(Apply(manifest), world, kube)
     assert sim.objects[key]["spec"] == {"ports": []}
 
 

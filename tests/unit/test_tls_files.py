@@ -105,7 +105,7 @@ def test_every_context_accepts_a_plain_openssl_ca(first: TlsFiles, monkeypatch: 
         client_context_from_file(first.authority),
         client_context_from_file(None),
         PeerClient(ClusterTokens("secret"))._tls,
-        admin_client._trusting(first.authority.read_text()),
+        admin_client._build_tls_context(first.authority.read_text()),
     ):
         handshake(client, member.client_port)
     with pytest.raises(ssl.SSLCertVerificationError, match="key usage"):

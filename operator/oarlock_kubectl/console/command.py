@@ -17,7 +17,7 @@ from oarlock.cli.options import OutputOption
 from oarlock.cli.output import USAGE, CommandError, Output, print_note, print_result
 from oarlock_kubectl.console.relay import Relay
 from oarlock_kubectl.console.tunnel import ClientCertificate, Tunnel, check_cluster
-from oarlock_kubectl.observe import find
+from oarlock_kubectl.observe import find_cluster
 from oarlock_kubectl.options import ContextOption, KubeconfigOption, NameArgument, NamespaceOption, connect
 
 
@@ -53,7 +53,7 @@ def open_console(
         raise CommandError("--key-file requires --cert-file", USAGE)
     certificate = ClientCertificate(cert_file, key_file) if cert_file else None
     kubectl = connect(namespace, context, kubeconfig)
-    cluster = find(kubectl, name)
+    cluster = find_cluster(kubectl, name)
     check_cluster(cluster, has_certificate=certificate is not None)
     try:
         listener = socket.create_server(("127.0.0.1", port))

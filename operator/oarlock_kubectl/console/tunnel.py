@@ -15,10 +15,10 @@ from typing import NamedTuple
 
 from oarlock.cli.output import USAGE, CommandError, print_note
 from oarlock_kubectl.kubectl import Kubectl, PortForward, missing_permission
-from oarlock_kubectl.observed_state import is_ready, why_absent
+from oarlock_kubectl.observed_state import explain_pod_absence, is_ready
 from oarlock_operator import names
 from oarlock_operator.api.base import ReadOnlyManifest
-from oarlock_operator.state.tls_stage import of_template
+from oarlock_operator.state.tls_stage import stage_of_template
 
 CONNECT_SECONDS = 15.0
 
@@ -64,7 +64,7 @@ def choose_pod(pods: Sequence[ReadOnlyManifest], failed: Sequence[str]) -> ReadO
         name = pod["metadata"]["name"]
         return failed.index(name) if name in failed else -1, not is_ready(pod), name
 
-    return min((pod for pod in pods if not why_absent(pod)), key=rank, default=None)
+    return min((pod for pod in pods if not explain_pod_absence(pod)), key=rank, default=None)
 
 
 class Tunnel:
@@ -127,22 +127,22 @@ class Tunnel:
         The method stores the new `Route` before it returns, so `close` can stop the port forward even if the caller
         never receives the result.
         """
-        found = self._get("pods", "-l", f"{names.CLUSTER_LABEL}={self._name}")
-        members = [pod for pod in found if names.ordinal_of_pod(self._name, pod["metadata"]["name"]) is not None]
+        pods = self._get("pods", "-l", f"{names.CLUSTER_LABEL}={self._name}")
+        members = [pod for pod in pods if names.ordinal_of_pod(self._name, pod["metadata"]["name"]) is not None]
         pod = choose_pod(members, self._failed)
         if pod is None:
             raise CommandError(
                 f"{self._name} has no running member. To find the cause, run: kubectl raft doctor {self._name}"
             )
         name = pod["metadata"]["name"]
-        tls = self._tls_context() if of_template(dict(pod)).scheme == "https" else None
+        tls = self._tls_context() if stage_of_template(dict(pod)).scheme == "https" else None
         self._route = Route(name, self._kubectl.forward_port(name, names.CLIENT_PORT), tls)
         print_note(f"forwarding to {name}{' with TLS' if tls else ''}")
         return self._route
 
     def _tls_context(self) -> ssl.SSLContext:
         config_map = names.ca_config_map(self._name)
-        authority = "".join(one.get("data", {}).get("ca.crt", "") for one in self._get("configmaps", config_map))
+        authority = "".join(item.get("data", {}).get("ca.crt", "") for item in self._get("configmaps", config_map))
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         try:
             context.load_verify_locations(cadata=authority)
@@ -156,7 +156,7 @@ class Tunnel:
         return context
 
     def _get(self, *arguments: str) -> Sequence[ReadOnlyManifest]:
-        found = self._kubectl.get(*arguments)
-        if found.denied:
-            raise missing_permission(found.denied)
-        return found.items
+        objects = self._kubectl.get(*arguments)
+        if objects.denied:
+            raise missing_permission(objects.denied)
+        return objects.items

@@ -18,11 +18,11 @@ class Finding:
     section: str
 
 
-def on(seen: ObservedCluster, command: str) -> str:
+def format_kubectl(observed: ObservedCluster, command: str) -> str:
     """Returns a kubectl command line for the cluster's namespace."""
-    return f"kubectl -n {seen.namespace} {command}"
+    return f"kubectl -n {observed.namespace} {command}"
 
 
-def raft(seen: ObservedCluster, verb: str) -> str:
+def format_kubectl_raft(observed: ObservedCluster, verb: str) -> str:
     """Returns a `kubectl raft` command line for this cluster."""
-    return f"kubectl raft {verb} {seen.name} -n {seen.namespace}"
+    return f"kubectl raft {verb} {observed.name} -n {observed.namespace}"

@@ -5,123 +5,135 @@ from __future__ import annotations
 from collections.abc import Iterator
 from datetime import datetime, timedelta
 
-from oarlock_kubectl.doctor.finding import Finding, raft
-from oarlock_kubectl.observed_state import ObservedCluster, why_absent
+from oarlock_kubectl.doctor.finding import Finding, format_kubectl_raft
+from oarlock_kubectl.observed_state import ObservedCluster, explain_pod_absence
 from oarlock_operator import names
 from oarlock_operator.api.base import ReadOnlyManifest
 
 VERSION_LABEL = "app.kubernetes.io/version"
-ONLY = "OARLOCK_OPERATOR_WATCH_NAMESPACE"
-LONG = timedelta(hours=1)
+WATCH_NAMESPACE_VARIABLE = "OARLOCK_OPERATOR_WATCH_NAMESPACE"
+LONG_PAUSE = timedelta(hours=1)
 _RUNBOOK = "docs/runbook.md#oarlockoperatorblind"
 
 
-def absent(seen: ObservedCluster) -> Iterator[Finding]:
+def check_presence(observed: ObservedCluster) -> Iterator[Finding]:
     """Reports that the operator's Lease for this cluster is missing or has not been renewed.
 
     This means that the operator is not installed, is not running, or watches a different namespace.
     """
-    if seen.managed:
+    if observed.managed:
         return
-    since = f"since {seen.renewed:%Y-%m-%d %H:%M:%S} UTC" if seen.renewed else "yet"
+    since = f"since {observed.renewed:%Y-%m-%d %H:%M:%S} UTC" if observed.renewed else "yet"
     what = f"No operator has reconciled this cluster {since}, so it is not being repaired, scaled or updated."
-    deployments = [one for one in seen.around.operators if one["kind"] == "Deployment"]
-    if "operators" in seen.denied:
-        look = "kubectl -n oarlock-system get deployments,pods"
+    deployments = [workload for workload in observed.surroundings.operators if workload["kind"] == "Deployment"]
+    if "operators" in observed.denied:
+        inspect_command = "kubectl -n oarlock-system get deployments,pods"
         yield Finding(
-            "NoOperator", what, f"The cause is unknown, because {seen.denied['operators']}.", (look,), _RUNBOOK
+            "NoOperator",
+            what,
+            f"The cause is unknown, because {observed.denied['operators']}.",
+            (inspect_command,),
+            _RUNBOOK,
         )
         return
     if not deployments:
         install = "helm install oarlock charts/oarlock-operator -n oarlock-system --create-namespace"
         yield Finding("NoOperator", what, "The operator is not installed.", (install,), _RUNBOOK)
         return
-    here = [one for one in deployments if _watches(one) in ("", seen.namespace)]
-    if not here:
-        others = ", ".join(sorted({_watches(one) for one in deployments}))
-        mend = f"{_upgrade(deployments[0])} --set watchNamespace="
+    responsible = [
+        deployment for deployment in deployments if _find_watched_namespace(deployment) in ("", observed.namespace)
+    ]
+    if not responsible:
+        others = ", ".join(sorted({_find_watched_namespace(deployment) for deployment in deployments}))
+        fix_command = f"{_format_upgrade_command(deployments[0])} --set watchNamespace="
         why = f"The operator does not watch this cluster's namespace. It watches only {others}."
-        yield Finding("OperatorElsewhere", what, why, (mend,), _RUNBOOK)
+        yield Finding("OperatorElsewhere", what, why, (fix_command,), _RUNBOOK)
         return
-    for one in here:
-        where, name = one["metadata"]["namespace"], one["metadata"]["name"]
-        if one["spec"].get("replicas", 1) == 0:
-            mend, why = f"kubectl -n {where} scale deployment/{name} --replicas=1", f"{name} is scaled to 0."
-        elif one.get("status", {}).get("readyReplicas"):
-            mend = f"kubectl -n {where} logs deployment/{name} --since=10m"
+    for deployment in responsible:
+        where, name = deployment["metadata"]["namespace"], deployment["metadata"]["name"]
+        if deployment["spec"].get("replicas", 1) == 0:
+            fix_command, why = f"kubectl -n {where} scale deployment/{name} --replicas=1", f"{name} is scaled to 0."
+        elif deployment.get("status", {}).get("readyReplicas"):
+            fix_command = f"kubectl -n {where} logs deployment/{name} --since=10m"
             why = f"{name} is running, but does not reconcile this cluster. Check its log for the cause."
         else:
             pods = [
-                pod for pod in seen.around.operators if pod["kind"] == "Pod" and pod["metadata"]["namespace"] == where
+                pod
+                for pod in observed.surroundings.operators
+                if pod["kind"] == "Pod" and pod["metadata"]["namespace"] == where
             ]
-            mend = f"kubectl -n {where} describe pods -l app.kubernetes.io/name=oarlock-operator"
-            why = f"{name} is not Ready: {'; '.join(filter(None, map(why_absent, pods))) or 'check its log'}."
-        yield Finding("NoOperator", what, why, (mend,), _RUNBOOK)
+            fix_command = f"kubectl -n {where} describe pods -l app.kubernetes.io/name=oarlock-operator"
+            why = f"{name} is not Ready: {'; '.join(filter(None, map(explain_pod_absence, pods))) or 'check its log'}."
+        yield Finding("NoOperator", what, why, (fix_command,), _RUNBOOK)
 
 
-def _watches(deployment: ReadOnlyManifest) -> str:
+def _find_watched_namespace(deployment: ReadOnlyManifest) -> str:
     """Returns the only namespace that this operator watches, or an empty string if it watches all namespaces."""
     for container in deployment["spec"]["template"]["spec"]["containers"]:
-        for one in container.get("env") or ():
-            if one["name"] == ONLY:
-                return str(one.get("value", ""))
+        for variable in container.get("env") or ():
+            if variable["name"] == WATCH_NAMESPACE_VARIABLE:
+                return str(variable.get("value", ""))
     return ""
 
 
-def definition(seen: ObservedCluster) -> Iterator[Finding]:
+def check_definition(observed: ObservedCluster) -> Iterator[Finding]:
     """Reports a CRD that is older than the operator. Kubernetes drops any field that such a CRD does not define."""
-    installed = _version(seen.around.definition)
-    newest = max((one for one in seen.around.operators if one["kind"] == "Deployment"), key=_version, default=None)
-    running = _version(newest)
+    installed = _parse_version(observed.surroundings.definition)
+    newest = max(
+        (workload for workload in observed.surroundings.operators if workload["kind"] == "Deployment"),
+        key=_parse_version,
+        default=None,
+    )
+    running = _parse_version(newest)
     if newest is not None and installed and installed < running:
-        old, new = (".".join(map(str, one)) for one in (installed, running))
+        old, new = (".".join(map(str, version)) for version in (installed, running))
         yield Finding(
             "DefinitionOutdated",
             f"The RaftCluster CRD has version {old}, but the operator has version {new}.",
             "Kubernetes drops any field that the older CRD does not define. This affects both the objects that you "
             "apply and the status that the operator writes.",
-            (_upgrade(newest),),
+            (_format_upgrade_command(newest),),
             "docs/guides/helm.md#upgrade",
         )
 
 
-def _upgrade(deployment: ReadOnlyManifest) -> str:
+def _format_upgrade_command(deployment: ReadOnlyManifest) -> str:
     meta = deployment["metadata"]
     release = (meta.get("labels") or {}).get("app.kubernetes.io/instance", "oarlock")
     return f"helm upgrade {release} charts/oarlock-operator -n {meta['namespace']} --reset-then-reuse-values"
 
 
-def _version(one: ReadOnlyManifest | None) -> tuple[int, ...]:
+def _parse_version(manifest: ReadOnlyManifest | None) -> tuple[int, ...]:
     """Returns the version in the object's label, or an empty tuple if the label is missing or invalid."""
-    told = ((one or {}).get("metadata", {}).get("labels") or {}).get(VERSION_LABEL, "")
-    parts = told.split("-")[0].split(".")
+    label = ((manifest or {}).get("metadata", {}).get("labels") or {}).get(VERSION_LABEL, "")
+    parts = label.split("-")[0].split(".")
     return tuple(map(int, parts)) if all(part.isdecimal() for part in parts) else ()
 
 
-def paused(seen: ObservedCluster) -> Iterator[Finding]:
+def check_pause(observed: ObservedCluster) -> Iterator[Finding]:
     """Reports a cluster that has been paused for more than an hour.
 
     It is easy to forget to resume a cluster, and the operator does not repair a paused cluster.
     """
-    since = _since(seen.cluster)
-    if seen.paused and since is not None and seen.now - since > LONG:
+    since = _estimate_pause_time(observed.cluster)
+    if observed.paused and since is not None and observed.now - since > LONG_PAUSE:
         yield Finding(
             "PausedLong",
             f"The cluster has been paused since {since:%Y-%m-%d %H:%M} UTC.",
             "The operator does not change or repair the cluster until it is resumed.",
-            (raft(seen, "resume"),),
+            (format_kubectl_raft(observed, "resume"),),
             "docs/guides/manage-clusters.md#pause-the-operator",
         )
 
 
-def _since(cluster: ReadOnlyManifest) -> datetime | None:
+def _estimate_pause_time(cluster: ReadOnlyManifest) -> datetime | None:
     """Estimates when the cluster was paused.
 
     Kubernetes records the time of each field manager's last write. This function returns that time for the field
     manager that set the pause annotation.
     """
-    for one in cluster["metadata"].get("managedFields") or ():
-        written = one.get("fieldsV1", {}).get("f:metadata", {}).get("f:annotations", {})
-        if f"f:{names.PAUSED_ANNOTATION}" in written and one.get("time"):
-            return datetime.fromisoformat(one["time"])
+    for entry in cluster["metadata"].get("managedFields") or ():
+        written = entry.get("fieldsV1", {}).get("f:metadata", {}).get("f:annotations", {})
+        if f"f:{names.PAUSED_ANNOTATION}" in written and entry.get("time"):
+            return datetime.fromisoformat(entry["time"])
     return None

@@ -6,37 +6,41 @@ from collections.abc import Callable, Iterator
 
 from oarlock_kubectl.doctor import backup_and_user_checks, copy_checks, member_checks, object_checks, operator_checks
 from oarlock_kubectl.doctor.finding import Finding
-from oarlock_kubectl.doctor.remedies import remedies
+from oarlock_kubectl.doctor.remedies import suggest_remedies
 from oarlock_kubectl.observed_state import ObservedCluster
 from oarlock_operator.api.status import Condition
 
 Check = Callable[[ObservedCluster], Iterator[Finding]]
 
 CHECKS: tuple[Check, ...] = (
-    copy_checks.duplicates,
-    copy_checks.restored,
-    member_checks.quorum,
-    member_checks.states,
-    member_checks.contact,
-    member_checks.disks,
-    member_checks.class_version,
-    operator_checks.absent,
-    operator_checks.definition,
-    operator_checks.paused,
-    object_checks.pods,
-    object_checks.claims,
-    object_checks.drains,
-    member_checks.certificates,
-    object_checks.clocks,
+    copy_checks.check_duplicates,
+    copy_checks.check_restored,
+    member_checks.check_quorum,
+    member_checks.check_states,
+    member_checks.check_contact,
+    member_checks.check_disks,
+    member_checks.check_class_version,
+    operator_checks.check_presence,
+    operator_checks.check_definition,
+    operator_checks.check_pause,
+    object_checks.check_pods,
+    object_checks.check_claims,
+    object_checks.check_drains,
+    member_checks.check_certificates,
+    object_checks.check_clocks,
 )
 
-WITHOUT_MEMBERS: tuple[Check, ...] = (operator_checks.absent, operator_checks.definition, operator_checks.paused)
+CHECKS_WITHOUT_MEMBERS: tuple[Check, ...] = (
+    operator_checks.check_presence,
+    operator_checks.check_definition,
+    operator_checks.check_pause,
+)
 """The checks that apply to a hibernated cluster, or to a copied cluster before `kubectl raft detach`."""
 
-OF_DEPENDENTS: tuple[Check, ...] = (
-    backup_and_user_checks.schedules,
-    backup_and_user_checks.backups,
-    backup_and_user_checks.users,
+DEPENDENT_CHECKS: tuple[Check, ...] = (
+    backup_and_user_checks.check_schedules,
+    backup_and_user_checks.check_backups,
+    backup_and_user_checks.check_users,
 )
 
 NEEDS_HELP = (
@@ -45,7 +49,7 @@ NEEDS_HELP = (
 )
 """If the Progressing condition has one of these reasons, a user must act, even though the condition is True."""
 
-TOLD_BY = {
+FINDING_BY_REASON = {
     "DuplicateMember": "DuplicateMember",
     "VolumesRestored": "VolumesRestored",
     "DataLost": "DataLost",
@@ -63,43 +67,59 @@ TOLD_BY = {
 """Maps a condition's reason to the code of the finding that explains the same problem in more detail."""
 
 
-def examine(seen: ObservedCluster) -> list[Finding]:
+def examine(observed: ObservedCluster) -> list[Finding]:
     """Returns every problem that can be detected in the state that was read."""
-    if copy := list(copy_checks.copied(seen)):
-        return [*copy, *(finding for check in WITHOUT_MEMBERS for finding in check(seen))]
-    found = [finding for check in (WITHOUT_MEMBERS if _hibernates(seen) else CHECKS) for finding in check(seen)]
-    found += _conditions(seen, {one.code for one in found})
-    return [*found, *(finding for check in OF_DEPENDENTS for finding in check(seen))]
+    if copy := list(copy_checks.check_copied(observed)):
+        return [*copy, *(finding for check in CHECKS_WITHOUT_MEMBERS for finding in check(observed))]
+    findings = [
+        finding
+        for check in (CHECKS_WITHOUT_MEMBERS if _is_hibernated(observed) else CHECKS)
+        for finding in check(observed)
+    ]
+    findings += _check_conditions(observed, {finding.code for finding in findings})
+    return [*findings, *(finding for check in DEPENDENT_CHECKS for finding in check(observed))]
 
 
-def _hibernates(seen: ObservedCluster) -> bool:
-    told = seen.condition("Available")
-    return told is not None and told.reason == "Hibernated"
+def _is_hibernated(observed: ObservedCluster) -> bool:
+    condition = observed.condition("Available")
+    return condition is not None and condition.reason == "Hibernated"
 
 
-def _conditions(seen: ObservedCluster, known: set[str]) -> Iterator[Finding]:
+def _check_conditions(observed: ObservedCluster, reported_codes: set[str]) -> Iterator[Finding]:
     """Yields a finding for each RaftCluster condition that reports a problem.
 
-    `known` holds the codes of the findings so far. A condition is skipped if one of those findings explains the same
-    problem.
+    `reported_codes` holds the codes of the findings so far. A condition is skipped if one of those findings explains
+    the same problem.
     """
-    failed = any(one.type == "Progressing" and one.reason == "ReconcileError" for one in seen.status.conditions)
-    for one in seen.status.conditions:
-        if failed and one.type == "Available" and one.reason == "ReconcileError":
+    failed = any(
+        condition.type == "Progressing" and condition.reason == "ReconcileError"
+        for condition in observed.status.conditions
+    )
+    for condition in observed.status.conditions:
+        if failed and condition.type == "Available" and condition.reason == "ReconcileError":
             continue  # Its message only refers to the Progressing condition.
-        current = seen.managed or one.reason == "ReconcileError"  # The operator can report this without the Lease.
-        if current and _is_wrong(one) and TOLD_BY.get(one.reason, "") not in known:
-            what = f"{one.type} is {one.status}: {one.reason}"
+        # The operator can report this without the Lease.
+        current = observed.managed or condition.reason == "ReconcileError"
+        if (
+            current
+            and _reports_problem(condition)
+            and FINDING_BY_REASON.get(condition.reason, "") not in reported_codes
+        ):
+            what = f"{condition.type} is {condition.status}: {condition.reason}"
             yield Finding(
-                one.reason, what, one.message, remedies(seen, one), f"docs/reference/conditions.md#{one.type.lower()}"
+                condition.reason,
+                what,
+                condition.message,
+                suggest_remedies(observed, condition),
+                f"docs/reference/conditions.md#{condition.type.lower()}",
             )
 
 
-def _is_wrong(one: Condition) -> bool:
-    if one.type == "Available":
-        return one.status != "True" and one.reason != "Hibernated"
-    if one.type == "Progressing":
-        return one.reason in NEEDS_HELP or (
-            one.status == "False" and one.reason not in ("Idle", "Paused", "Hibernated")
+def _reports_problem(condition: Condition) -> bool:
+    if condition.type == "Available":
+        return condition.status != "True" and condition.reason != "Hibernated"
+    if condition.type == "Progressing":
+        return condition.reason in NEEDS_HELP or (
+            condition.status == "False" and condition.reason not in ("Idle", "Paused", "Hibernated")
         )
-    return one.status == "True"
+    return condition.status == "True"

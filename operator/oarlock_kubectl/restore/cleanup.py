@@ -25,24 +25,28 @@ def clean_up(kubectl: Kubectl, name: str, uid: str) -> None:
     for left in reversed(range(ATTEMPTS)):  # The operator's status updates can reorder the field managers.
         try:
             for cluster in kubectl.get(CLUSTERS, name, "--show-managed-fields").items:
-                kubectl.change("patch", f"{CLUSTERS}/{name}", "--type=json", "-p", json.dumps(patch(cluster, uid)))
+                kubectl.change(
+                    "patch", f"{CLUSTERS}/{name}", "--type=json", "-p", json.dumps(build_patch(cluster, uid))
+                )
         except CommandError as e:
             if not left:
-                print_note(f"warning: spec.bootstrap was not removed ({e}). Remove it with: {by_hand(name)}")
+                print_note(
+                    f"warning: spec.bootstrap was not removed ({e}). Remove it with: {format_cleanup_command(name)}"
+                )
         else:
             return
 
 
-def by_hand(name: str) -> str:
+def format_cleanup_command(name: str) -> str:
     return f"""kubectl patch raft/{name} --type=merge -p '{{"spec": {{"bootstrap": null}}}}'"""
 
 
-def patch(cluster: ReadOnlyManifest, uid: str) -> list[dict[str, Any]]:
+def build_patch(cluster: ReadOnlyManifest, uid: str) -> list[dict[str, Any]]:
     steps: list[dict[str, Any]] = [{"op": "test", "path": "/metadata/uid", "value": uid}]
     if "bootstrap" in cluster["spec"]:
         steps.append({"op": "remove", "path": "/spec/bootstrap"})
-    for index, one in reversed(list(enumerate(cluster["metadata"].get("managedFields", ())))):
-        if one["manager"] == CREATOR:
+    for index, entry in reversed(list(enumerate(cluster["metadata"].get("managedFields", ())))):
+        if entry["manager"] == CREATOR:
             path = f"/metadata/managedFields/{index}"
             steps += [{"op": "test", "path": f"{path}/manager", "value": CREATOR}, {"op": "remove", "path": path}]
     return steps

@@ -28,15 +28,21 @@ from oarlock.cli.revision_options import BumpRevisionOption, MinRevisionOption, 
 from oarlock.revision_jump import DEFAULT_JUMP, RevisionJump
 from oarlock.stdio import printable
 from oarlock_kubectl import store_options
-from oarlock_kubectl.create_backup import order, wait
+from oarlock_kubectl.create_backup import build_backup, wait_for_backup
 from oarlock_kubectl.kubectl import BACKUPS, CLUSTERS, Kubectl, missing_permission
 from oarlock_kubectl.listing_pod import ListingPod
 from oarlock_kubectl.options import ContextOption, KubeconfigOption, NamespaceOption, connect, object_name
 from oarlock_kubectl.recover import RecoveryTracker
 from oarlock_kubectl.restore import cleanup, revisions
-from oarlock_kubectl.restore.source import VerifiedBackup, from_location, from_record, from_store, try_manifest
-from oarlock_kubectl.restore.spec import manifest
-from oarlock_kubectl.store_options import located
+from oarlock_kubectl.restore.source import (
+    VerifiedBackup,
+    resolve_latest,
+    resolve_location,
+    resolve_record,
+    try_manifest,
+)
+from oarlock_kubectl.restore.spec import build_cluster_manifest
+from oarlock_kubectl.store_options import parse_location
 from oarlock_operator import names
 from oarlock_operator.api.base import ReadOnlyManifest
 from oarlock_operator.api.status import Condition, RestoreStatus, Status
@@ -45,7 +51,7 @@ PAUSE_SECONDS = 2.0
 OPERATOR_SECONDS = 30.0  # how long to wait for the operator to reconcile a change
 
 
-def _source(source: str) -> str | None:
+def _validate_source(source: str) -> str | None:
     return source if "://" in source else object_name(source)
 
 
@@ -59,7 +65,7 @@ def restore(
         typer.Option(
             "--from",
             help="Backup to restore: the name of a RaftBackup, pvc://CLAIM/DIRECTORY or s3://BUCKET/DIRECTORY.",
-            callback=_source,
+            callback=_validate_source,
         ),
     ],
     latest: Annotated[
@@ -123,131 +129,136 @@ def restore(
     lister, backup = ListingPod(kubectl, end, image, overrides), None
     identity = {"serviceAccountName": account} if account else {}
     if "://" in source:
-        place = (
-            located(source, store_options.s3_settings(endpoint, region, credentials, hosted), root=latest) | identity
+        destination = (
+            parse_location(source, store_options.s3_settings(endpoint, region, credentials, hosted), root=latest)
+            | identity
         )
         if latest:
-            place, backup = from_store(lister, source, place, of or name, cluster_id)
+            destination, backup = resolve_latest(lister, source, destination, of or name, cluster_id)
     else:
-        place, backup = from_record(lister, source)
-    wanted = {**place, **identity, "keyPrefix": prefix, "keepTokens": keep_tokens}
-    old = _read(kubectl, CLUSTERS, name)
+        destination, backup = resolve_record(lister, source)
+    desired = {**destination, **identity, "keyPrefix": prefix, "keepTokens": keep_tokens}
+    old = _read_objects(kubectl, CLUSTERS, name)
     jump = RevisionJump(bump_revision or 0, min_revision or 0)
-    if old and begins(old[0], wanted, jump) and not dry_run:
-        _follow(kubectl, old[0], end, output)
+    if old and awaits_restore(old[0], desired, jump) and not dry_run:
+        _follow_restore(kubectl, old[0], end, output)
         return
-    backup = backup or from_location(lister, source, place)
-    like, taken = old, backup.taken if backup is not None else None
-    if not like and backup is not None and taken is None:
-        like = _read(kubectl, CLUSTERS, backup.cluster)
-        taken = None if like else try_manifest(lister, wanted)
-    wanted |= revisions.fields(jump, name, old, backup)
-    made, notes = manifest(name, wanted, like[0] if like else None, taken)
-    if "minRevision" in wanted:
-        notes.append(f"the new cluster will start above revision {wanted['minRevision']}")
+    backup = backup or resolve_location(lister, source, destination)
+    originals, backup_manifest = old, backup.taken if backup is not None else None
+    if not originals and backup is not None and backup_manifest is None:
+        originals = _read_objects(kubectl, CLUSTERS, backup.cluster)
+        backup_manifest = None if originals else try_manifest(lister, desired)
+    desired |= revisions.build_revision_fields(jump, name, old, backup)
+    manifest, notes = build_cluster_manifest(name, desired, originals[0] if originals else None, backup_manifest)
+    if "minRevision" in desired:
+        notes.append(f"the new cluster will start above revision {desired['minRevision']}")
     if backup is not None and backup.unchecked:
         notes.append("warning: this backup is unchecked, so it may not be restorable. Try it under a new name first")
     part = f"the keys with the prefix {prefix} in " if prefix else ""
-    for line in (f"{name} will be restored from {part}{source if backup is None else backup.about}", *notes):
+    for line in (f"{name} will be restored from {part}{source if backup is None else backup.description}", *notes):
         print_note(line)
     if dry_run:
-        print_result(json.dumps(made, indent=2))
+        print_result(json.dumps(manifest, indent=2))
     else:
-        _follow(kubectl, _make(kubectl, made, old, backup=backup, yes=yes, end=end), end, output)
+        _follow_restore(kubectl, _create_cluster(kubectl, manifest, old, backup=backup, yes=yes, end=end), end, output)
 
 
-def _follow(kubectl: Kubectl, cluster: ReadOnlyManifest, end: float, output: Output) -> None:
+def _follow_restore(kubectl: Kubectl, cluster: ReadOnlyManifest, end: float, output: Output) -> None:
     """Waits until the cluster is available, cleans up its spec, and prints the result. Raises CommandError."""
     name, uid = cluster["metadata"]["name"], cluster["metadata"]["uid"]
     before = Status.model_validate(cluster.get("status") or {}).restore
     try:
-        done = RecoveryTracker(kubectl, name, uid, end).until(lambda status: _ended(status, before))
+        final_status = RecoveryTracker(kubectl, name, uid, end).until(lambda status: _has_ended(status, before))
     except (CommandError, KeyboardInterrupt):
         print_note(
-            f"if the restore finishes after this command exits, remove spec.bootstrap with: {cleanup.by_hand(name)}"
+            "if the restore finishes after this command exits, remove spec.bootstrap with: "
+            f"{cleanup.format_cleanup_command(name)}"
         )
         raise
-    told = done.restore
-    if told is not None and told.reason == "RestoreFailed":
-        raise CommandError(told.message, reason="restore_failed")
-    if revisions.requested(cluster) != DEFAULT_JUMP and done.known_revision is None:
+    restore_status = final_status.restore
+    if restore_status is not None and restore_status.reason == "RestoreFailed":
+        raise CommandError(restore_status.message, reason="restore_failed")
+    if revisions.read_requested_jump(cluster) != DEFAULT_JUMP and final_status.known_revision is None:
         text = (
             f"{name} was restored, but the operator is too old to apply bumpRevision and minRevision. Upgrade the "
             "operator, and restore again before clients connect"
         )
         raise CommandError(text, UNKNOWN, reason="restore_failed")
     cleanup.clean_up(kubectl, name, uid)
-    result = told.model_dump(include={"location", "keys", "revision"}) if told is not None else {}
-    if told is not None and told.reason == "Restored":
-        print_note(f"{name} is available, with {told.keys} keys restored from the backup")
-        for note in revision_notes(told.revision):
+    result = restore_status.model_dump(include={"location", "keys", "revision"}) if restore_status is not None else {}
+    if restore_status is not None and restore_status.reason == "Restored":
+        print_note(f"{name} is available, with {restore_status.keys} keys restored from the backup")
+        for note in revision_notes(restore_status.revision):
             print_note(note)
     else:  # The number of keys is unknown.
         result |= {"keys": None, "revision": None}
-        print_note(f"{name} is available. {told.message if told is not None else ''}")
-    print_change("", {"name": name, "cluster_id": done.cluster_id, **result}, output)
+        print_note(f"{name} is available. {restore_status.message if restore_status is not None else ''}")
+    print_change("", {"name": name, "cluster_id": final_status.cluster_id, **result}, output)
 
 
 # -- inspecting the RaftCluster (pure) ---------------------------------------------------------------------------------
 
 
-def begins(cluster: ReadOnlyManifest, wanted: Mapping[str, Any], jump: RevisionJump = DEFAULT_JUMP) -> bool:
+def awaits_restore(cluster: ReadOnlyManifest, desired: Mapping[str, Any], jump: RevisionJump = DEFAULT_JUMP) -> bool:
     """Returns True if the cluster is still waiting to bootstrap from this backup.
 
     This is the case if an earlier `kubectl raft restore` created the RaftCluster and was then interrupted.
     """
-    pending = revisions.requested(cluster)
+    pending = revisions.read_requested_jump(cluster)
     if pending.bump != jump.bump or pending.minimum < jump.minimum:
         return False
-    there = (cluster["spec"].get("bootstrap") or {}).get("restore") or {}
-    founded = ((cluster.get("status") or {}).get("bootstrap") or {}).get("clusterID")
-    return not founded and "deletionTimestamp" not in cluster["metadata"] and _covers(there, wanted)
+    restore_spec = (cluster["spec"].get("bootstrap") or {}).get("restore") or {}
+    cluster_id = ((cluster.get("status") or {}).get("bootstrap") or {}).get("clusterID")
+    return not cluster_id and "deletionTimestamp" not in cluster["metadata"] and _covers(restore_spec, desired)
 
 
-def _covers(there: Any, wanted: Any) -> bool:
-    """Returns True if the actual value (`there`) matches `wanted`, ignoring extra fields such as added defaults."""
-    if isinstance(wanted, Mapping):
-        return isinstance(there, Mapping) and all(_covers(there.get(key), value) for key, value in wanted.items())
-    return bool(there == wanted)
+def _covers(actual: Any, desired: Any) -> bool:
+    """Returns True if the actual value (`actual`) matches `desired`, ignoring extra fields such as added defaults."""
+    if isinstance(desired, Mapping):
+        return isinstance(actual, Mapping) and all(_covers(actual.get(key), value) for key, value in desired.items())
+    return bool(actual == desired)
 
 
-def _ended(status: Status, before: RestoreStatus | None) -> bool:
+def _has_ended(status: Status, before: RestoreStatus | None) -> bool:
     """Returns True if the restore has succeeded or failed.
 
     `before` is the restore status at the time when this command started to wait. A failure that `before` already
     reports does not end the wait, because the user may have fixed its cause since then.
     """
-    told = status.restore
-    if told is None or told.reason == "Restoring":  # Members may be available before the operator has read the result.
+    restore_status = status.restore
+    # Members may be available before the operator has read the result.
+    if restore_status is None or restore_status.reason == "Restoring":
         return False
-    failed = told.reason == "RestoreFailed" and told != before
-    return failed or any(one.type == "Available" and one.status == "True" for one in status.conditions)
+    failed = restore_status.reason == "RestoreFailed" and restore_status != before
+    return failed or any(
+        condition.type == "Available" and condition.status == "True" for condition in status.conditions
+    )
 
 
-def _available(cluster: ReadOnlyManifest) -> Condition | None:
+def _find_available_condition(cluster: ReadOnlyManifest) -> Condition | None:
     conditions = Status.model_validate(cluster.get("status") or {}).conditions
-    return next((one for one in conditions if one.type == "Available"), None)
+    return next((condition for condition in conditions if condition.type == "Available"), None)
 
 
-def _serves(cluster: ReadOnlyManifest) -> bool:
-    told = _available(cluster)
-    return told is not None and told.status == "True"
+def _is_available(cluster: ReadOnlyManifest) -> bool:
+    condition = _find_available_condition(cluster)
+    return condition is not None and condition.status == "True"
 
 
 # -- changing objects --------------------------------------------------------------------------------------------------
 
 
-def _read(kubectl: Kubectl, *what: str) -> tuple[ReadOnlyManifest, ...]:
+def _read_objects(kubectl: Kubectl, *what: str) -> tuple[ReadOnlyManifest, ...]:
     """Returns the objects that `kubectl get` finds. Raises CommandError for any failure or missing permission."""
-    found = kubectl.get(*what)
-    if found.denied:
-        raise missing_permission(found.denied)
-    return found.items
+    objects = kubectl.get(*what)
+    if objects.denied:
+        raise missing_permission(objects.denied)
+    return objects.items
 
 
-def _make(
+def _create_cluster(
     kubectl: Kubectl,
-    made: ReadOnlyManifest,
+    manifest: ReadOnlyManifest,
     old: tuple[ReadOnlyManifest, ...],
     *,
     backup: VerifiedBackup | None,
@@ -259,37 +270,37 @@ def _make(
     `backup` is None if there is no evidence that the backup is complete. Raises CommandError on failure. Before it
     deletes anything, the function prints how the user can continue after an interruption.
     """
-    name = made["metadata"]["name"]
-    everything = ("pods,persistentvolumeclaims", "-l", f"{names.CLUSTER_LABEL}={name}")
-    there = _read(kubectl, *everything)
-    claims = [one["metadata"]["name"] for one in there if one["kind"] == "PersistentVolumeClaim"]
+    name = manifest["metadata"]["name"]
+    query = ("pods,persistentvolumeclaims", "-l", f"{names.CLUSTER_LABEL}={name}")
+    objects = _read_objects(kubectl, *query)
+    claims = [item["metadata"]["name"] for item in objects if item["kind"] == "PersistentVolumeClaim"]
     if not old and backup is not None and backup.cluster == name:
         _check_spec(name)
     if not old and not claims:
-        return kubectl.create(made)
+        return kubectl.create(manifest)
     if backup is None:  # A typo in the location would otherwise destroy the remaining data.
         text = (
             f"{name} or its volumes still exist and would have to be deleted, but no RaftBackup or manifest shows that "
             "this backup is complete. To check the backup, restore it under a different name first"
         )
         raise CommandError(text, reason="in_the_way")
-    trial = {**made, "metadata": {"generateName": "restore-"}}
+    trial = {**manifest, "metadata": {"generateName": "restore-"}}
     kubectl.create(trial, "--dry-run=server")  # Validate the new manifest before the old cluster is deleted.
-    _confirm(name, old, claims, ask=not yes)
-    where = {"namespace": (*old, *there)[0]["metadata"]["namespace"]}
-    old = _read(kubectl, CLUSTERS, name) if old else old  # The user may have taken a long time to confirm.
+    _confirm(name, old, claims, prompt=not yes)
+    where = {"namespace": (*old, *objects)[0]["metadata"]["namespace"]}
+    old = _read_objects(kubectl, CLUSTERS, name) if old else old  # The user may have taken a long time to confirm.
     if old:
-        _save(kubectl, old[0], backup, end)
+        _back_up_cluster(kubectl, old[0], backup, end)
     backup.check()  # A retention policy may have deleted the backup in the meantime.
     with tempfile.NamedTemporaryFile("w", prefix=f"{name}-", suffix=".json", delete=False) as file:
-        json.dump({**made, "metadata": made["metadata"] | where}, file, indent=1)
+        json.dump({**manifest, "metadata": manifest["metadata"] | where}, file, indent=1)
     print_note(f"if this command is interrupted before {name} is re-created, run: kubectl create -f {file.name}")
     if old:
         _keep_ca(kubectl, old[0])
         kubectl.change("delete", f"{CLUSTERS}/{name}", "--wait=false")
-        _until_gone(kubectl, end, CLUSTERS, name)
-    _until_gone(kubectl, end, *everything)
-    created = kubectl.create(made)
+        _wait_until_deleted(kubectl, end, CLUSTERS, name)
+    _wait_until_deleted(kubectl, end, *query)
+    created = kubectl.create(manifest)
     Path(file.name).unlink()
     return created
 
@@ -308,7 +319,7 @@ def _check_spec(name: str) -> None:
         raise CommandError(text, reason="broken_off")
 
 
-def _save(kubectl: Kubectl, old: ReadOnlyManifest, backup: VerifiedBackup, end: float) -> None:
+def _back_up_cluster(kubectl: Kubectl, old: ReadOnlyManifest, backup: VerifiedBackup, end: float) -> None:
     """Backs up an available cluster before it is deleted. The new backup goes to the same destination as `backup`.
 
     An unavailable cluster cannot be backed up. This function turns off `spec.finalBackup` for such a cluster, because
@@ -317,14 +328,14 @@ def _save(kubectl: Kubectl, old: ReadOnlyManifest, backup: VerifiedBackup, end: 
     name, required = old["metadata"]["name"], old["spec"].get("finalBackup") == "Required"
     # Without the finalizer, the deletion does not wait for a final backup.
     held = required and names.FINAL_FINALIZER in (old["metadata"].get("finalizers") or ())
-    if _serves(old) and not held:
+    if _is_available(old) and not held:
         print_note(f"{name} is available, so it will be backed up before it is deleted")
-        asked = order(name, backup.taking["destination"])
-        asked["spec"] |= backup.taking
-        made = kubectl.create(asked)["metadata"]["name"]
-        told = wait(lambda: kubectl.get(BACKUPS, made).items, made, end - time.monotonic())
-        print_note(f"{made} is stored at {told['location']}")
-    if required and not _serves(old):
+        manifest = build_backup(name, backup.backup_options["destination"])
+        manifest["spec"] |= backup.backup_options
+        backup_name = kubectl.create(manifest)["metadata"]["name"]
+        result = wait_for_backup(lambda: kubectl.get(BACKUPS, backup_name).items, backup_name, end - time.monotonic())
+        print_note(f"{backup_name} is stored at {result['location']}")
+    if required and not _is_available(old):
         patch = json.dumps({"spec": {"finalBackup": "None"}})
         kubectl.change("patch", f"{CLUSTERS}/{name}", "--type=merge", "-p", patch)
 
@@ -341,8 +352,12 @@ def _keep_ca(kubectl: Kubectl, old: ReadOnlyManifest) -> None:
     kubectl.change("patch", f"{CLUSTERS}/{name}", "--type=merge", "-p", patch)
     end = time.monotonic() + OPERATOR_SECONDS
     while time.monotonic() < end and not names.is_paused(old["metadata"].get("annotations")):
-        found = _read(kubectl, CLUSTERS, name)
-        if all((one.get("status") or {}).get("observedGeneration") == one["metadata"]["generation"] for one in found):
+        clusters = _read_objects(kubectl, CLUSTERS, name)
+        if all(
+            (cluster_manifest.get("status") or {}).get("observedGeneration")
+            == cluster_manifest["metadata"]["generation"]
+            for cluster_manifest in clusters
+        ):
             return
         time.sleep(PAUSE_SECONDS)
     print_note(
@@ -351,17 +366,17 @@ def _keep_ca(kubectl: Kubectl, old: ReadOnlyManifest) -> None:
     )
 
 
-def _confirm(name: str, old: tuple[ReadOnlyManifest, ...], claims: list[str], *, ask: bool) -> None:
-    """Lists what will be deleted. With `ask`, raises CommandError unless the user confirms."""
-    for one in old:
-        told = _available(one)
+def _confirm(name: str, old: tuple[ReadOnlyManifest, ...], claims: list[str], *, prompt: bool) -> None:
+    """Lists what will be deleted. With `prompt`, raises CommandError unless the user confirms."""
+    for cluster_manifest in old:
+        condition = _find_available_condition(cluster_manifest)
         print_note(
             printable(
                 f"the existing RaftCluster {name} will be deleted. "
-                f"{f'{told.reason}: {told.message}' if told else ''}".strip()
+                f"{f'{condition.reason}: {condition.message}' if condition else ''}".strip()
             )
         )
-        if not _serves(one):
+        if not _is_available(cluster_manifest):
             print_note(
                 "the cluster is not available, so it cannot be backed up before it is deleted. If it is hibernated, "
                 "set spec.hibernated to false first"
@@ -377,7 +392,7 @@ def _confirm(name: str, old: tuple[ReadOnlyManifest, ...], claims: list[str], *,
         "the backup that you chose was complete when it was taken. To verify that it is intact, first restore it "
         f"under a different name, such as {name}-copy"
     )
-    if not ask:
+    if not prompt:
         return
     if not stdin_is_terminal():
         raise CommandError("stdin is not a terminal, so the deletion cannot be confirmed: add --yes", USAGE)
@@ -385,27 +400,27 @@ def _confirm(name: str, old: tuple[ReadOnlyManifest, ...], claims: list[str], *,
         raise CommandError("nothing was deleted or restored", reason="declined")
 
 
-def _until_gone(kubectl: Kubectl, end: float, *what: str) -> None:
+def _wait_until_deleted(kubectl: Kubectl, end: float, *what: str) -> None:
     """Waits until the objects are gone, and prints the progress, including a final backup. Raises CommandError.
 
     This function deletes the PVCs itself, including any PVC that a StatefulSet re-creates in the meantime. Kubernetes
     deletes the other objects.
     """
-    said = ""
-    while left := _read(kubectl, *what):
+    last_message = ""
+    while left := _read_objects(kubectl, *what):
         claims = [
-            one["metadata"]["name"]
-            for one in left
-            if one["kind"] == "PersistentVolumeClaim" and "deletionTimestamp" not in one["metadata"]
+            item["metadata"]["name"]
+            for item in left
+            if item["kind"] == "PersistentVolumeClaim" and "deletionTimestamp" not in item["metadata"]
         ]
         if claims:
             kubectl.change("delete", "persistentvolumeclaims", *claims, "--ignore-not-found", "--wait=false")
         conditions = (left[0].get("status") or {}).get("conditions") or ()
-        now = next((one["message"] for one in conditions if one.get("reason") == "FinalBackup"), "")
-        now = now or f"waiting for the deletion of {', '.join(one['metadata']['name'] for one in left)}"
-        if now != said:
+        now = next((condition["message"] for condition in conditions if condition.get("reason") == "FinalBackup"), "")
+        now = now or f"waiting for the deletion of {', '.join(item['metadata']['name'] for item in left)}"
+        if now != last_message:
             print_note(printable(now))
-        said = now
+        last_message = now
         if time.monotonic() > end:
             raise CommandError(f"timed out before the old cluster was deleted: {now}", UNKNOWN, reason="timeout")
         time.sleep(PAUSE_SECONDS)

@@ -23,42 +23,49 @@ class LatestBackup:
     warnings: tuple[str, ...] = ()
 
 
-def origin(taken: BackupManifest) -> str:
+def format_origin(backup_manifest: BackupManifest) -> str:
     """Returns `NAMESPACE/CLUSTER`, with `?` for a namespace that the manifest does not record."""
-    return f"{taken.owned_by.namespace if taken.owned_by else '?'}/{taken.cluster}"
+    return f"{backup_manifest.owned_by.namespace if backup_manifest.owned_by else '?'}/{backup_manifest.cluster}"
 
 
-def is_of(entry: CatalogEntry, wanted: str) -> bool:
-    """Returns True if the entry belongs to `wanted`, which is `CLUSTER` or `NAMESPACE/CLUSTER`.
+def belongs_to(entry: CatalogEntry, desired: str) -> bool:
+    """Returns True if the entry belongs to `desired`, which is `CLUSTER` or `NAMESPACE/CLUSTER`.
 
     If the entry has no manifest, the name of its parent directory is taken as the cluster's name.
     """
     if entry.taken is None:
-        return f"/{entry.directory}".split("/")[-2] == wanted.rpartition("/")[2]
-    return wanted in (entry.taken.cluster, origin(entry.taken))
+        return f"/{entry.directory}".split("/")[-2] == desired.rpartition("/")[2]
+    return desired in (entry.taken.cluster, format_origin(entry.taken))
 
 
-def latest(entries: Sequence[CatalogEntry], wanted: str, namespace: str, cluster_id: str = "") -> LatestBackup:
-    """Returns the latest complete backup of `wanted`, for a restore into `namespace`. Raises CommandError."""
-    complete = [LatestBackup(one.directory, one.taken) for one in entries if one.state == "Complete" and one.taken]
-    complete.sort(key=lambda one: (one.taken.taken_at, one.taken.index))
-    ours = [one for one in complete if wanted in (one.taken.cluster, origin(one.taken))]
-    if not ours:
-        raise CommandError(_none(entries, complete, wanted), reason="no_backup")
-    origins = {origin(one.taken) for one in ours}
-    if "/" not in wanted and origins != {f"{namespace}/{wanted}"}:
-        text = f"the store has backups of {wanted} from outside the namespace {namespace}. Choose one: {_origins(ours)}"
+def choose_latest(entries: Sequence[CatalogEntry], desired: str, namespace: str, cluster_id: str = "") -> LatestBackup:
+    """Returns the latest complete backup of `desired`, for a restore into `namespace`. Raises CommandError."""
+    complete = [
+        LatestBackup(entry.directory, entry.taken) for entry in entries if entry.state == "Complete" and entry.taken
+    ]
+    complete.sort(key=lambda backup: (backup.taken.taken_at, backup.taken.index))
+    matching = [backup for backup in complete if desired in (backup.taken.cluster, format_origin(backup.taken))]
+    if not matching:
+        raise CommandError(_explain_no_backup(entries, complete, desired), reason="no_backup")
+    origins = {format_origin(backup.taken) for backup in matching}
+    if "/" not in desired and origins != {f"{namespace}/{desired}"}:
+        text = (
+            f"the store has backups of {desired} from outside the namespace {namespace}. Choose one: "
+            f"{_format_origins(matching)}"
+        )
         raise CommandError(text, reason="ambiguous")
-    named = [one for one in ours if cluster_id in ("", one.taken.cluster_id)]
+    named = [backup for backup in matching if cluster_id in ("", backup.taken.cluster_id)]
     if not named:
-        raise CommandError(f"no backup of {wanted} has that cluster ID. Choose one: {_ids(ours)}", reason="no_backup")
-    if doubt := _doubt(named):
-        raise CommandError(f"{doubt}. Choose one: {_ids(named)}", reason="ambiguous")
+        raise CommandError(
+            f"no backup of {desired} has that cluster ID. Choose one: {_format_ids(matching)}", reason="no_backup"
+        )
+    if ambiguity := _describe_ambiguity(named):
+        raise CommandError(f"{ambiguity}. Choose one: {_format_ids(named)}", reason="ambiguous")
     newest = named[-1]
-    return LatestBackup(newest.directory, newest.taken, tuple(_warnings(newest, named, entries)))
+    return LatestBackup(newest.directory, newest.taken, tuple(_collect_warnings(newest, named, entries)))
 
 
-def _doubt(backups: Sequence[LatestBackup]) -> str:
+def _describe_ambiguity(backups: Sequence[LatestBackup]) -> str:
     """Returns a message if the newest backup may come from an unrelated cluster of the same name, and "" otherwise.
 
     A different cluster ID alone does not mean that a cluster is unrelated, because a restore or a quorum recovery also
@@ -66,65 +73,75 @@ def _doubt(backups: Sequence[LatestBackup]) -> str:
     suspicious.
     """
     newest = backups[-1].taken
-    first = next(one.taken for one in backups if one.taken.cluster_id == newest.cluster_id)
-    others = [one.taken for one in backups if one.taken.cluster_id != newest.cluster_id]
-    if any(one.revision >= newest.revision for one in others):
+    first = next(backup.taken for backup in backups if backup.taken.cluster_id == newest.cluster_id)
+    others = [backup.taken for backup in backups if backup.taken.cluster_id != newest.cluster_id]
+    if any(backup_manifest.revision >= newest.revision for backup_manifest in others):
         return (
-            f"the newest backup of {origin(newest)} has the same or a lower revision than a backup of an earlier "
+            f"the newest backup of {format_origin(newest)} has the same or a lower revision than a "
+            "backup of an earlier "
             "cluster with that name. The cluster may have been re-created empty"
         )
-    if any(one.taken_at > first.taken_at for one in others):
-        return f"two clusters named {origin(newest)} wrote backups to this store during the same period"
+    if any(backup_manifest.taken_at > first.taken_at for backup_manifest in others):
+        return f"two clusters named {format_origin(newest)} wrote backups to this store during the same period"
     return ""
 
 
-def _warnings(newest: LatestBackup, backups: Sequence[LatestBackup], entries: Sequence[CatalogEntry]) -> list[str]:
-    taken, found = newest.taken, []
-    if not taken.revision:
-        found.append("this backup has revision 0, so the cluster may have been empty")
-    if earlier := [one for one in backups if one.taken.cluster_id != taken.cluster_id]:
-        found.append(
-            f"the cluster was re-created, restored or recovered. To restore its earlier data, use: {_ids(earlier)}"
+def _collect_warnings(
+    newest: LatestBackup, backups: Sequence[LatestBackup], entries: Sequence[CatalogEntry]
+) -> list[str]:
+    backup_manifest, warnings = newest.taken, []
+    if not backup_manifest.revision:
+        warnings.append("this backup has revision 0, so the cluster may have been empty")
+    if earlier := [backup for backup in backups if backup.taken.cluster_id != backup_manifest.cluster_id]:
+        warnings.append(
+            "the cluster was re-created, restored or recovered. To restore its earlier data, use: "
+            f"{_format_ids(earlier)}"
         )
-    elif (highest := max(backups, key=lambda one: one.taken.revision)).taken.revision > taken.revision:
-        found.append(f"the older backup {highest.directory} has a higher revision, {highest.taken.revision}")
-    skipped = [one for one in entries if _may_be_newer(one, newest)]
-    found += [
-        f"{one.directory} may be newer, but {one.problem or 'its manifest records no owner'}"
-        for one in skipped[-MAX_NAMED:]
+    elif (highest := max(backups, key=lambda backup: backup.taken.revision)).taken.revision > backup_manifest.revision:
+        warnings.append(f"the older backup {highest.directory} has a higher revision, {highest.taken.revision}")
+    skipped = [entry for entry in entries if _may_be_newer(entry, newest)]
+    warnings += [
+        f"{entry.directory} may be newer, but {entry.problem or 'its manifest records no owner'}"
+        for entry in skipped[-MAX_NAMED:]
     ]
-    return found
+    return warnings
 
 
 def _may_be_newer(entry: CatalogEntry, newest: LatestBackup) -> bool:
-    ours = origin(newest.taken)
+    origin = format_origin(newest.taken)
     if entry.taken is not None:
-        return origin(entry.taken) in (ours, f"?/{newest.taken.cluster}") and (
+        return format_origin(entry.taken) in (origin, f"?/{newest.taken.cluster}") and (
             entry.taken.taken_at > newest.taken.taken_at and (entry.state != "Complete" or not entry.taken.owned_by)
         )
     # The name of a backup's directory starts with its time.
-    return is_of(entry, ours) and entry.directory.rpartition("/")[2] > newest.directory.rpartition("/")[2]
+    return belongs_to(entry, origin) and entry.directory.rpartition("/")[2] > newest.directory.rpartition("/")[2]
 
 
-def _none(entries: Sequence[CatalogEntry], complete: Sequence[LatestBackup], wanted: str) -> str:
-    text = f"the store has no complete backup of {wanted}"
-    if broken := [one for one in entries if one.state != "Complete" and is_of(one, wanted)]:
+def _explain_no_backup(entries: Sequence[CatalogEntry], complete: Sequence[LatestBackup], desired: str) -> str:
+    text = f"the store has no complete backup of {desired}"
+    if broken := [entry for entry in entries if entry.state != "Complete" and belongs_to(entry, desired)]:
         text += f" ({broken[-1].directory}: {broken[-1].problem})"
-    return f"{text}. It has backups of other clusters: {_origins(complete)}" if complete else text
+    return f"{text}. It has backups of other clusters: {_format_origins(complete)}" if complete else text
 
 
-def _origins(backups: Sequence[LatestBackup]) -> str:
-    newest = {origin(one.taken): one.taken for one in backups}
-    return _choices([f"--of {name} (last backup at {one.taken_at})" for name, one in newest.items()])
-
-
-def _ids(backups: Sequence[LatestBackup]) -> str:
-    newest = {one.taken.cluster_id: one.taken for one in backups}.values()
-    return _choices(
-        [f"--cluster-id {one.cluster_id} (last backup at {one.taken_at}, revision {one.revision})" for one in newest]
+def _format_origins(backups: Sequence[LatestBackup]) -> str:
+    newest = {format_origin(backup.taken): backup.taken for backup in backups}
+    return _format_choices(
+        [f"--of {name} (last backup at {backup_manifest.taken_at})" for name, backup_manifest in newest.items()]
     )
 
 
-def _choices(choices: Sequence[str]) -> str:
+def _format_ids(backups: Sequence[LatestBackup]) -> str:
+    newest = {backup.taken.cluster_id: backup.taken for backup in backups}.values()
+    return _format_choices(
+        [
+            f"--cluster-id {backup_manifest.cluster_id} (last backup at {backup_manifest.taken_at}, revision "
+            f"{backup_manifest.revision})"
+            for backup_manifest in newest
+        ]
+    )
+
+
+def _format_choices(choices: Sequence[str]) -> str:
     more = f"; and {len(choices) - MAX_NAMED} more (see kubectl raft backups)" if len(choices) > MAX_NAMED else ""
     return "; ".join(choices[-MAX_NAMED:]) + more

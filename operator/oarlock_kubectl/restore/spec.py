@@ -9,46 +9,46 @@ from oarlock_operator import names
 from oarlock_operator.api.base import ReadOnlyManifest
 from oarlock_operator.api.spec import RECORDED_FIELDS
 from oarlock_operator.backups.job_protocol import BackupManifest
-from oarlock_operator.backups.recorded_spec import recall
+from oarlock_operator.backups.recorded_spec import rebuild_spec
 
 NOT_FOR_A_COPY = {"tls": ("secretName", "alternativeNames"), "auth": ("userNamespaces",)}
 """The spec fields that are omitted when a backup is restored as a copy. They are specific to the original cluster:
 they name its certificate, its host names and the namespaces of its RaftUsers."""
 
 
-def manifest(
-    name: str, wanted: Mapping[str, Any], like: ReadOnlyManifest | None, taken: BackupManifest | None
+def build_cluster_manifest(
+    name: str, desired: Mapping[str, Any], original: ReadOnlyManifest | None, backup_manifest: BackupManifest | None
 ) -> tuple[dict[str, Any], list[str]]:
     """Returns the manifest for the new RaftCluster, together with a list of notes for the user.
 
-    The spec is copied from `like`, which is either the RaftCluster to be replaced or the RaftCluster that was backed
-    up. If `like` is None, the spec comes from the backup's manifest.
+    The spec is copied from `original`, which is either the RaftCluster to be replaced or the RaftCluster that was
+    backed up. If `original` is None, the spec comes from the backup's manifest.
     """
     meta: dict[str, Any] = {"name": name}
-    if like is not None and like["metadata"]["name"] == name:
-        before = like["metadata"]
-        kept = {key: value for key, value in (before.get("annotations") or {}).items() if names.GROUP not in key}
-        meta |= {"labels": before.get("labels") or {}, "annotations": kept}
-        spec, notes = {key: value for key, value in like["spec"].items() if key != "hibernated"}, list[str]()
-    elif like is not None:
-        spec, notes = _copied(like["spec"])
-    elif taken is not None and taken.spec is not None:
-        spec, notes = _recalled(taken.spec, copy=taken.cluster != name)
+    if original is not None and original["metadata"]["name"] == name:
+        before = original["metadata"]
+        annotations = {key: value for key, value in (before.get("annotations") or {}).items() if names.GROUP not in key}
+        meta |= {"labels": before.get("labels") or {}, "annotations": annotations}
+        spec, notes = {key: value for key, value in original["spec"].items() if key != "hibernated"}, list[str]()
+    elif original is not None:
+        spec, notes = _copy_spec(original["spec"])
+    elif backup_manifest is not None and backup_manifest.spec is not None:
+        spec, notes = _rebuild_spec(backup_manifest.spec, copy=backup_manifest.cluster != name)
     else:
-        spec = {"auth": {}} if taken is not None and taken.access_rights else {}
+        spec = {"auth": {}} if backup_manifest is not None and backup_manifest.access_rights else {}
         notes = [
             "the spec of the original cluster is unknown, so the new cluster has the default image, the default volume "
             "size, and no TLS. To use a different spec, edit the output of --dry-run and pass it to kubectl create"
         ]
-    if "auth" not in spec and (taken is None or taken.access_rights is not False):
+    if "auth" not in spec and (backup_manifest is None or backup_manifest.access_rights is not False):
         notes.append(
             "if authentication is enabled in the backup, it stays enabled: set spec.auth to get a client token"
         )
-    spec["bootstrap"] = {"restore": dict(wanted)}
+    spec["bootstrap"] = {"restore": dict(desired)}
     return {"apiVersion": names.API_VERSION, "kind": names.KIND, "metadata": meta, "spec": spec}, notes
 
 
-def _copied(original: Mapping[str, Any]) -> tuple[dict[str, Any], list[str]]:
+def _copy_spec(original: Mapping[str, Any]) -> tuple[dict[str, Any], list[str]]:
     spec = {key: value for key, value in original.items() if key in RECORDED_FIELDS}
     for section, fields in NOT_FOR_A_COPY.items():
         if section in spec:
@@ -63,9 +63,9 @@ def _copied(original: Mapping[str, Any]) -> tuple[dict[str, Any], list[str]]:
     return spec, notes
 
 
-def _recalled(recorded: Mapping[str, Any], *, copy: bool) -> tuple[dict[str, Any], list[str]]:
-    spec, omitted = recall(recorded)
-    spec, notes = _copied(spec) if copy else (spec, [])
+def _rebuild_spec(recorded: Mapping[str, Any], *, copy: bool) -> tuple[dict[str, Any], list[str]]:
+    spec, omitted = rebuild_spec(recorded)
+    spec, notes = _copy_spec(spec) if copy else (spec, [])
     storage = spec.get("storage", {})
     size = " with the storage class ".join(filter(None, (storage.get("size"), storage.get("storageClassName"))))
     image = f"the image {spec['image']}" if "image" in spec else "the default image"

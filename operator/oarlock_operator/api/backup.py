@@ -10,7 +10,7 @@ from typing import Annotated, Any, Literal
 from pydantic import Field
 
 from .base import Model
-from .destination import ONE_PLACE, Destination
+from .destination import ONE_DESTINATION_RULE, Destination
 from .job import JobSettings
 from .spec import Policy
 from .status import MAP_BY_TYPE, Condition, ObservedGeneration
@@ -31,7 +31,7 @@ class BackupOptions(Model):
     """The settings that a RaftBackup and a RaftBackupSchedule have in common."""
 
     cluster: ClusterName = Field(description="The RaftCluster to back up.")
-    destination: Destination = Field(description="Where the backup is stored.", json_schema_extra=ONE_PLACE)
+    destination: Destination = Field(description="Where the backup is stored.", json_schema_extra=ONE_DESTINATION_RULE)
     active_deadline_seconds: Annotated[
         int,
         Field(

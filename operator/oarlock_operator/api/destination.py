@@ -11,7 +11,7 @@ from pydantic import Field
 
 from .base import Model
 
-ONE_PLACE: Any = {
+ONE_DESTINATION_RULE: Any = {
     "x-kubernetes-validations": [
         {
             "rule": "has(self.persistentVolumeClaim) != has(self.s3)",

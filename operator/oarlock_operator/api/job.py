@@ -7,7 +7,7 @@ from typing import Annotated
 from pydantic import Field
 
 from .base import Model, Quantity
-from .pod import Open, SecretName, Texts, Variable
+from .pod import OpaqueObject, SecretName, StringMap, Variable
 
 
 class JobResources(Model):
@@ -50,19 +50,19 @@ class JobSettings(Model):
         ),
     ] = None
     labels: Annotated[
-        Texts | None,
+        StringMap | None,
         Field(
             max_length=64, description="Additional labels for the Job's Pod. The operator's own labels take precedence."
         ),
     ] = None
-    annotations: Annotated[Texts | None, Field(max_length=64, description="Annotations for the Job's Pod.")] = None
+    annotations: Annotated[StringMap | None, Field(max_length=64, description="Annotations for the Job's Pod.")] = None
     node_selector: Annotated[
-        Texts | None, Field(max_length=64, description="Labels that a Node must have to run the Job's Pod.")
+        StringMap | None, Field(max_length=64, description="Labels that a Node must have to run the Job's Pod.")
     ] = None
     tolerations: Annotated[
-        tuple[Open, ...] | None, Field(max_length=64, description="Tolerations of the Job's Pod.")
+        tuple[OpaqueObject, ...] | None, Field(max_length=64, description="Tolerations of the Job's Pod.")
     ] = None
-    affinity: Annotated[Open | None, Field(description="Affinity rules of the Job's Pod.")] = None
+    affinity: Annotated[OpaqueObject | None, Field(description="Affinity rules of the Job's Pod.")] = None
     priority_class_name: Annotated[
         str | None, Field(max_length=253, description="Name of the PriorityClass for the Job's Pod.")
     ] = None
@@ -71,14 +71,14 @@ class JobSettings(Model):
         Field(max_length=16, description="Secrets for pulling the Job's image, which is the operator's image."),
     ] = None
     security_context: Annotated[
-        Open | None,
+        OpaqueObject | None,
         Field(
             description="Security context of the Job's Pod. If set, it completely replaces the default. Set it to {} "
             "for no security context."
         ),
     ] = None
     container_security_context: Annotated[
-        Open | None,
+        OpaqueObject | None,
         Field(
             description="Security context of the Job's container. If set, it completely replaces the default. Set it "
             "to {} for no security context."

@@ -13,36 +13,36 @@ from pydantic import ConfigDict, Field, WithJsonSchema
 from .. import names
 from .base import Model
 
-OPEN = "x-kubernetes-preserve-unknown-fields"
+PRESERVE_UNKNOWN = "x-kubernetes-preserve-unknown-fields"
 # Kubernetes validates these objects when it creates the Pod. A copy of their schema in the CRD would become outdated.
-Open = Annotated[dict[str, Any], WithJsonSchema({"type": "object", OPEN: True})]
-Texts = dict[str, str]
+OpaqueObject = Annotated[dict[str, Any], WithJsonSchema({"type": "object", PRESERVE_UNKNOWN: True})]
+StringMap = dict[str, str]
 
-_TAKEN = {
+_RESERVED = {
     "label": [*names.labels("")],
     "variable": ["POD_NAME", "POD_UID", "POD_IP"],
     "volume": ["data", "token", "tmp", "certificate"],
 }
 
 
-def _unless(wrong: str, message: str) -> dict[str, Any]:
-    """Returns a CEL validation rule that rejects a value for which the expression `wrong` is true."""
-    return {"x-kubernetes-validations": [{"rule": f"!({wrong})", "message": message}]}
+def _reject_if(violation: str, message: str) -> dict[str, Any]:
+    """Returns a CEL validation rule that rejects a value for which the expression `violation` is true."""
+    return {"x-kubernetes-validations": [{"rule": f"!({violation})", "message": message}]}
 
 
-def _of_keys(wrong: str, message: str) -> dict[str, Any]:
-    return _unless(f"self.exists(key, {wrong})", message)
+def _reject_keys_if(violation: str, message: str) -> dict[str, Any]:
+    return _reject_if(f"self.exists(key, {violation})", message)
 
 
-def _map(key: str) -> dict[str, Any]:
+def _key_list_by(key: str) -> dict[str, Any]:
     """Returns schema extensions that make the field `key` the unique key of a list's items, as in a Pod spec."""
     return {"x-kubernetes-list-type": "map", "x-kubernetes-list-map-keys": [key]}
 
 
-def _open(schema: dict[str, Any]) -> None:
+def _preserve_unknown_fields(schema: dict[str, Any]) -> None:
     """Marks the schema so that the API server keeps unknown fields. Kubernetes validates them when it creates a Pod."""
     schema.pop("additionalProperties", None)
-    schema[OPEN] = True
+    schema[PRESERVE_UNKNOWN] = True
 
 
 class SecretName(Model):
@@ -54,37 +54,37 @@ class Variable(Model):
         min_length=1,
         max_length=253,
         description="Name of the environment variable.",
-        json_schema_extra=_unless(
-            f"self.startsWith('OARLOCK_') && self != 'OARLOCK_MACHINE' || self in {_TAKEN['variable']}",
+        json_schema_extra=_reject_if(
+            f"self.startsWith('OARLOCK_') && self != 'OARLOCK_MACHINE' || self in {_RESERVED['variable']}",
             "the names POD_NAME, POD_UID and POD_IP, and names that start with OARLOCK_ (except OARLOCK_MACHINE), "
             "are reserved for the operator",
         ),
     )
     value: Annotated[str | None, Field(max_length=32768, description="Value of the environment variable.")] = None
     value_from: Annotated[
-        Open | None, Field(description="Source of the environment variable's value, as in a Pod spec.")
+        OpaqueObject | None, Field(description="Source of the environment variable's value, as in a Pod spec.")
     ] = None
 
 
 class ExtraVolume(Model):
-    model_config = ConfigDict(extra="allow", json_schema_extra=_open)
+    model_config = ConfigDict(extra="allow", json_schema_extra=_preserve_unknown_fields)
     name: str = Field(
         max_length=63,
         description="Name of the volume.",
-        json_schema_extra=_unless(
-            f"self in {_TAKEN['volume']}",
-            f"these volume names are reserved for the operator: {', '.join(_TAKEN['volume'])}",
+        json_schema_extra=_reject_if(
+            f"self in {_RESERVED['volume']}",
+            f"these volume names are reserved for the operator: {', '.join(_RESERVED['volume'])}",
         ),
     )
 
 
 class VolumeMount(Model):
-    model_config = ConfigDict(extra="allow", json_schema_extra=_open)
+    model_config = ConfigDict(extra="allow", json_schema_extra=_preserve_unknown_fields)
     name: str = Field(max_length=63, description="Name of the volume to mount.")
     mount_path: str = Field(
         max_length=512,
         description="Path in the container at which the volume is mounted.",
-        json_schema_extra=_unless(
+        json_schema_extra=_reject_if(
             "self.matches('^/+(data|etc/oarlock)(/|$)')",
             "the paths /data and /etc/oarlock, and all paths below them, are reserved for the operator",
         ),
@@ -95,38 +95,38 @@ class PodSettings(Model):
     """The settings of the members' Pods. A change starts a rolling update."""
 
     labels: Annotated[
-        Texts | None,
+        StringMap | None,
         Field(
             max_length=64,
             description="Additional labels for the members' Pods.",
-            json_schema_extra=_of_keys(
-                f"key.startsWith('{names.GROUP}/') || key in {_TAKEN['label']}",
+            json_schema_extra=_reject_keys_if(
+                f"key.startsWith('{names.GROUP}/') || key in {_RESERVED['label']}",
                 "the labels app.kubernetes.io/name, app.kubernetes.io/instance and app.kubernetes.io/managed-by, and "
                 f"labels with the prefix {names.GROUP}/, are reserved for the operator",
             ),
         ),
     ] = None
     annotations: Annotated[
-        Texts | None,
+        StringMap | None,
         Field(
             max_length=64,
             description="Additional annotations for the members' Pods. They can override the prometheus.io/ "
             "annotations that the operator sets.",
-            json_schema_extra=_of_keys(
+            json_schema_extra=_reject_keys_if(
                 f"key.startsWith('{names.GROUP}/')",
                 f"annotations with the prefix {names.GROUP}/ are reserved for the operator",
             ),
         ),
     ] = None
     node_selector: Annotated[
-        Texts | None, Field(max_length=64, description="Labels that a Node must have to run a member.")
+        StringMap | None, Field(max_length=64, description="Labels that a Node must have to run a member.")
     ] = None
     tolerations: Annotated[
-        tuple[Open, ...] | None, Field(max_length=64, description="Tolerations of the members' Pods.")
+        tuple[OpaqueObject, ...] | None, Field(max_length=64, description="Tolerations of the members' Pods.")
     ] = None
-    affinity: Annotated[Open | None, Field(description="Affinity rules of the members' Pods.")] = None
+    affinity: Annotated[OpaqueObject | None, Field(description="Affinity rules of the members' Pods.")] = None
     topology_spread_constraints: Annotated[
-        tuple[Open, ...] | None,
+        tuple[OpaqueObject, ...] | None,
         Field(
             max_length=16,
             description="Constraints that spread the members across topology domains, such as zones. If set, they "
@@ -147,17 +147,19 @@ class PodSettings(Model):
     ] = None
     image_pull_secrets: Annotated[
         tuple[SecretName, ...] | None,
-        Field(max_length=16, description="Secrets for pulling the members' image.", json_schema_extra=_map("name")),
+        Field(
+            max_length=16, description="Secrets for pulling the members' image.", json_schema_extra=_key_list_by("name")
+        ),
     ] = None
     security_context: Annotated[
-        Open | None,
+        OpaqueObject | None,
         Field(
             description="Security context of the members' Pods. If set, it completely replaces the default. Set it to "
             "{} for no security context."
         ),
     ] = None
     container_security_context: Annotated[
-        Open | None,
+        OpaqueObject | None,
         Field(
             description="Security context of each member's container. If set, it completely replaces the default. Set "
             "it to {} for no security context."
@@ -168,7 +170,7 @@ class PodSettings(Model):
         Field(
             max_length=128,
             description="Additional environment variables for each member's container.",
-            json_schema_extra=_map("name"),
+            json_schema_extra=_key_list_by("name"),
         ),
     ] = None
     volumes: Annotated[
@@ -176,7 +178,7 @@ class PodSettings(Model):
         Field(
             max_length=32,
             description="Additional volumes for the members' Pods, as in a Pod spec.",
-            json_schema_extra=_map("name"),
+            json_schema_extra=_key_list_by("name"),
         ),
     ] = None
     volume_mounts: Annotated[
@@ -184,7 +186,7 @@ class PodSettings(Model):
         Field(
             max_length=32,
             description="Additional volume mounts for each member's container, as in a Pod spec.",
-            json_schema_extra=_map("mountPath"),
+            json_schema_extra=_key_list_by("mountPath"),
         ),
     ] = None
 
@@ -194,7 +196,7 @@ class ServiceShape(Model):
         default="ClusterIP", description="Type of the Service."
     )
     annotations: Annotated[
-        Texts | None,
+        StringMap | None,
         Field(
             max_length=64, description="Annotations for the Service, for example to configure a cloud load balancer."
         ),

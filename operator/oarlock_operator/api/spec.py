@@ -16,7 +16,7 @@ from oarlock.revision_jump import MAX_REVISION
 
 from .base import QUANTITY as QUANTITY
 from .base import Model, Quantity
-from .destination import ONE_PLACE, Destination
+from .destination import ONE_DESTINATION_RULE, Destination
 from .job import JobSettings
 from .pod import PodSettings, ServiceSettings
 
@@ -300,7 +300,7 @@ class FinalDestination(Destination):
 
 _RESTORE_RULES: Any = {
     "x-kubernetes-validations": [
-        *ONE_PLACE["x-kubernetes-validations"],
+        *ONE_DESTINATION_RULE["x-kubernetes-validations"],
         {
             "rule": "!(has(self.keepRevision) && self.keepRevision "
             "&& (has(self.bumpRevision) || has(self.minRevision)))",
@@ -560,7 +560,7 @@ class Spec(Model):
         NOT_RECORDED,
         Field(
             description="Where the final backup is stored. This field must be set if finalBackup is Required.",
-            json_schema_extra=ONE_PLACE,
+            json_schema_extra=ONE_DESTINATION_RULE,
         ),
     ] = None
 
@@ -569,7 +569,7 @@ class Spec(Model):
         return self.tls.client_ca if self.tls is not None and self.tls.mode != "Off" else None
 
     @property
-    def last_backup_to(self) -> FinalDestination | None:
+    def required_final_destination(self) -> FinalDestination | None:
         """The destination of the final backup, or None if no final backup is required."""
         return self.final_backup_destination if self.final_backup == "Required" else None
 

@@ -26,15 +26,15 @@ from ..state.timing import timing_of_spec
 from . import listing_format
 from .job_protocol import NAMESPACE_VARIABLE, ORDER_VARIABLE, SECRETS, JobOrder, JobOutcome, JobProgress
 from .worker import listing
-from .worker.run_backup import take
+from .worker.run_backup import take_backup
 from .worker.run_restore import restore
-from .worker.stored_backups import AttemptFailed, delete, find
-from .worker.stores import StoreError, store
+from .worker.stored_backups import AttemptFailed, delete_backup, find_backup
+from .worker.stores import StoreError, open_store
 
 log = structlog.get_logger(__name__)
 
-LAST_WORDS = "/dev/termination-log"
-MAX_WORDS = 1500  # in characters; Kubernetes truncates the entire termination message to 4096 bytes
+TERMINATION_LOG = "/dev/termination-log"
+MAX_MESSAGE_LENGTH = 1500  # in characters; Kubernetes truncates the entire termination message to 4096 bytes
 
 
 class ProgressServer:
@@ -43,10 +43,10 @@ class ProgressServer:
     def __init__(self) -> None:
         self._progress = JobProgress()
 
-    def note(self, sent: int, size: int) -> None:
+    def record(self, sent: int, size: int) -> None:
         self._progress = JobProgress(transferred_bytes=sent, size_bytes=size)
 
-    async def answer(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def respond(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         body = self._progress.model_dump_json().encode()
         head = f"HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nContent-Length: {len(body)}\r\n"
         try:
@@ -60,8 +60,8 @@ class ProgressServer:
             writer.close()
 
 
-async def carry_out(
-    order: JobOrder, environment: Mapping[str, str], members: MemberClient, speaker: ProgressServer
+async def execute_order(
+    order: JobOrder, environment: Mapping[str, str], members: MemberClient, progress_server: ProgressServer
 ) -> JobOutcome:
     """Performs the Job's task. If a member or the store fails, the failure is returned instead of being raised."""
     location = ""
@@ -70,37 +70,45 @@ async def carry_out(
             reason="Copied", message=f"this Job was copied from the namespace {order.namespace}, so it did nothing"
         )
     try:
-        kept = store(order.destination, order.directory, environment)
-        location = kept.location
+        backup_store = open_store(order.destination, order.directory, environment)
+        location = backup_store.location
         if order.action == "delete":
-            await delete(order, kept)
+            await delete_backup(order, backup_store)
             return JobOutcome(location=location)
         if order.action == "find":
-            return await find(order, kept)
+            return await find_backup(order, backup_store)
         if order.action == "list":
-            for line in listing_format.encode(await listing.entries(kept)):
+            for line in listing_format.encode(await listing.list_entries(backup_store)):
                 print(line, flush=True)
             return JobOutcome(location=location)
-        token, authorities = _secret("token").strip(), _secret("ca.crt")
+        token, authorities = _read_secret("token").strip(), _read_secret("ca.crt")
         timing = timing_of_spec(Spec.model_validate(order.spec or {}))
         endpoints = [
-            Endpoint(one.host, token, one.host if one.tls else "", authorities if one.tls else "", timing=timing)
-            for one in order.members
+            Endpoint(
+                address.host,
+                token,
+                address.host if address.tls else "",
+                authorities if address.tls else "",
+                timing=timing,
+            )
+            for address in order.members
         ]
         if order.action == "restore":
-            return JobOutcome(location=location, restored=await restore(order, endpoints[0], members, kept))
-        taken = await take(order, endpoints, members, kept, lambda: datetime.now(UTC), speaker.note)
-        return JobOutcome(location=location, taken=taken)
+            return JobOutcome(location=location, restored=await restore(order, endpoints[0], members, backup_store))
+        backup_manifest = await take_backup(
+            order, endpoints, members, backup_store, lambda: datetime.now(UTC), progress_server.record
+        )
+        return JobOutcome(location=location, taken=backup_manifest)
     except AttemptFailed as error:
         reason, why = error.reason, str(error)
     except MemberError as error:
         reason, why = "MemberFailed", str(error)
     except StoreError as error:
         reason, why = "StorageFailed", str(error)
-    return JobOutcome(location=location, reason=reason, message=why[:MAX_WORDS])
+    return JobOutcome(location=location, reason=reason, message=why[:MAX_MESSAGE_LENGTH])
 
 
-def _secret(name: str) -> str:
+def _read_secret(name: str) -> str:
     file = Path(SECRETS) / name
     return file.read_text() if file.exists() else ""
 
@@ -110,11 +118,11 @@ async def main() -> int:
     task = asyncio.current_task()
     assert task is not None
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, task.cancel)
-    speaker, members = ProgressServer(), MemberClient(httpx.AsyncClient(trust_env=False))
-    server = await asyncio.start_server(speaker.answer, None, names.PROGRESS_PORT)
+    progress_server, members = ProgressServer(), MemberClient(httpx.AsyncClient(trust_env=False))
+    server = await asyncio.start_server(progress_server.respond, None, names.PROGRESS_PORT)
     try:
         log.info("backup_job_started", action=order.action, backup=order.backup)
-        outcome = await carry_out(order, os.environ, members, speaker)
+        outcome = await execute_order(order, os.environ, members, progress_server)
     except asyncio.CancelledError:
         outcome = JobOutcome(reason="Ended", message="the Job's Pod was terminated")
     finally:
@@ -123,7 +131,7 @@ async def main() -> int:
     if outcome.taken is not None:  # The spec may not fit into a termination message.
         outcome = outcome.model_copy(update={"taken": outcome.taken.model_copy(update={"spec": None})})
     log.info("backup_job_ended", **outcome.model_dump(exclude_defaults=True))
-    with open(LAST_WORDS, "w") as file:  # noqa: ASYNC230  # No other task is running at this point.
+    with open(TERMINATION_LOG, "w") as file:  # noqa: ASYNC230  # No other task is running at this point.
         file.write(outcome.model_dump_json(exclude_defaults=True))
     return 1 if outcome.reason else 0
 

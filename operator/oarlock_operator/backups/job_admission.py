@@ -16,16 +16,16 @@ from .job_manifest import IDS, RESOURCES, SECURITY
 REJECTED = (400, 403, 422)
 
 
-async def admitted(kube: Kube, job: Manifest) -> Manifest:
+async def find_admitted_variant(kube: Kube, job: Manifest) -> Manifest:
     """Tries variants of the Job, and returns the first variant whose Pod passes a dry run. Raises KubeError.
 
     The variants omit the default user IDs or the default resources. If every variant is rejected, the Job is returned
     unchanged. The Job controller then reports why it cannot create the Pod.
     """
-    variants = list(_variants(job))
+    variants = list(_build_variants(job))
     for variant in variants if len(variants) > 1 else ():
         try:
-            await kube.create(_pod(variant), dry_run=True)
+            await kube.create(_build_pod(variant), dry_run=True)
         except KubeError as error:
             if error.status in REJECTED:
                 continue
@@ -36,22 +36,22 @@ async def admitted(kube: Kube, job: Manifest) -> Manifest:
     return job
 
 
-def _variants(job: Manifest) -> Iterator[Manifest]:
+def _build_variants(job: Manifest) -> Iterator[Manifest]:
     pod = job["spec"]["template"]["spec"]
     contexts, resources = [pod["securityContext"]], [pod["containers"][0]["resources"]]
     if contexts[0] == SECURITY | IDS:
         contexts.append(SECURITY)
     if resources[0] == RESOURCES:
         resources.append({})
-    for asked in resources:
+    for resource_variant in resources:
         for context in contexts:
             variant = copy.deepcopy(job)
             variant["spec"]["template"]["spec"]["securityContext"] = context
-            variant["spec"]["template"]["spec"]["containers"][0]["resources"] = asked
+            variant["spec"]["template"]["spec"]["containers"][0]["resources"] = resource_variant
             yield variant
 
 
-def _pod(job: Manifest) -> Manifest:
+def _build_pod(job: Manifest) -> Manifest:
     meta, template = job["metadata"], job["spec"]["template"]
     named = {"generateName": f"{meta['name']}-"[:58], "namespace": meta["namespace"]}
     return {"apiVersion": "v1", "kind": "Pod", "metadata": template["metadata"] | named, "spec": template["spec"]}

@@ -22,7 +22,7 @@ MANIFEST = "manifest.json"
 NOT_OWNER = "NotOwner"  # the failure reason if `take` or `delete` found another owner's backup and changed nothing
 
 
-def location(destination: Destination, directory: str = "") -> str:
+def format_location(destination: Destination, directory: str = "") -> str:
     """Returns the s3:// or pvc:// URL of `destination`, with `directory` appended if it is not empty."""
     root = path = ""
     if destination.s3 is not None:
@@ -83,7 +83,7 @@ class BackupOwner(_Value):
         return f"the RaftBackup {self.namespace}/{self.backup} of the cluster {self.cluster}"
 
 
-def _owner(recorded: BackupOwner | None, backup: str, cluster: str) -> BackupOwner | None:
+def _derive_owner(recorded: BackupOwner | None, backup: str, cluster: str) -> BackupOwner | None:
     """Returns the owner of a stored backup. If `recorded` is None, the owner is derived from `backup`.
 
     Earlier releases recorded no owner. They recorded only `backup`, which is the RaftBackup's `namespace/name`.
@@ -120,7 +120,7 @@ class JobOrder(_Value):
 
     @property
     def owned_by(self) -> BackupOwner | None:
-        return _owner(self.owner, self.backup, self.cluster)
+        return _derive_owner(self.owner, self.backup, self.cluster)
 
 
 class BackupManifest(_Value):
@@ -149,7 +149,7 @@ class BackupManifest(_Value):
 
     @property
     def owned_by(self) -> BackupOwner | None:
-        return _owner(self.owner, self.backup, self.cluster)
+        return _derive_owner(self.owner, self.backup, self.cluster)
 
 
 class JobOutcome(_Value):

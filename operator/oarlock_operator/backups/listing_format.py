@@ -30,7 +30,7 @@ class CatalogEntry(BaseModel, frozen=True):
 
 def encode(entries: Iterable[CatalogEntry]) -> list[str]:
     packer = zlib.compressobj()
-    parts = [packer.compress(one.model_dump_json(exclude_defaults=True).encode() + b"\n") for one in entries]
+    parts = [packer.compress(entry.model_dump_json(exclude_defaults=True).encode() + b"\n") for entry in entries]
     text = base64.b64encode(b"".join(parts) + packer.flush()).decode()
     return [MARK + text[start : start + LINE_CHARACTERS] for start in range(0, len(text), LINE_CHARACTERS)]
 

@@ -17,7 +17,7 @@ from ..api.spec import Restore
 from ..state.observed import Cluster, Volume
 from ..state.tls_stage import TlsStage
 from .job_protocol import JobOutcome, JobProgress
-from .schedules import expression
+from .schedules import translate_schedule
 
 VELERO_LABEL = "velero.io/restore-name"  # Velero sets it on every object that it restores.
 _Model = TypeVar("_Model", bound=BaseModel)
@@ -55,7 +55,7 @@ class Backup:
     schedule: str = ""  # the RaftBackupSchedule that created it
     at: datetime | None = None  # the scheduled time for which it was created
     expired: bool = False
-    last_of: str = ""  # for a final backup, the UID of the RaftCluster that is being deleted
+    final_of_cluster: str = ""  # for a final backup, the UID of the RaftCluster that is being deleted
     annotations: Mapping[str, str] = field(default_factory=dict)
     record: BackupRecord | None = None  # the current annotation; `ownership.record` returns the desired value
     remembered: JobSettings | None = None  # a copy of the inherited settings, in case their source is deleted
@@ -64,13 +64,17 @@ class Backup:
     @property
     def succeeded(self) -> bool | None:
         """Whether the backup succeeded, or None while it is running or waiting."""
-        found = next((one.status for one in self.status.conditions if one.type == "Succeeded"), "Unknown")
-        return {"True": True, "False": False}.get(found)
+        status = next(
+            (condition.status for condition in self.status.conditions if condition.type == "Succeeded"), "Unknown"
+        )
+        return {"True": True, "False": False}.get(status)
 
     @property
     def unchecked(self) -> bool:
         """Whether the backup is stored, although the checks of a restore could not run."""
-        return any(one.type == "Succeeded" and one.reason == "Unchecked" for one in self.status.conditions)
+        return any(
+            condition.type == "Succeeded" and condition.reason == "Unchecked" for condition in self.status.conditions
+        )
 
     @property
     def verified(self) -> bool:
@@ -78,7 +82,7 @@ class Backup:
 
     def message(self, condition: str) -> str:
         """Returns the message of the named condition, such as Succeeded, or an empty string if it is absent."""
-        return next((one.message for one in self.status.conditions if one.type == condition), "")
+        return next((candidate.message for candidate in self.status.conditions if candidate.type == condition), "")
 
     @property
     def new_directory(self) -> str:
@@ -115,7 +119,7 @@ class Schedule:
 
     @property
     def expression(self) -> str:
-        return expression(self.spec.schedule, both_days=self.both_days)
+        return translate_schedule(self.spec.schedule, both_days=self.both_days)
 
 
 @dataclass(frozen=True, slots=True)
@@ -126,7 +130,7 @@ class Job:
     owner: str  # the owner's UID
     ended: str = ""
     why: str = ""
-    waits: str = ""
+    why_waiting: str = ""
     outcome: JobOutcome | None = None  # from the newest Pod that has a result
     progress: JobProgress | None = None
     deleting: bool = False
@@ -167,7 +171,7 @@ class ObservedBackups:
     jobs: Mapping[str, Job] = field(default_factory=dict)  # by name
     clusters: Mapping[str, Cluster] = field(default_factory=dict)
     members: Mapping[str, tuple[tuple[str, TlsStage], ...]] = field(default_factory=dict)  # Pods by cluster
-    endings: Mapping[str, DeletingCluster] = field(default_factory=dict)  # by cluster
+    deleting_clusters: Mapping[str, DeletingCluster] = field(default_factory=dict)  # by cluster
     cluster_created: Mapping[str, datetime] = field(default_factory=dict)
     kubernetes: str = ""  # identifies this Kubernetes cluster
     rejections: Mapping[str, str] = field(default_factory=dict)  # the API server's message, by Kind/name
@@ -175,30 +179,30 @@ class ObservedBackups:
 
 def job_of(view: ObservedBackups, backup: Backup, action: str) -> Job | None:
     """Returns the RaftBackup's Job for the action. It ignores the Job of an earlier RaftBackup with the same name."""
-    found = view.jobs.get(names.backup_job(backup.name, action))
-    return found if found is not None and found.owner == backup.uid else None
+    job = view.jobs.get(names.backup_job(backup.name, action))
+    return job if job is not None and job.owner == backup.uid else None
 
 
-def unavailable(cluster: Cluster) -> str:
+def explain_unavailable(cluster: Cluster) -> str:
     """Returns a one-word reason why the cluster cannot be backed up now, or an empty string if it can."""
     if cluster.spec.hibernated:
         return "Hibernated"
-    said = next((one for one in cluster.status.conditions if one.type == "Available"), None)
-    if said is None:
+    condition = next((candidate for candidate in cluster.status.conditions if candidate.type == "Available"), None)
+    if condition is None:
         return "AwaitingBootstrap"
-    return said.reason if said.status == "False" and said.reason != "NoReadyPods" else ""
+    return condition.reason if condition.status == "False" and condition.reason != "NoReadyPods" else ""
 
 
-def beginning(cluster: Cluster) -> Restore | None:
+def find_pending_restore(cluster: Cluster) -> Restore | None:
     """Returns the backup from which the cluster should bootstrap.
 
     Returns None if the spec names no backup, or if the cluster has already bootstrapped.
     """
-    latch, wanted = cluster.status.bootstrap, cluster.spec.bootstrap
-    return None if wanted is None or (latch is not None and latch.cluster_id) else wanted.restore
+    bootstrap, desired = cluster.status.bootstrap, cluster.spec.bootstrap
+    return None if desired is None or (bootstrap is not None and bootstrap.cluster_id) else desired.restore
 
 
-def moment(text: str | None) -> datetime | None:
+def parse_timestamp(text: str | None) -> datetime | None:
     """Parses a timestamp. Returns None if it is missing or invalid, for example after a user edited an annotation."""
     try:
         return datetime.fromisoformat(text).astimezone(UTC) if text else None
@@ -206,19 +210,19 @@ def moment(text: str | None) -> datetime | None:
         return None
 
 
-def created(raw: Manifest) -> datetime:
-    return moment(raw["metadata"].get("creationTimestamp")) or datetime.min.replace(tzinfo=UTC)
+def read_creation_time(raw: Manifest) -> datetime:
+    return parse_timestamp(raw["metadata"].get("creationTimestamp")) or datetime.min.replace(tzinfo=UTC)
 
 
-def stamp(when: datetime | None) -> str | None:
+def format_timestamp(when: datetime | None) -> str | None:
     return when.astimezone(UTC).strftime("%Y-%m-%dT%H:%M:%SZ") if when is not None else None
 
 
-def backup(raw: Manifest) -> Backup:
+def parse_backup(raw: Manifest) -> Backup:
     """Parses a RaftBackup. Raises ValidationError if this version of the operator cannot read it."""
     meta = raw["metadata"]
     annotations = meta.get("annotations") or {}
-    record = _parsed(BackupRecord, annotations.get(names.RECORD_ANNOTATION))
+    record = _parse_model(BackupRecord, annotations.get(names.RECORD_ANNOTATION))
     return Backup(
         namespace=meta["namespace"],
         name=meta["name"],
@@ -230,24 +234,24 @@ def backup(raw: Manifest) -> Backup:
         deleting="deletionTimestamp" in meta,
         finalizers=tuple(meta.get("finalizers") or ()),
         schedule=(meta.get("labels") or {}).get(names.SCHEDULE_LABEL, ""),
-        at=moment(annotations.get(names.SCHEDULED_ANNOTATION)),
+        at=parse_timestamp(annotations.get(names.SCHEDULED_ANNOTATION)),
         expired=annotations.get(names.EXPIRED_ANNOTATION) == "true",
-        last_of=(meta.get("labels") or {}).get(names.FINAL_LABEL, ""),
+        final_of_cluster=(meta.get("labels") or {}).get(names.FINAL_LABEL, ""),
         annotations=annotations,
         record=record if record is not None and record.name == meta["name"] else None,
-        remembered=_parsed(JobSettings, annotations.get(names.JOB_ANNOTATION)),
+        remembered=_parse_model(JobSettings, annotations.get(names.JOB_ANNOTATION)),
         restored=VELERO_LABEL in (meta.get("labels") or {}),
     )
 
 
-def _parsed(model: type[_Model], text: str | None) -> _Model | None:
+def _parse_model(model: type[_Model], text: str | None) -> _Model | None:
     try:
         return model.model_validate_json(text) if text else None
     except ValidationError:
         return None
 
 
-def schedule(raw: Manifest) -> Schedule:
+def parse_schedule(raw: Manifest) -> Schedule:
     """Parses a RaftBackupSchedule. Raises ValidationError if this version of the operator cannot read it."""
     meta = raw["metadata"]
     return Schedule(

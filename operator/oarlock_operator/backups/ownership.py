@@ -19,69 +19,74 @@ from datetime import timedelta
 from pydantic import ValidationError
 
 from .. import names
-from .job_manifest import inherited
+from .job_manifest import inherit_settings
 from .job_protocol import BackupManifest
-from .observed_state import Backup, BackupRecord, ObservedBackups, job_of, moment
+from .observed_state import Backup, BackupRecord, ObservedBackups, job_of, parse_timestamp
 
 SAME_RESTORE = timedelta(hours=1)
 """If a RaftBackup was created at most this long after its RaftCluster, a backup tool may have restored both objects
 together."""
 
 
-def record(view: ObservedBackups, backup: Backup) -> BackupRecord | None:
+def find_record(view: ObservedBackups, backup: Backup) -> BackupRecord | None:
     """Returns where the RaftBackup's backup is stored and who owns it, or None if that is not known yet."""
-    known = backup.record or _upgraded(view, backup) or _created_here(view, backup) or _looked_up(view, backup)
-    if known is None or not _owns(view, backup, known):
-        return known
-    return known.model_copy(update={"held_by": backup.uid, "kubernetes": view.kubernetes or known.kubernetes or ""})
+    record = (
+        backup.record
+        or _record_legacy_backup(view, backup)
+        or _record_created_backup(view, backup)
+        or _record_found_backup(view, backup)
+    )
+    if record is None or not _owns(view, backup, record):
+        return record
+    return record.model_copy(update={"held_by": backup.uid, "kubernetes": view.kubernetes or record.kubernetes or ""})
 
 
-def original(view: ObservedBackups, backup: Backup) -> bool:
+def is_original(view: ObservedBackups, backup: Backup) -> bool:
     """Returns True if this RaftBackup is the original object that started the backup, and not a re-created copy."""
-    known = record(view, backup)
-    return known is not None and known.taken_by == backup.uid
+    backup_record = find_record(view, backup)
+    return backup_record is not None and backup_record.taken_by == backup.uid
 
 
-def foreign(view: ObservedBackups, backup: Backup) -> bool:
+def is_foreign(view: ObservedBackups, backup: Backup) -> bool:
     """Returns True if the stored backup may belong to a RaftBackup in another namespace or Kubernetes cluster."""
-    known = record(view, backup)
-    return known is not None and known.held_by != backup.uid
+    backup_record = find_record(view, backup)
+    return backup_record is not None and backup_record.held_by != backup.uid
 
 
-def directory(view: ObservedBackups, backup: Backup) -> str:
-    known = record(view, backup)
-    return known.directory if known is not None else ""
+def find_directory(view: ObservedBackups, backup: Backup) -> str:
+    backup_record = find_record(view, backup)
+    return backup_record.directory if backup_record is not None else ""
 
 
-def recreated(view: ObservedBackups, backup: Backup) -> bool:
+def is_recreated(view: ObservedBackups, backup: Backup) -> bool:
     """Returns True if the RaftBackup is known to have been re-created. Such a RaftBackup must never take a backup."""
-    if (known := record(view, backup)) is not None:
-        return known.taken_by != backup.uid
-    return backup.restored or bool(backup.last_of) or backup.at is not None
+    if (backup_record := find_record(view, backup)) is not None:
+        return backup_record.taken_by != backup.uid
+    return backup.restored or bool(backup.final_of_cluster) or backup.at is not None
 
 
-def changes(view: ObservedBackups, backup: Backup) -> dict[str, str | None]:
+def plan_annotations(view: ObservedBackups, backup: Backup) -> dict[str, str | None]:
     """Returns the changes that the RaftBackup's annotations need. A value of None removes an annotation."""
-    known = record(view, backup)
-    if known is None:
+    backup_record = find_record(view, backup)
+    if backup_record is None:
         return {}
-    settings = inherited(view, backup).model_dump_json(by_alias=True, exclude_none=True)
-    wanted = {
-        names.RECORD_ANNOTATION: known.model_dump_json(),
+    settings = inherit_settings(view, backup).model_dump_json(by_alias=True, exclude_none=True)
+    desired = {
+        names.RECORD_ANNOTATION: backup_record.model_dump_json(),
         names.JOB_ANNOTATION: settings if settings != "{}" else None,
         names.TAKE_OVER_ANNOTATION: None,
     }
-    return {key: value for key, value in wanted.items() if backup.annotations.get(key) != value}
+    return {key: value for key, value in desired.items() if backup.annotations.get(key) != value}
 
 
-def _owns(view: ObservedBackups, backup: Backup, known: BackupRecord) -> bool:
-    if backup.uid in (known.taken_by, known.held_by):
+def _owns(view: ObservedBackups, backup: Backup, record: BackupRecord) -> bool:
+    if backup.uid in (record.taken_by, record.held_by):
         return True
     confirmed = backup.annotations.get(names.TAKE_OVER_ANNOTATION) == "true"
-    return known.namespace == backup.namespace and (confirmed or known.kubernetes == view.kubernetes)
+    return record.namespace == backup.namespace and (confirmed or record.kubernetes == view.kubernetes)
 
 
-def _record(backup: Backup, stored_in: str, **fields: str | None) -> BackupRecord | None:
+def _build_record(backup: Backup, stored_in: str, **fields: str | None) -> BackupRecord | None:
     """Builds a record. Returns None if the directory is invalid, for example because of an invalid cluster name."""
     try:
         return BackupRecord.model_validate(
@@ -91,51 +96,52 @@ def _record(backup: Backup, stored_in: str, **fields: str | None) -> BackupRecor
         return None
 
 
-def _new(backup: Backup) -> BackupRecord | None:
-    return _record(backup, backup.new_directory, taken_by=backup.uid)
+def _record_new_backup(backup: Backup) -> BackupRecord | None:
+    return _build_record(backup, backup.new_directory, taken_by=backup.uid)
 
 
-def _upgraded(view: ObservedBackups, backup: Backup) -> BackupRecord | None:
+def _record_legacy_backup(view: ObservedBackups, backup: Backup) -> BackupRecord | None:
     """Returns a record for a RaftBackup that an older operator started. Older operators wrote no records."""
     stored_in = "/".join(backup.status.location.split("/")[-2:])
     if stored_in not in ("", backup.new_directory):  # It was re-created with its status.
-        return _record(backup, stored_in)
-    return _new(backup) if backup.status.start_time or job_of(view, backup, "take") is not None else None
+        return _build_record(backup, stored_in)
+    return _record_new_backup(backup) if backup.status.start_time or job_of(view, backup, "take") is not None else None
 
 
-def _created_here(view: ObservedBackups, backup: Backup) -> BackupRecord | None:
+def _record_created_backup(view: ObservedBackups, backup: Backup) -> BackupRecord | None:
     """Returns a new `BackupRecord` for a RaftBackup that the operator created, or None if its parent is gone.
 
     The parent of a scheduled backup is its RaftBackupSchedule, and the parent of a final backup is its RaftCluster. The
     parent is identified by its UID, so a re-created object with the same name does not count.
     """
-    parents = {one.uid for one in view.schedules} | {one.uid for one in view.clusters.values()}
-    parent = backup.last_of or backup.annotations.get(names.CREATED_FOR_ANNOTATION)
-    return _new(backup) if parent in parents else None
+    parents = {schedule.uid for schedule in view.schedules} | {cluster.uid for cluster in view.clusters.values()}
+    parent = backup.final_of_cluster or backup.annotations.get(names.CREATED_FOR_ANNOTATION)
+    return _record_new_backup(backup) if parent in parents else None
 
 
-def _looked_up(view: ObservedBackups, backup: Backup) -> BackupRecord | None:
+def _record_found_backup(view: ObservedBackups, backup: Backup) -> BackupRecord | None:
     job = job_of(view, backup, "find")
     if job is None or job.outcome is None or backup.succeeded is not None:
         return None
-    found, may_be_new = job.outcome.taken, not (backup.restored or backup.last_of or backup.at)
-    if found is None:
-        return _new(backup) if job.outcome.not_found and may_be_new else None
-    here = _of_this_object(view, backup, found)
-    if may_be_new and (here or _restored_long_before(view, backup)):  # The name is reused, for example by a Helm hook.
-        return _new(backup)
-    namespace = found.owned_by.namespace if found.owned_by is not None else ""
-    kubernetes = view.kubernetes if here else found.kubernetes
-    return _record(backup, job.outcome.directory, namespace=namespace, kubernetes=kubernetes)
+    backup_manifest, may_be_new = job.outcome.taken, not (backup.restored or backup.final_of_cluster or backup.at)
+    if backup_manifest is None:
+        return _record_new_backup(backup) if job.outcome.not_found and may_be_new else None
+    is_from_this_cluster = _is_from_current_cluster(view, backup, backup_manifest)
+    # The name is reused, for example by a Helm hook.
+    if may_be_new and (is_from_this_cluster or _restored_long_before(view, backup)):
+        return _record_new_backup(backup)
+    namespace = backup_manifest.owned_by.namespace if backup_manifest.owned_by is not None else ""
+    kubernetes = view.kubernetes if is_from_this_cluster else backup_manifest.kubernetes
+    return _build_record(backup, job.outcome.directory, namespace=namespace, kubernetes=kubernetes)
 
 
-def _of_this_object(view: ObservedBackups, backup: Backup, found: BackupManifest) -> bool:
+def _is_from_current_cluster(view: ObservedBackups, backup: Backup, backup_manifest: BackupManifest) -> bool:
     """Returns True if the backup was taken from the current RaftCluster, not from an earlier one of the same name."""
-    cluster, taken_at = view.clusters.get(backup.spec.cluster.name), moment(found.taken_at)
+    cluster, taken_at = view.clusters.get(backup.spec.cluster.name), parse_timestamp(backup_manifest.taken_at)
     if cluster is None or taken_at is None or cluster.status.bootstrap is None:
         return False
-    latch = cluster.status.bootstrap
-    same_data = found.cluster_id in (latch.cluster_id, latch.recovered_from)
+    bootstrap = cluster.status.bootstrap
+    same_data = backup_manifest.cluster_id in (bootstrap.cluster_id, bootstrap.recovered_from)
     return same_data and view.cluster_created[cluster.name] <= taken_at
 
 
@@ -147,8 +153,8 @@ def _restored_long_before(view: ObservedBackups, backup: Backup) -> bool:
     two objects would have been created within `SAME_RESTORE` of each other.
     """
     cluster = view.clusters.get(backup.spec.cluster.name)
-    if cluster is None or (latch := cluster.status.bootstrap) is None or not latch.cluster_id:
+    if cluster is None or (bootstrap := cluster.status.bootstrap) is None or not bootstrap.cluster_id:
         return False
     restore = cluster.status.restore
-    with_data = latch.adopted or (restore is not None and restore.reason == "Restored")
+    with_data = bootstrap.adopted or (restore is not None and restore.reason == "Restored")
     return with_data and backup.created - view.cluster_created[cluster.name] > SAME_RESTORE

@@ -23,10 +23,20 @@ from ..api.backup import BackupOptions, BackupSpec
 from ..api.base import Manifest
 from ..state.tls_stage import TlsStage
 from . import ownership, recorded_spec
-from .job_manifest import KEPT_SECONDS, job
-from .job_protocol import NOT_OWNER, BackupOwner, JobOrder, MemberAddress, location
-from .observed_state import Backup, Job, ObservedBackups, Schedule, beginning, job_of, moment, stamp, unavailable
-from .schedules import ScheduledBackup, expired, missed, schedule_error
+from .job_manifest import FINISHED_TTL_SECONDS, build_backup_job
+from .job_protocol import NOT_OWNER, BackupOwner, JobOrder, MemberAddress, format_location
+from .observed_state import (
+    Backup,
+    Job,
+    ObservedBackups,
+    Schedule,
+    explain_unavailable,
+    find_pending_restore,
+    format_timestamp,
+    job_of,
+    parse_timestamp,
+)
+from .schedules import ScheduledBackup, find_expired, find_missed_time, schedule_error
 
 CONCURRENT_JOBS = 3
 """The maximum number of concurrent Jobs that find or delete backups in one destination. The limit is needed because a
@@ -39,7 +49,7 @@ JobAction: TypeAlias = Literal["take", "find", "delete"]
 
 
 @dataclass(frozen=True, slots=True)
-class Create:
+class CreateObject:
     """Create a Kubernetes object.
 
     An "already exists" conflict is not an error, because it means that this step was taken before.
@@ -61,32 +71,32 @@ class EndPod:
 
 
 @dataclass(frozen=True, slots=True)
-class Annotate:
+class AnnotateBackup:
     backup: Backup
     annotations: Mapping[str, str | None]
 
 
 @dataclass(frozen=True, slots=True)
-class Hold:
+class HoldBackup:
     """Add the finalizer that keeps the RaftBackup until its stored backup is deleted."""
 
     backup: Backup
 
 
 @dataclass(frozen=True, slots=True)
-class Release:
+class ReleaseBackup:
     backup: Backup
 
 
 @dataclass(frozen=True, slots=True)
-class Expire:
+class ExpireBackup:
     """Delete the RaftBackup and its stored backup."""
 
     backup: Backup
     why: str
 
 
-BackupStep: TypeAlias = Create | EndJob | EndPod | Annotate | Hold | Release | Expire
+BackupStep: TypeAlias = CreateObject | EndJob | EndPod | AnnotateBackup | HoldBackup | ReleaseBackup | ExpireBackup
 
 
 def plan_backup(view: ObservedBackups, backup: Backup, image: str, *, queued: bool = False) -> BackupStep | None:
@@ -95,95 +105,101 @@ def plan_backup(view: ObservedBackups, backup: Backup, image: str, *, queued: bo
     `queued` is True if its Job cannot start yet, because too many Jobs use the same destination (see `queue`).
     """
     if backup.deleting:
-        return _removal(view, backup, image, queued=queued)
-    if removes(view, backup) and names.STORED_FINALIZER not in backup.finalizers:
-        return Hold(backup)
-    if changes := ownership.changes(view, backup):
-        return Annotate(backup, changes)
-    if backup.succeeded is not None or queued or not possible(backup):
+        return _plan_removal(view, backup, image, queued=queued)
+    if deletes_stored_backup(view, backup) and names.STORED_FINALIZER not in backup.finalizers:
+        return HoldBackup(backup)
+    if changes := ownership.plan_annotations(view, backup):
+        return AnnotateBackup(backup, changes)
+    if backup.succeeded is not None or queued or not has_valid_cluster_name(backup):
         return None
-    if not ownership.original(view, backup):
-        return run(view, _job(view, backup, "find", image))
-    cluster, taking = view.clusters.get(backup.spec.cluster.name), job_of(view, backup, "take")
-    if taking is not None and interrupted(view, backup, taking):
-        return None if taking.deleting else EndJob(taking)
-    if cluster is None or unavailable(cluster) or not view.members.get(cluster.name):
+    if not ownership.is_original(view, backup):
+        return plan_job(view, _build_job(view, backup, "find", image))
+    cluster, job = view.clusters.get(backup.spec.cluster.name), job_of(view, backup, "take")
+    if job is not None and was_interrupted(view, backup, job):
+        return None if job.deleting else EndJob(job)
+    if cluster is None or explain_unavailable(cluster) or not view.members.get(cluster.name):
         return None
-    return run(view, _job(view, backup, "take", image))
+    return plan_job(view, _build_job(view, backup, "take", image))
 
 
-def possible(backup: Backup) -> bool:
+def has_valid_cluster_name(backup: Backup) -> bool:
     """Returns True if the cluster name in the RaftBackup's spec is a valid RaftCluster name."""
     return re.fullmatch("[a-z]([-a-z0-9]*[a-z0-9])?", backup.spec.cluster.name) is not None
 
 
-def interrupted(view: ObservedBackups, backup: Backup, taking: Job) -> bool:
+def was_interrupted(view: ObservedBackups, backup: Backup, job: Job) -> bool:
     """Returns True if the Job failed because the RaftCluster is down. The backup then gets a new Job later."""
     cluster = view.clusters.get(backup.spec.cluster.name)
-    failed = taking.ended != "Complete" and taking.outcome is not None and taking.outcome.reason in OUTAGE
-    return failed and cluster is not None and bool(unavailable(cluster))
+    failed = job.ended != "Complete" and job.outcome is not None and job.outcome.reason in OUTAGE
+    return failed and cluster is not None and bool(explain_unavailable(cluster))
 
 
-def run(view: ObservedBackups, wanted: Manifest) -> BackupStep | None:
-    """Returns the step that creates the Job `wanted`, or None if there is nothing to do.
+def plan_job(view: ObservedBackups, desired: Manifest) -> BackupStep | None:
+    """Returns the step that creates the Job `desired`, or None if there is nothing to do.
 
     If the existing Job cannot start and the Job settings have changed, the step deletes that Job so that it can be
     created again.
     """
-    meta = wanted["metadata"]
-    there = view.jobs.get(meta["name"])
-    if there is None:
-        return Create(wanted)
-    if there.owner != meta["ownerReferences"][0]["uid"] or there.deleting or there.ended:
+    meta = desired["metadata"]
+    job = view.jobs.get(meta["name"])
+    if job is None:
+        return CreateObject(desired)
+    if job.owner != meta["ownerReferences"][0]["uid"] or job.deleting or job.ended:
         return None
-    before = (there.manifest["metadata"].get("annotations") or {}).get(names.JOB_ANNOTATION)
+    before = (job.manifest["metadata"].get("annotations") or {}).get(names.JOB_ANNOTATION)
     changed = before != meta["annotations"][names.JOB_ANNOTATION]
-    return EndJob(there) if changed and (there.refused or there.waits) else None
+    return EndJob(job) if changed and (job.refused or job.why_waiting) else None
 
 
-def queue(view: ObservedBackups) -> set[str]:
+def find_queued_backups(view: ObservedBackups) -> set[str]:
     """Returns the UIDs of the RaftBackups whose `find` or `delete` Job must wait before it can start.
 
     At most `CONCURRENT_JOBS` such Jobs run for each destination. Newer RaftBackups get their Jobs first.
     """
     running: Counter[str] = Counter()
     waiting = []
-    for one in view.backups:
-        action = "delete" if one.deleting else "find"
-        if (there := job_of(view, one, action)) is not None:
-            running[location(one.spec.destination)] += not there.ended
-        elif _holds_storage(view, one) if one.deleting else one.succeeded is None and ownership.recreated(view, one):
-            waiting.append(one)
+    for backup in view.backups:
+        action = "delete" if backup.deleting else "find"
+        if (job := job_of(view, backup, action)) is not None:
+            running[format_location(backup.spec.destination)] += not job.ended
+        elif (
+            _holds_storage(view, backup)
+            if backup.deleting
+            else backup.succeeded is None and ownership.is_recreated(view, backup)
+        ):
+            waiting.append(backup)
     later = set()
-    for one in sorted(waiting, key=lambda one: one.at or one.created, reverse=True):
-        running[location(one.spec.destination)] += 1
-        if running[location(one.spec.destination)] > CONCURRENT_JOBS:
-            later.add(one.uid)
+    for backup in sorted(waiting, key=lambda other_backup: other_backup.at or other_backup.created, reverse=True):
+        running[format_location(backup.spec.destination)] += 1
+        if running[format_location(backup.spec.destination)] > CONCURRENT_JOBS:
+            later.add(backup.uid)
     return later
 
 
-def leftovers(view: ObservedBackups, now: datetime) -> Iterator[BackupStep]:
+def delete_leftovers(view: ObservedBackups, now: datetime) -> Iterator[BackupStep]:
     """Yields steps that delete leftover Jobs and Pods.
 
     A Job without an owner reference is assumed to have been restored by a Kubernetes backup tool. It is a leftover if
     it belongs to an existing RaftBackup or RaftCluster. A Job or Pod is also a leftover if its work is done and only a
     sidecar keeps it running.
     """
-    backups = {one.name for one in view.backups}
+    backups = {backup.name for backup in view.backups}
     restores = {names.restore_job(name) for name in view.clusters}
-    for one in view.jobs.values():
-        if one.deleting or names.BACKUP_OF_LABEL not in one.labels:
+    for job in view.jobs.values():
+        if job.deleting or names.BACKUP_OF_LABEL not in job.labels:
             continue
-        if not one.owner:
-            if one.labels.get(names.BACKUP_LABEL) in backups or one.name in restores:
-                yield EndJob(one)
-        elif one.failed_pod is not None:
-            yield EndPod(one.failed_pod)
-        elif one.lingers_since and (_recorded(view, one) or now - one.lingers_since > timedelta(seconds=KEPT_SECONDS)):
-            yield EndJob(one)
+        if not job.owner:
+            if job.labels.get(names.BACKUP_LABEL) in backups or job.name in restores:
+                yield EndJob(job)
+        elif job.failed_pod is not None:
+            yield EndPod(job.failed_pod)
+        elif job.lingers_since and (
+            _is_result_recorded(view, job) or now - job.lingers_since > timedelta(seconds=FINISHED_TTL_SECONDS)
+        ):
+            yield EndJob(job)
 
 
-def _recorded(view: ObservedBackups, finished: Job) -> bool:
+def _is_result_recorded(view: ObservedBackups, finished: Job) -> bool:
     """Returns True if the Job's result is in the status of the RaftBackup or RaftCluster that owns the Job.
 
     The Job's Pod can then be deleted, so that it stops using the namespace's quota and the backup volume.
@@ -192,45 +208,45 @@ def _recorded(view: ObservedBackups, finished: Job) -> bool:
         if backup.uid == finished.owner and not backup.deleting:
             new = backup.record is not None and backup.record.taken_by == backup.uid
             return backup.succeeded is not None or (new and finished is job_of(view, backup, "find"))
-    restores = (one.status.restore for one in view.clusters.values() if one.uid == finished.owner)
-    return any(one is not None and one.reason == "Restored" for one in restores)
+    restores = (cluster.status.restore for cluster in view.clusters.values() if cluster.uid == finished.owner)
+    return any(restore_status is not None and restore_status.reason == "Restored" for restore_status in restores)
 
 
 def _holds_storage(view: ObservedBackups, backup: Backup) -> bool:
     held = names.STORED_FINALIZER in backup.finalizers
-    return held and removes(view, backup) and ownership.record(view, backup) is not None
+    return held and deletes_stored_backup(view, backup) and ownership.find_record(view, backup) is not None
 
 
-def _removal(view: ObservedBackups, backup: Backup, image: str, *, queued: bool) -> BackupStep | None:
+def _plan_removal(view: ObservedBackups, backup: Backup, image: str, *, queued: bool) -> BackupStep | None:
     if names.STORED_FINALIZER not in backup.finalizers:
         return None
     if not _holds_storage(view, backup):
-        return Release(backup)
-    taking = job_of(view, backup, "take")
-    if taking is not None:
-        return None if taking.deleting else EndJob(taking)
-    deleting, wanted = job_of(view, backup, "delete"), _job(view, backup, "delete", image)
-    if deleting is not None and (deleting.ended == "Complete" or _not_owner(deleting)):
-        return Release(backup)
-    if backup.succeeded is False or (backup.succeeded is None and ownership.original(view, backup)):
+        return ReleaseBackup(backup)
+    job = job_of(view, backup, "take")
+    if job is not None:
+        return None if job.deleting else EndJob(job)
+    deleting, desired = job_of(view, backup, "delete"), _build_job(view, backup, "delete", image)
+    if deleting is not None and (deleting.ended == "Complete" or _failed_ownership_check(deleting)):
+        return ReleaseBackup(backup)
+    if backup.succeeded is False or (backup.succeeded is None and ownership.is_original(view, backup)):
         # The backup did not complete, and the cleanup will probably fail for the same reason.
         failed = deleting is not None and bool(deleting.ended or deleting.refused)
-        if failed or f"Job/{wanted['metadata']['name']}" in view.rejections:
-            return Release(backup)
-        wanted["spec"] |= {"backoffLimit": 0, "activeDeadlineSeconds": CLEANUP_SECONDS}
-    return None if queued else run(view, wanted)
+        if failed or f"Job/{desired['metadata']['name']}" in view.rejections:
+            return ReleaseBackup(backup)
+        desired["spec"] |= {"backoffLimit": 0, "activeDeadlineSeconds": CLEANUP_SECONDS}
+    return None if queued else plan_job(view, desired)
 
 
-def _not_owner(deleting: Job) -> bool:
+def _failed_ownership_check(deleting: Job) -> bool:
     return deleting.outcome is not None and deleting.outcome.reason == NOT_OWNER
 
 
-def removes(view: ObservedBackups, backup: Backup) -> bool:
+def deletes_stored_backup(view: ObservedBackups, backup: Backup) -> bool:
     """Returns True if deleting the RaftBackup also deletes its stored backup."""
-    return (backup.expired or backup.spec.deletion_policy == "Delete") and not ownership.foreign(view, backup)
+    return (backup.expired or backup.spec.deletion_policy == "Delete") and not ownership.is_foreign(view, backup)
 
 
-def _job(view: ObservedBackups, backup: Backup, action: JobAction, image: str) -> Manifest:
+def _build_job(view: ObservedBackups, backup: Backup, action: JobAction, image: str) -> Manifest:
     name = backup.spec.cluster.name
     cluster, pods = view.clusters.get(name), view.members.get(name, ()) if action == "take" else ()
     order = JobOrder(
@@ -239,7 +255,7 @@ def _job(view: ObservedBackups, backup: Backup, action: JobAction, image: str) -
         uid=backup.uid,
         cluster=name,
         destination=backup.spec.destination,
-        directory=ownership.directory(view, backup),
+        directory=ownership.find_directory(view, backup),
         members=tuple(
             MemberAddress(host=names.host(name, backup.namespace, pod), tls=stage is not TlsStage.PLAIN)
             for pod, stage in pods
@@ -247,11 +263,11 @@ def _job(view: ObservedBackups, backup: Backup, action: JobAction, image: str) -
         owner=BackupOwner(namespace=backup.namespace, cluster=name, backup=backup.name),
         namespace=backup.namespace,
         cluster_id=cluster.status.cluster_id if cluster is not None and action == "take" else "",
-        spec=recorded_spec.record(cluster.spec) if cluster is not None and action == "take" else None,
+        spec=recorded_spec.record_spec(cluster.spec) if cluster is not None and action == "take" else None,
         kubernetes=view.kubernetes,
-        any_namespace=action == "find" and ownership.recreated(view, backup),
+        any_namespace=action == "find" and ownership.is_recreated(view, backup),
     )
-    return job(view, backup, order, image)
+    return build_backup_job(view, backup, order, image)
 
 
 def plan_schedule(view: ObservedBackups, schedule: Schedule, now: datetime) -> BackupStep | None:
@@ -259,64 +275,84 @@ def plan_schedule(view: ObservedBackups, schedule: Schedule, now: datetime) -> B
 
     The step creates a RaftBackup. If the concurrency policy is Replace, a step first deletes the unfinished backup.
     """
-    if schedule.deleting or silent(view, schedule) is not None:
+    if schedule.deleting or explain_inactive(view, schedule) is not None:
         return None
-    busy = [one for one in taken_by(view, schedule) if one.succeeded is None]
-    due = missed(schedule.spec, kept_until(view, schedule), now, both_days=schedule.both_days)
+    busy = [backup for backup in list_original_backups(view, schedule) if backup.succeeded is None]
+    due = find_missed_time(schedule.spec, find_last_due_time(view, schedule), now, both_days=schedule.both_days)
     if due is not None and busy and schedule.spec.concurrency_policy == "Replace":
-        return Expire(busy[0], "the next backup is due")
+        return ExpireBackup(busy[0], "the next backup is due")
     if due is not None and (not busy or schedule.spec.concurrency_policy == "Allow"):
-        return Create(scheduled(schedule, due))
+        return CreateObject(build_scheduled_backup(schedule, due))
     return None
 
 
-def retention(view: ObservedBackups, schedule: Schedule, now: datetime) -> BackupStep | None:
+def plan_retention(view: ObservedBackups, schedule: Schedule, now: datetime) -> BackupStep | None:
     """Returns a step that deletes one backup that has expired under the schedule's retention policy, or None.
 
     A stored backup may belong to a RaftBackup in another namespace or Kubernetes cluster. Such a backup is neither
     deleted nor counted toward the retention limit.
     """
-    if schedule.deleting or silent(view, schedule) is not None:
+    if schedule.deleting or explain_inactive(view, schedule) is not None:
         return None
-    mine = [one for one in made_by(view, schedule) if not one.deleting and not ownership.foreign(view, one)]
-    gone = {one.name for one in expired([_made(one) for one in mine], schedule.spec.retention, now)}
-    wanted = {location(found) for one in view.clusters.values() if (found := beginning(one)) is not None}
+    backups = [
+        backup
+        for backup in list_schedule_backups(view, schedule)
+        if not backup.deleting and not ownership.is_foreign(view, backup)
+    ]
+    gone = {
+        backup.name
+        for backup in find_expired([_summarize_backup(backup) for backup in backups], schedule.spec.retention, now)
+    }
+    desired = {
+        format_location(restore_spec)
+        for cluster in view.clusters.values()
+        if (restore_spec := find_pending_restore(cluster)) is not None
+    }
     return next(
         (
-            Expire(one, "the retention policy does not keep it")
-            for one in mine
-            if one.name in gone and location(one.spec.destination, ownership.directory(view, one)) not in wanted
+            ExpireBackup(backup, "the retention policy does not keep it")
+            for backup in backups
+            if backup.name in gone
+            and format_location(backup.spec.destination, ownership.find_directory(view, backup)) not in desired
         ),
         None,
     )
 
 
-def taken_by(view: ObservedBackups, schedule: Schedule) -> list[Backup]:
+def list_original_backups(view: ObservedBackups, schedule: Schedule) -> list[Backup]:
     """Returns the RaftBackups that the schedule created, oldest first.
 
     The list omits a RaftBackup that is being deleted, or that was re-created, for example by a backup tool.
     """
-    mine = [one for one in made_by(view, schedule) if not one.deleting and ownership.original(view, one)]
-    return sorted(mine, key=lambda one: one.at or one.created)
+    backups = [
+        backup
+        for backup in list_schedule_backups(view, schedule)
+        if not backup.deleting and ownership.is_original(view, backup)
+    ]
+    return sorted(backups, key=lambda backup: backup.at or backup.created)
 
 
-def made_by(view: ObservedBackups, schedule: Schedule) -> list[Backup]:
-    return [one for one in view.backups if one.schedule == schedule.name]
+def list_schedule_backups(view: ObservedBackups, schedule: Schedule) -> list[Backup]:
+    return [backup for backup in view.backups if backup.schedule == schedule.name]
 
 
-def kept_until(view: ObservedBackups, schedule: Schedule) -> datetime:
+def find_last_due_time(view: ObservedBackups, schedule: Schedule) -> datetime:
     """Returns the time at which the schedule's newest backup was due.
 
     If the schedule has not created a backup yet, the result is the time at which the schedule was created. The function
     looks at both the schedule's status and the existing RaftBackups, because the status may not show the newest backup
     yet.
     """
-    told = schedule.status.last_schedule_time
-    begun: Iterable[datetime] = (one.at for one in made_by(view, schedule) if one.at is not None)
-    return max([schedule.created, *begun, *([datetime.fromisoformat(told)] if told else [])])
+    last_schedule_time = schedule.status.last_schedule_time
+    start_times: Iterable[datetime] = (
+        backup.at for backup in list_schedule_backups(view, schedule) if backup.at is not None
+    )
+    return max(
+        [schedule.created, *start_times, *([datetime.fromisoformat(last_schedule_time)] if last_schedule_time else [])]
+    )
 
 
-def silent(view: ObservedBackups, schedule: Schedule) -> tuple[str, str] | None:
+def explain_inactive(view: ObservedBackups, schedule: Schedule) -> tuple[str, str] | None:
     """Returns a reason and a message if the schedule is inactive, or None if it creates backups."""
     name, cluster = schedule.spec.cluster.name, view.clusters.get(schedule.spec.cluster.name)
     if why := schedule_error(schedule.spec, both_days=schedule.both_days):
@@ -334,13 +370,13 @@ def silent(view: ObservedBackups, schedule: Schedule) -> tuple[str, str] | None:
     return None
 
 
-def scheduled(schedule: Schedule, at: datetime) -> dict[str, Any]:
+def build_scheduled_backup(schedule: Schedule, at: datetime) -> dict[str, Any]:
     """Returns the RaftBackup for a scheduled time. The RaftBackup's name is derived from that time.
 
     The schedule's `spec.job` is not copied into the RaftBackup, but is read from the schedule when it is needed. If a
     user corrects those settings, the correction therefore also applies to this RaftBackup.
     """
-    taking = {name: getattr(schedule.spec, name) for name in BackupOptions.model_fields if name != "job"}
+    options = {name: getattr(schedule.spec, name) for name in BackupOptions.model_fields if name != "job"}
     return {
         "apiVersion": names.API_VERSION,
         "kind": names.BACKUP_KIND,
@@ -348,16 +384,19 @@ def scheduled(schedule: Schedule, at: datetime) -> dict[str, Any]:
             "name": f"{schedule.name}-{int(at.timestamp()) // 60}",
             "namespace": schedule.namespace,
             "labels": {"app.kubernetes.io/managed-by": names.MANAGER, names.SCHEDULE_LABEL: schedule.name},
-            "annotations": {names.SCHEDULED_ANNOTATION: stamp(at), names.CREATED_FOR_ANNOTATION: schedule.uid},
+            "annotations": {
+                names.SCHEDULED_ANNOTATION: format_timestamp(at),
+                names.CREATED_FOR_ANNOTATION: schedule.uid,
+            },
         },
-        "spec": BackupSpec(**taking).model_dump(mode="json", by_alias=True, exclude_none=True),
+        "spec": BackupSpec(**options).model_dump(mode="json", by_alias=True, exclude_none=True),
     }
 
 
-def _made(backup: Backup) -> ScheduledBackup:
+def _summarize_backup(backup: Backup) -> ScheduledBackup:
     return ScheduledBackup(
         backup.name,
-        backup.at or moment(backup.status.start_time) or backup.created,
+        backup.at or parse_timestamp(backup.status.start_time) or backup.created,
         verified=backup.verified,
         unchecked=backup.unchecked,
         failed=backup.succeeded is False,

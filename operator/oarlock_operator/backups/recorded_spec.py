@@ -14,20 +14,20 @@ _WITH_ENV = ("pod", "job")
 _MACHINE = "OARLOCK_MACHINE"
 
 
-def record(spec: Spec) -> dict[str, Any]:
+def record_spec(spec: Spec) -> dict[str, Any]:
     """Returns the fields of a RaftCluster's spec that a backup's manifest records.
 
     Literal `env` values are omitted, because they may be passwords. The only exception is OARLOCK_MACHINE.
     """
-    whole = spec.model_dump(mode="json", by_alias=True, exclude_none=True)
-    kept = {field: whole[field] for field in RECORDED_FIELDS if field in whole}
-    for variable in (one for section in _WITH_ENV for one in kept.get(section, {}).get("env", ())):
+    all_fields = spec.model_dump(mode="json", by_alias=True, exclude_none=True)
+    recorded = {field: all_fields[field] for field in RECORDED_FIELDS if field in all_fields}
+    for variable in (variable for section in _WITH_ENV for variable in recorded.get(section, {}).get("env", ())):
         if variable.get("value") and variable["name"] != _MACHINE:
             variable["value"] = None
-    return kept
+    return recorded
 
 
-def recall(recorded: Mapping[str, Any]) -> tuple[dict[str, Any], list[str]]:
+def rebuild_spec(recorded: Mapping[str, Any]) -> tuple[dict[str, Any], list[str]]:
     """Rebuilds a RaftCluster's spec from the fields in a backup's manifest.
 
     Also returns the names of the environment variables whose values the manifest does not record.
@@ -36,6 +36,11 @@ def recall(recorded: Mapping[str, Any]) -> tuple[dict[str, Any], list[str]]:
     omitted = []
     for section in _WITH_ENV:
         if variables := spec.get(section, {}).get("env"):
-            spec[section] = {**spec[section], "env": [one for one in variables if one.get("value", "") is not None]}
-            omitted += [f"{section}.env.{one['name']}" for one in variables if one.get("value", "") is None]
+            spec[section] = {
+                **spec[section],
+                "env": [variable for variable in variables if variable.get("value", "") is not None],
+            }
+            omitted += [
+                f"{section}.env.{variable['name']}" for variable in variables if variable.get("value", "") is None
+            ]
     return spec, omitted

@@ -15,83 +15,89 @@ from ..api.destination import Destination
 from ..api.status import RestoreStatus
 from ..state.observed import Cluster
 from ..state.tls_stage import TlsStage
-from .job_manifest import CONTAINER, restore_job
+from .job_manifest import CONTAINER, build_restore_job
 from .job_protocol import ORDER_VARIABLE, BootstrapParameters, JobOrder, MemberAddress
-from .job_stalls import stall
-from .observed_state import Job, ObservedBackups, beginning
-from .plan import BackupStep, EndJob, run
+from .job_stalls import detect_stall
+from .observed_state import Job, ObservedBackups, find_pending_restore
+from .plan import BackupStep, EndJob, plan_job
 
-OPEN = ("Restoring", "RestoreFailed", "JobStalled")
+UNFINISHED_REASONS = ("Restoring", "RestoreFailed", "JobStalled")
 
 
-def begins(cluster: Cluster) -> bool:
+def awaits_restore(cluster: Cluster) -> bool:
     """Returns True if the cluster should bootstrap from a backup and has not done so yet."""
-    return beginning(cluster) is not None
+    return find_pending_restore(cluster) is not None
 
 
-def unsettled(cluster: Cluster) -> bool:
+def is_unfinished(cluster: Cluster) -> bool:
     """Returns True until `status.restore` reports the final result of the restore.
 
     The function can return True even after the bootstrap, because the RaftCluster's reconciler may record the bootstrap
     while the restore Job is still running.
     """
-    said = cluster.status.restore
-    return begins(cluster) or (said is not None and said.reason in OPEN)
+    restore_status = cluster.status.restore
+    return awaits_restore(cluster) or (restore_status is not None and restore_status.reason in UNFINISHED_REASONS)
 
 
-def step(view: ObservedBackups, cluster: Cluster, image: str) -> BackupStep | None:
-    latch, there = cluster.status.bootstrap, _job(view, cluster)
-    if latch is None or cluster.deleting or cluster.paused or (there is not None and there.deleting):
+def plan_step(view: ObservedBackups, cluster: Cluster, image: str) -> BackupStep | None:
+    bootstrap, job = cluster.status.bootstrap, _find_job(view, cluster)
+    if bootstrap is None or cluster.deleting or cluster.paused or (job is not None and job.deleting):
         return None
-    if not begins(cluster):
-        return EndJob(there) if there is not None and not latch.cluster_id else None
-    order = _order(view, cluster)
-    if there is not None and (order is None or _essence(order) != _essence(_told(there))):
-        return EndJob(there)
-    return None if order is None else run(view, restore_job(cluster, order, image, _account(cluster)))
+    if not awaits_restore(cluster):
+        return EndJob(job) if job is not None and not bootstrap.cluster_id else None
+    order = _build_order(view, cluster)
+    if job is not None and (order is None or _identify_restore(order) != _identify_restore(_parse_order(job))):
+        return EndJob(job)
+    return (
+        None
+        if order is None
+        else plan_job(view, build_restore_job(cluster, order, image, _find_service_account(cluster)))
+    )
 
 
-def status(view: ObservedBackups, cluster: Cluster) -> RestoreStatus | None:
+def build_status(view: ObservedBackups, cluster: Cluster) -> RestoreStatus | None:
     """Returns the new `status.restore`, or None if there is nothing new to report."""
-    there, name = _job(view, cluster), names.restore_job(cluster.name)
-    stalled, said = stall(view, name, there), cluster.status.restore
-    last = there.outcome if there is not None else None
+    job, name = _find_job(view, cluster), names.restore_job(cluster.name)
+    stalled, restore_status = detect_stall(view, name, job), cluster.status.restore
+    last = job.outcome if job is not None else None
     if last is not None and last.restored is not None:
-        done = last.restored
+        result = last.restored
         return RestoreStatus(
             reason="Restored",
-            message=f"{done.keys} keys were restored, and their content hash matches the backup.",
+            message=f"{result.keys} keys were restored, and their content hash matches the backup.",
             location=last.location,
-            keys=done.keys,
-            revision=done.revision,
-            content_hash=done.content_hash,
+            keys=result.keys,
+            revision=result.revision,
+            content_hash=result.content_hash,
         )
-    if not begins(cluster):
-        running = there is not None and not there.ended and stalled is None
-        return _without_result(cluster, running=running) if unsettled(cluster) else None
+    if not awaits_restore(cluster):
+        running = job is not None and not job.ended and stalled is None
+        return _build_status_without_result(cluster, running=running) if is_unfinished(cluster) else None
     if stalled is not None:
         return RestoreStatus(reason="JobStalled", message=stalled.message)
-    if there is None:
-        stale = said is not None and said.reason not in ("Restoring", "RestoreFailed")
+    if job is None:
+        stale = restore_status is not None and restore_status.reason not in ("Restoring", "RestoreFailed")
         return RestoreStatus(reason="Restoring", message=f"The Job {name} is about to start.") if stale else None
     why = last.message.rstrip(".") if last is not None and last.reason else ""
-    if there.ended == "Failed":
-        why = why or (there.refused or there.why).rstrip(".") or "no reason given"
+    if job.ended == "Failed":
+        why = why or (job.refused or job.why).rstrip(".") or "no reason given"
         again = "The operator retries after 10 minutes, or when spec.bootstrap changes."
         return RestoreStatus(reason="RestoreFailed", message=f"The backup cannot be restored: {why}. {again}")
-    if there.waits:
-        return RestoreStatus(reason="Restoring", message=f"The Pod of the Job {name} is not running: {there.waits}.")
+    if job.why_waiting:
+        return RestoreStatus(
+            reason="Restoring", message=f"The Pod of the Job {name} is not running: {job.why_waiting}."
+        )
     again = f" The previous attempt failed: {why}." if why else ""
     return RestoreStatus(reason="Restoring", message=f"The Job {name} is restoring the backup.{again}")
 
 
-def _without_result(cluster: Cluster, *, running: bool) -> RestoreStatus:
+def _build_status_without_result(cluster: Cluster, *, running: bool) -> RestoreStatus:
     """Returns `status.restore` for a restore whose Job has not reported success.
 
     This function handles two cases: the cluster has bootstrapped anyway, or the restore was removed from the spec.
     """
-    latch, wanted = cluster.status.bootstrap, cluster.spec.bootstrap
-    if latch is None or not latch.cluster_id:
+    bootstrap, desired = cluster.status.bootstrap, cluster.spec.bootstrap
+    if bootstrap is None or not bootstrap.cluster_id:
         return RestoreStatus(
             reason="Cancelled", message="spec.bootstrap.restore was removed before the restore finished."
         )
@@ -100,12 +106,12 @@ def _without_result(cluster: Cluster, *, running: bool) -> RestoreStatus:
             reason="Restoring", message="The cluster has started, and the restore Job is verifying the data."
         )
     why = "The cluster started from the backup, but the Job's result was lost. The restored data was not verified."
-    if wanted is None or wanted.restore is None:
+    if desired is None or desired.restore is None:
         why = "spec.bootstrap.restore was removed before its Job reported a result. The cluster may have started empty."
     return RestoreStatus(reason="ResultLost", message=why)
 
 
-def _essence(order: JobOrder) -> object:
+def _identify_restore(order: JobOrder) -> object:
     """Returns the `JobOrder` fields that identify a restore. If these fields change, the restore starts over.
 
     Fields that were added in later releases are omitted, so that an operator upgrade does not restart a restore.
@@ -113,50 +119,56 @@ def _essence(order: JobOrder) -> object:
     return order.destination, order.members, order.beginning
 
 
-def _order(view: ObservedBackups, cluster: Cluster) -> JobOrder | None:
+def _build_order(view: ObservedBackups, cluster: Cluster) -> JobOrder | None:
     """Returns the instructions for the restore Job, or None while the seed member's Pod does not exist."""
-    latch, wanted = cluster.status.bootstrap, cluster.spec.bootstrap
-    assert latch is not None
-    assert wanted is not None
-    assert wanted.restore is not None
-    stage = dict(view.members.get(cluster.name, ())).get(latch.seed)
+    bootstrap, desired = cluster.status.bootstrap, cluster.spec.bootstrap
+    assert bootstrap is not None
+    assert desired is not None
+    assert desired.restore is not None
+    stage = dict(view.members.get(cluster.name, ())).get(bootstrap.seed)
     if stage is None:
         return None
-    host = names.host(cluster.name, cluster.namespace, latch.seed)
+    host = names.host(cluster.name, cluster.namespace, bootstrap.seed)
     return JobOrder(
         action="restore",
         cluster=cluster.name,
         namespace=cluster.namespace,
-        destination=Destination(persistent_volume_claim=wanted.restore.persistent_volume_claim, s3=wanted.restore.s3),
+        destination=Destination(persistent_volume_claim=desired.restore.persistent_volume_claim, s3=desired.restore.s3),
         members=(MemberAddress(host=host, tls=stage is not TlsStage.PLAIN),),
         known_revision=max(
-            (one.status.revision for one in view.backups if one.spec.cluster.name == cluster.name), default=0
+            (backup.status.revision for backup in view.backups if backup.spec.cluster.name == cluster.name), default=0
         ),
         beginning=BootstrapParameters(
-            node_id=latch.node_id,
-            request_id=latch.request_id,
-            cluster_id=latch.requested_cluster_id,
-            min_voters=latch.min_voters,
-            key_prefix=wanted.restore.key_prefix,
-            keep_tokens=wanted.restore.keep_tokens,
-            keep_revision=wanted.restore.keep_revision,
-            bump_revision=wanted.restore.bump_revision or 0,
-            min_revision=wanted.restore.min_revision or 0,
-            file=wanted.restore.file,
+            node_id=bootstrap.node_id,
+            request_id=bootstrap.request_id,
+            cluster_id=bootstrap.requested_cluster_id,
+            min_voters=bootstrap.min_voters,
+            key_prefix=desired.restore.key_prefix,
+            keep_tokens=desired.restore.keep_tokens,
+            keep_revision=desired.restore.keep_revision,
+            bump_revision=desired.restore.bump_revision or 0,
+            min_revision=desired.restore.min_revision or 0,
+            file=desired.restore.file,
         ),
     )
 
 
-def _account(cluster: Cluster) -> str | None:
-    wanted = cluster.spec.bootstrap
-    return wanted.restore.service_account_name if wanted is not None and wanted.restore is not None else None
+def _find_service_account(cluster: Cluster) -> str | None:
+    desired = cluster.spec.bootstrap
+    return desired.restore.service_account_name if desired is not None and desired.restore is not None else None
 
 
-def _job(view: ObservedBackups, cluster: Cluster) -> Job | None:
-    found = view.jobs.get(names.restore_job(cluster.name))
-    return found if found is not None and found.owner == cluster.uid else None
+def _find_job(view: ObservedBackups, cluster: Cluster) -> Job | None:
+    job = view.jobs.get(names.restore_job(cluster.name))
+    return job if job is not None and job.owner == cluster.uid else None
 
 
-def _told(job: Job) -> JobOrder:
-    container = next(one for one in job.manifest["spec"]["template"]["spec"]["containers"] if one["name"] == CONTAINER)
-    return JobOrder.model_validate_json(next(one["value"] for one in container["env"] if one["name"] == ORDER_VARIABLE))
+def _parse_order(job: Job) -> JobOrder:
+    container = next(
+        container
+        for container in job.manifest["spec"]["template"]["spec"]["containers"]
+        if container["name"] == CONTAINER
+    )
+    return JobOrder.model_validate_json(
+        next(variable["value"] for variable in container["env"] if variable["name"] == ORDER_VARIABLE)
+    )

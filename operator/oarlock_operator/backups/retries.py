@@ -45,8 +45,13 @@ class Retries:
 
     def rejections(self) -> dict[str, str]:
         """Returns the API server's message for each object whose last write was rejected."""
-        last = {one.what: one.rejection for one in sorted(self._attempts.values(), key=lambda one: one.at)}
+        last = {
+            attempt.what: attempt.rejection
+            for attempt in sorted(self._attempts.values(), key=lambda attempt: attempt.at)
+        }
         return {what: why for what, why in last.items() if why}
 
     def forget_old(self, now: datetime) -> None:
-        self._attempts = {key: one for key, one in self._attempts.items() if now < one.at + 2 * LONGEST_WAIT}
+        self._attempts = {
+            key: attempt for key, attempt in self._attempts.items() if now < attempt.at + 2 * LONGEST_WAIT
+        }

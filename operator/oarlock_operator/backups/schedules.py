@@ -49,11 +49,11 @@ class ScheduledBackup:
     unchecked: bool = False
 
     @property
-    def under_way(self) -> bool:
+    def in_progress(self) -> bool:
         return not (self.verified or self.unchecked or self.failed)
 
 
-def expression(schedule: str, *, both_days: bool = False) -> str:
+def translate_schedule(schedule: str, *, both_days: bool = False) -> str:
     """Translates the schedule of a CronJob into the syntax of Debian's cron, which cronsim implements.
 
     If both the day of the month and the day of the week are restricted, a CronJob runs when either field matches. In
@@ -77,7 +77,7 @@ def schedule_error(spec: ScheduleSpec, *, both_days: bool = False) -> str:
         zone = ZoneInfo(spec.time_zone)
     except (ValueError, OSError, LookupError):
         return f"The time zone {spec.time_zone!r} is unknown. Use an IANA name, such as Europe/Berlin or Etc/UTC."
-    text = expression(spec.schedule, both_days=both_days)
+    text = translate_schedule(spec.schedule, both_days=both_days)
     try:
         if len(text.split()) != 5:
             raise CronSimError(f"it needs five fields, or one of {', '.join(MACROS)}")
@@ -88,50 +88,58 @@ def schedule_error(spec: ScheduleSpec, *, both_days: bool = False) -> str:
     return ""
 
 
-def following(spec: ScheduleSpec, moment: datetime, *, both_days: bool = False) -> datetime:
+def find_next_time(spec: ScheduleSpec, moment: datetime, *, both_days: bool = False) -> datetime:
     """Returns the first scheduled time after `moment`."""
-    times = CronSim(expression(spec.schedule, both_days=both_days), moment.astimezone(ZoneInfo(spec.time_zone)))
+    times = CronSim(translate_schedule(spec.schedule, both_days=both_days), moment.astimezone(ZoneInfo(spec.time_zone)))
     # When daylight saving time ends, one hour occurs twice. cronsim may then return a past time from its first
     # occurrence.
-    return next(found for one in times if (found := one.astimezone(UTC)) > moment)
+    return next(utc_time for local_time in times if (utc_time := local_time.astimezone(UTC)) > moment)
 
 
-def missed(spec: ScheduleSpec, since: datetime, now: datetime, *, both_days: bool = False) -> datetime | None:
+def find_missed_time(spec: ScheduleSpec, since: datetime, now: datetime, *, both_days: bool = False) -> datetime | None:
     """Returns the latest time at which a backup was due, between `since` (exclusive) and `now` (inclusive).
 
     Returns None if there is no such time, or if the deadline for starting that backup has passed.
     """
     second = now.astimezone(UTC).replace(microsecond=0) + timedelta(seconds=1)  # A time equal to `now` is due.
-    text = expression(spec.schedule, both_days=both_days)
+    text = translate_schedule(spec.schedule, both_days=both_days)
     earlier = CronSim(text, second.astimezone(ZoneInfo(spec.time_zone)), reverse=True)
-    last = next((found for one in earlier if (found := one.astimezone(UTC)) <= now), since)
+    last = next((utc_time for local_time in earlier if (utc_time := local_time.astimezone(UTC)) <= now), since)
     # When daylight saving time ends, one hour occurs twice. cronsim may have skipped its first occurrence.
-    while (later := following(spec, last, both_days=both_days)) <= now:
+    while (later := find_next_time(spec, last, both_days=both_days)) <= now:
         last = later
     late = spec.starting_deadline_seconds
     return last if last > since and (late is None or (now - last).total_seconds() <= late) else None
 
 
-def expired(made: Sequence[ScheduledBackup], retention: BackupRetention, now: datetime) -> list[ScheduledBackup]:
+def find_expired(
+    backups: Sequence[ScheduledBackup], retention: BackupRetention, now: datetime
+) -> list[ScheduledBackup]:
     """Returns the backups to delete.
 
     These are the stored backups that exceed the retention limits, and all failed backups except the newest few. A
     verified backup competes only with other verified backups, whereas an unchecked backup competes with both kinds.
     """
-    stored = sorted((one for one in made if one.verified or one.unchecked), key=lambda one: one.at, reverse=True)
-    goes = _beyond_limits([one for one in stored if one.verified], retention, now)
-    goes += [one for one in _beyond_limits(stored, retention, now) if one.unchecked]
-    failed = sorted((one for one in made if one.failed), key=lambda one: one.at, reverse=True)
-    return [*goes, *failed[FAILED_KEPT:]]
+    stored = sorted(
+        (backup for backup in backups if backup.verified or backup.unchecked),
+        key=lambda backup: backup.at,
+        reverse=True,
+    )
+    excess = _find_beyond_limits([backup for backup in stored if backup.verified], retention, now)
+    excess += [backup for backup in _find_beyond_limits(stored, retention, now) if backup.unchecked]
+    failed = sorted((backup for backup in backups if backup.failed), key=lambda backup: backup.at, reverse=True)
+    return [*excess, *failed[FAILED_KEPT:]]
 
 
-def _beyond_limits(backups: list[ScheduledBackup], retention: BackupRetention, now: datetime) -> list[ScheduledBackup]:
+def _find_beyond_limits(
+    backups: list[ScheduledBackup], retention: BackupRetention, now: datetime
+) -> list[ScheduledBackup]:
     """Returns the backups that exceed a limit, except the newest of each cluster. `backups` is sorted newest first."""
-    most = len(backups) if retention.keep_last is None else retention.keep_last
+    max_count = len(backups) if retention.keep_last is None else retention.keep_last
     oldest = math.inf if retention.max_age_seconds is None else retention.max_age_seconds
-    newest = {one.cluster_id: one for one in reversed(backups)}
+    newest = {backup.cluster_id: backup for backup in reversed(backups)}
     return [
-        one
-        for place, one in enumerate(backups)
-        if one is not newest[one.cluster_id] and (place >= most or (now - one.at).total_seconds() > oldest)
+        backup
+        for rank, backup in enumerate(backups)
+        if backup is not newest[backup.cluster_id] and (rank >= max_count or (now - backup.at).total_seconds() > oldest)
     ]

@@ -13,187 +13,223 @@ from ..api.backup import BackupCondition, BackupStatus, ScheduleCondition, Sched
 from ..api.base import Manifest
 from ..api.status import LastBackupStatus
 from ..state.observed import Cluster
-from ..status.cluster_status import condition
+from ..status.cluster_status import build_condition
 from ..status.conditions import ConditionValue
 from . import ownership
 from .job_protocol import BackupManifest
-from .job_stalls import stall
-from .observed_state import Backup, Job, ObservedBackups, Schedule, job_of, moment, stamp, unavailable
-from .plan import Create, interrupted, kept_until, made_by, possible, removes, silent, taken_by
+from .job_stalls import detect_stall
+from .observed_state import (
+    Backup,
+    Job,
+    ObservedBackups,
+    Schedule,
+    explain_unavailable,
+    format_timestamp,
+    job_of,
+    parse_timestamp,
+)
+from .plan import (
+    CreateObject,
+    deletes_stored_backup,
+    explain_inactive,
+    find_last_due_time,
+    has_valid_cluster_name,
+    list_original_backups,
+    list_schedule_backups,
+    was_interrupted,
+)
 from .plan import plan_schedule as next_step
-from .schedules import expression, following
+from .schedules import find_next_time, translate_schedule
 
 _FROM_MANIFEST = ("size_bytes", "sha256", "index", "term", "revision", "cluster_id", "version", "source")
 
 
-def manifest(one: Backup | Schedule, kind: str, wanted: BaseModel) -> Manifest:
+def build_manifest(resource: Backup | Schedule, kind: str, desired: BaseModel) -> Manifest:
     """Returns the manifest to apply to the status subresource."""
-    meta = {"name": one.name, "namespace": one.namespace, "uid": one.uid}
-    body = wanted.model_dump(mode="json", by_alias=True, exclude_none=True)
+    meta = {"name": resource.name, "namespace": resource.namespace, "uid": resource.uid}
+    body = desired.model_dump(mode="json", by_alias=True, exclude_none=True)
     return {"apiVersion": names.API_VERSION, "kind": kind, "metadata": meta, "status": body}
 
 
-def backup_status(view: ObservedBackups, backup: Backup, now: datetime) -> BackupStatus:
+def build_backup_status(view: ObservedBackups, backup: Backup, now: datetime) -> BackupStatus:
     """Returns the RaftBackup's new status. Once a backup has succeeded or failed, that verdict never changes."""
-    found: dict[str, ConditionValue | None] = {"Owned": _owned(view, backup), "Stalled": None}
+    conditions: dict[str, ConditionValue | None] = {"Owned": _report_owned(view, backup), "Stalled": None}
     changes: dict[str, object] = {}
     if backup.deleting:
-        if removes(view, backup) and names.STORED_FINALIZER in backup.finalizers:
-            found["Removed"] = _removed(view, backup)
-            found["Stalled"] = _stalled(view, backup, "delete", found["Removed"])
+        if deletes_stored_backup(view, backup) and names.STORED_FINALIZER in backup.finalizers:
+            conditions["Removed"] = _report_removed(view, backup)
+            conditions["Stalled"] = _report_stalled(view, backup, "delete", conditions["Removed"])
     elif backup.succeeded is None:
-        action = "take" if ownership.original(view, backup) else "find"
-        result = found["Succeeded"] = _taken(view, backup) if action == "take" else _found(view, backup)
-        found["Stalled"] = _stalled(view, backup, action, result) if result.status is None else None
-        changes = _result(backup, job_of(view, backup, action), result, now, taking=action == "take")
-    return _with(backup, found, now).model_copy(update=changes)
+        action = "take" if ownership.is_original(view, backup) else "find"
+        result = conditions["Succeeded"] = (
+            _report_taken(view, backup) if action == "take" else _report_found(view, backup)
+        )
+        conditions["Stalled"] = _report_stalled(view, backup, action, result) if result.status is None else None
+        changes = _collect_result_fields(
+            backup, job_of(view, backup, action), result, now, is_new_backup=action == "take"
+        )
+    return _update_conditions(backup, conditions, now).model_copy(update=changes)
 
 
-def backup_crashed(backup: Backup, why: str, now: datetime) -> BackupStatus:
-    say = partial(ConditionValue, "Stalled")
-    return _with(backup, {"Stalled": say(True, "ReconcileError", why)}, now)
+def report_backup_crash(backup: Backup, why: str, now: datetime) -> BackupStatus:
+    make_condition = partial(ConditionValue, "Stalled")
+    return _update_conditions(backup, {"Stalled": make_condition(True, "ReconcileError", why)}, now)
 
 
-def schedule_crashed(schedule: Schedule, why: str, now: datetime) -> ScheduleStatus:
-    conditions = _ready_condition(schedule, ConditionValue("Ready", False, "ReconcileError", why), now)
+def report_schedule_crash(schedule: Schedule, why: str, now: datetime) -> ScheduleStatus:
+    conditions = _build_ready_condition(schedule, ConditionValue("Ready", False, "ReconcileError", why), now)
     return schedule.status.model_copy(update={"conditions": conditions, "effective_schedule": schedule.expression})
 
 
-def _with(backup: Backup, found: Mapping[str, ConditionValue | None], now: datetime) -> BackupStatus:
-    """Returns the RaftBackup's status with the conditions in `found`. A condition that maps to None is removed."""
-    conditions = {one.type: one for one in backup.status.conditions}
-    for type_, judgement in found.items():
-        if judgement is None:
+def _update_conditions(backup: Backup, updates: Mapping[str, ConditionValue | None], now: datetime) -> BackupStatus:
+    """Returns the RaftBackup's status with the conditions in `updates`. A condition that maps to None is removed."""
+    conditions = {condition.type: condition for condition in backup.status.conditions}
+    for type_, condition_value in updates.items():
+        if condition_value is None:
             conditions.pop(type_, None)
         else:
-            made = condition(judgement, conditions.get(type_), backup.generation, now)
-            conditions[type_] = BackupCondition.model_validate(made.model_dump())
-    ordered = tuple(sorted(conditions.values(), key=lambda one: (one.type != "Succeeded", one.type)))
+            updated_condition = build_condition(condition_value, conditions.get(type_), backup.generation, now)
+            conditions[type_] = BackupCondition.model_validate(updated_condition.model_dump())
+    ordered = tuple(sorted(conditions.values(), key=lambda condition: (condition.type != "Succeeded", condition.type)))
     unchanged = {*ordered} == {*backup.status.conditions}
     ordered = backup.status.conditions if unchanged else ordered
     return backup.status.model_copy(update={"observed_generation": backup.generation, "conditions": ordered})
 
 
-def _result(
-    backup: Backup, job: Job | None, result: ConditionValue, now: datetime, *, taking: bool
+def _collect_result_fields(
+    backup: Backup, job: Job | None, result: ConditionValue, now: datetime, *, is_new_backup: bool
 ) -> dict[str, object]:
-    changes: dict[str, object] = {"completion_time": stamp(now)} if result.status is not None else {}
+    changes: dict[str, object] = {"completion_time": format_timestamp(now)} if result.status is not None else {}
     if job is None:
         return changes
-    if taking:
-        changes["start_time"] = backup.status.start_time or stamp(now)
+    if is_new_backup:
+        changes["start_time"] = backup.status.start_time or format_timestamp(now)
     if job.progress is not None:
         changes["transferred_bytes"] = job.progress.transferred_bytes
-    if result.status and job.outcome is not None and (taken := job.outcome.taken) is not None:
-        changes |= {name: getattr(taken, name) for name in _FROM_MANIFEST}
-        changes |= {"location": job.outcome.location, "transferred_bytes": taken.size_bytes}
-        if not taking:
-            changes |= dict.fromkeys(("start_time", "completion_time"), stamp(moment(taken.taken_at)))
+    if result.status and job.outcome is not None and (backup_manifest := job.outcome.taken) is not None:
+        changes |= {name: getattr(backup_manifest, name) for name in _FROM_MANIFEST}
+        changes |= {"location": job.outcome.location, "transferred_bytes": backup_manifest.size_bytes}
+        if not is_new_backup:
+            changes |= dict.fromkeys(
+                ("start_time", "completion_time"), format_timestamp(parse_timestamp(backup_manifest.taken_at))
+            )
     return changes
 
 
-def _taken(view: ObservedBackups, backup: Backup) -> ConditionValue:
+def _report_taken(view: ObservedBackups, backup: Backup) -> ConditionValue:
     """Returns the Succeeded condition of a new backup. It is True once the backup is stored."""
-    say, name = partial(ConditionValue, "Succeeded"), backup.spec.cluster.name
+    make_condition, name = partial(ConditionValue, "Succeeded"), backup.spec.cluster.name
     job, cluster = job_of(view, backup, "take"), view.clusters.get(name)
-    if job is None or job.deleting or interrupted(view, backup, job):
+    if job is None or job.deleting or was_interrupted(view, backup, job):
         if cluster is None:
-            return say(None, "ClusterNotFound", f"There is no RaftCluster {name} in this namespace yet.")
+            return make_condition(None, "ClusterNotFound", f"There is no RaftCluster {name} in this namespace yet.")
         if not view.members.get(name):
-            return say(None, "NoMember", f"The RaftCluster {name} has no Pods yet.")
-        if why := unavailable(cluster):
-            return say(
+            return make_condition(None, "NoMember", f"The RaftCluster {name} has no Pods yet.")
+        if why := explain_unavailable(cluster):
+            return make_condition(
                 None, "ClusterUnavailable", f"The backup will start when the RaftCluster {name} is available ({why})."
             )
-        return _unfinished(view, backup, "take", "Starting", "")
+        return _report_unfinished(view, backup, "take", "Starting", "")
     last = job.outcome
     if job.ended == "Complete" and last is not None and last.taken is not None:
-        return _stored(last.location, last.taken)
+        return _report_stored(last.location, last.taken)
     if job.ended == "Failed":
-        reason, why = _failure(job)
-        return say(False, reason, f"The backup failed: {why}. Fix the cause, and then create a new RaftBackup.")
-    return _unfinished(view, backup, "take", "Running", "is taking the backup")
+        reason, why = _explain_failure(job)
+        return make_condition(
+            False, reason, f"The backup failed: {why}. Fix the cause, and then create a new RaftBackup."
+        )
+    return _report_unfinished(view, backup, "take", "Running", "is taking the backup")
 
 
-def _stored(location: str, taken: BackupManifest, note: str = "") -> ConditionValue:
+def _report_stored(location: str, backup_manifest: BackupManifest, note: str = "") -> ConditionValue:
     """Returns the Succeeded condition of a stored backup. `note` is appended to the message."""
-    say = partial(ConditionValue, "Succeeded")
-    if taken.damaged_sources:
-        note += f" Replace these members, whose snapshots were damaged: {', '.join(taken.damaged_sources)}."
-    if taken.unchecked:
-        why = f"Its checksum is correct, but the checks of a restore could not run: {taken.unchecked}."
-        return say(True, "Unchecked", f"The backup is stored at {location}. {why}{note}")
-    return say(True, "Verified", f"The backup is stored at {location}, and was verified by reading it back.{note}")
+    make_condition = partial(ConditionValue, "Succeeded")
+    if backup_manifest.damaged_sources:
+        note += f" Replace these members, whose snapshots were damaged: {', '.join(backup_manifest.damaged_sources)}."
+    if backup_manifest.unchecked:
+        why = f"Its checksum is correct, but the checks of a restore could not run: {backup_manifest.unchecked}."
+        return make_condition(True, "Unchecked", f"The backup is stored at {location}. {why}{note}")
+    return make_condition(
+        True, "Verified", f"The backup is stored at {location}, and was verified by reading it back.{note}"
+    )
 
 
-def _found(view: ObservedBackups, backup: Backup) -> ConditionValue:
+def _report_found(view: ObservedBackups, backup: Backup) -> ConditionValue:
     """Returns the Succeeded condition of a RaftBackup that looks up an existing backup instead of taking a new one.
 
     The condition is True if the store has the backup that an earlier RaftBackup took.
     """
-    say, job = partial(ConditionValue, "Succeeded"), job_of(view, backup, "find")
+    make_condition, job = partial(ConditionValue, "Succeeded"), job_of(view, backup, "find")
     cluster, last = view.clusters.get(backup.spec.cluster.name), job.outcome if job is not None else None
-    if not possible(backup):
-        return say(None, "ClusterNotFound", f"{backup.spec.cluster.name!r} is not a valid RaftCluster name.")
+    if not has_valid_cluster_name(backup):
+        return make_condition(None, "ClusterNotFound", f"{backup.spec.cluster.name!r} is not a valid RaftCluster name.")
     if last is not None and last.taken is not None and backup.record is not None:
         earlier = (
             f" An earlier RaftBackup with the same name took it at {last.taken.taken_at}. Therefore, no new backup was "
             "taken. For a new backup, use a different name."
         )
-        return _stored(last.location, last.taken, earlier)
+        return _report_stored(last.location, last.taken, earlier)
     if last is not None and last.not_found:
-        return say(
+        return make_condition(
             False,
             "NotFound",
             f"This RaftBackup was re-created, but its backup was not found at {last.location}. The backup is not taken "
             "again, because the cluster's data may have changed. For a new backup, use a different name.",
         )
     if job is not None and job.ended == "Failed":
-        reason, why = _failure(job)
-        could_be_taken = not ownership.recreated(view, backup) and cluster is not None and not unavailable(cluster)
+        reason, why = _explain_failure(job)
+        could_be_taken = (
+            not ownership.is_recreated(view, backup) and cluster is not None and not explain_unavailable(cluster)
+        )
         if could_be_taken or reason == "Damaged":
-            return say(
+            return make_condition(
                 False,
                 reason,
                 f"The lookup of a stored backup with this name failed: {why}. Fix the cause, and then create a new "
                 "RaftBackup.",
             )
-        return say(
+        return make_condition(
             None,
             "LookupFailed",
             f"The stored backup cannot be looked up: {why}. The operator retries every 10 minutes.",
         )
-    return _unfinished(view, backup, "find", "LookingUp", "is checking whether this backup is already stored")
+    return _report_unfinished(view, backup, "find", "LookingUp", "is checking whether this backup is already stored")
 
 
-def _unfinished(view: ObservedBackups, backup: Backup, action: str, reason: str, does: str) -> ConditionValue:
+def _report_unfinished(
+    view: ObservedBackups, backup: Backup, action: str, reason: str, activity: str
+) -> ConditionValue:
     """Returns the Succeeded condition for a backup whose Job has no result yet.
 
-    If the Job is running normally, the condition gets `reason`. `does` describes the Job's activity in the condition's
-    message, for example "is taking the backup".
+    If the Job is running normally, the condition gets `reason`. `activity` describes the Job's activity in the
+    condition's message, for example "is taking the backup".
     """
-    say, name = partial(ConditionValue, "Succeeded"), names.backup_job(backup.name, action)
+    make_condition, name = partial(ConditionValue, "Succeeded"), names.backup_job(backup.name, action)
     job = job_of(view, backup, action)
-    if (stalled := stall(view, name, job)) is not None:
-        return say(None, "JobRefused" if job is None else "PodWaiting", stalled.message)
+    if (stalled := detect_stall(view, name, job)) is not None:
+        return make_condition(None, "JobRefused" if job is None else "PodWaiting", stalled.message)
     if job is None and name in view.jobs:
-        return say(
+        return make_condition(
             None,
             "JobExists",
             f"A Job named {name} already exists with a different owner. The backup starts when that Job is gone.",
         )
     if job is None or job.deleting or not (job.has_pod or job.ended):
-        return say(None, "Starting" if action == "take" else reason, f"The Job {name} is about to start.")
+        return make_condition(None, "Starting" if action == "take" else reason, f"The Job {name} is about to start.")
     last = job.outcome
     if job.ended and last is None:
-        return say(None, "ResultLost", f"The result of the Job {name} was lost. A new Job will check the store again.")
-    if job.waits:
-        return say(None, "PodWaiting", f"The Pod of the Job {name} is not running: {job.waits.rstrip('.')}.")
+        return make_condition(
+            None, "ResultLost", f"The result of the Job {name} was lost. A new Job will check the store again."
+        )
+    if job.why_waiting:
+        return make_condition(
+            None, "PodWaiting", f"The Pod of the Job {name} is not running: {job.why_waiting.rstrip('.')}."
+        )
     again = f" The previous attempt failed: {last.message.rstrip('.')}." if last and last.reason else ""
-    return say(None, reason, f"The Job {name} {does}.{again}")
+    return make_condition(None, reason, f"The Job {name} {activity}.{again}")
 
 
-def _failure(job: Job) -> tuple[str, str]:
+def _explain_failure(job: Job) -> tuple[str, str]:
     """Returns two things for a failed Job: the condition's reason, and a clause that explains the failure.
 
     The clause has no final period, because callers embed it in a sentence.
@@ -205,132 +241,160 @@ def _failure(job: Job) -> tuple[str, str]:
     return "JobFailed", f"the Job {job.name} failed: {(job.why or 'no reason given').rstrip('.')}{refused}".rstrip(".")
 
 
-def _removed(view: ObservedBackups, backup: Backup) -> ConditionValue:
-    say, job = partial(ConditionValue, "Removed"), job_of(view, backup, "delete")
+def _report_removed(view: ObservedBackups, backup: Backup) -> ConditionValue:
+    make_condition, job = partial(ConditionValue, "Removed"), job_of(view, backup, "delete")
     keep = f"To keep the stored backup and delete only the RaftBackup, remove its finalizer {names.STORED_FINALIZER}."
     if job is not None and job.ended == "Failed":
-        why = f"The stored backup cannot be deleted: {_failure(job)[1]}. The operator retries every 10 minutes."
-        return say(False, "DeletionFailed", f"{why} {keep}")
-    if (stalled := stall(view, names.backup_job(backup.name, "delete"), job)) is not None:
-        return say(None, "JobRefused" if job is None else "PodWaiting", f"{stalled.message} {keep}")
-    if job is not None and job.waits:
-        return say(
-            None, "PodWaiting", f"The Pod that deletes the stored backup is not running: {job.waits.rstrip('.')}."
+        why = f"The stored backup cannot be deleted: {_explain_failure(job)[1]}. The operator retries every 10 minutes."
+        return make_condition(False, "DeletionFailed", f"{why} {keep}")
+    if (stalled := detect_stall(view, names.backup_job(backup.name, "delete"), job)) is not None:
+        return make_condition(None, "JobRefused" if job is None else "PodWaiting", f"{stalled.message} {keep}")
+    if job is not None and job.why_waiting:
+        return make_condition(
+            None, "PodWaiting", f"The Pod that deletes the stored backup is not running: {job.why_waiting.rstrip('.')}."
         )
-    return say(None, "Deleting", "The stored backup is being deleted.")
+    return make_condition(None, "Deleting", "The stored backup is being deleted.")
 
 
-def _stalled(view: ObservedBackups, backup: Backup, action: str, said: ConditionValue | None) -> ConditionValue | None:
-    if said is not None and said.reason in ("LookupFailed", "DeletionFailed"):
-        return ConditionValue("Stalled", True, said.reason, said.message)
-    return stall(view, names.backup_job(backup.name, action), job_of(view, backup, action))
+def _report_stalled(
+    view: ObservedBackups, backup: Backup, action: str, condition: ConditionValue | None
+) -> ConditionValue | None:
+    if condition is not None and condition.reason in ("LookupFailed", "DeletionFailed"):
+        return ConditionValue("Stalled", True, condition.reason, condition.message)
+    return detect_stall(view, names.backup_job(backup.name, action), job_of(view, backup, action))
 
 
-def _owned(view: ObservedBackups, backup: Backup) -> ConditionValue | None:
+def _report_owned(view: ObservedBackups, backup: Backup) -> ConditionValue | None:
     """Returns the Owned condition, or None in the usual case that the RaftBackup owns its stored backup."""
-    say, known = partial(ConditionValue, "Owned"), ownership.record(view, backup)
-    if known is None or not ownership.foreign(view, backup):
+    make_condition, record = partial(ConditionValue, "Owned"), ownership.find_record(view, backup)
+    if record is None or not ownership.is_foreign(view, backup):
         return None
-    kept = "The backup can be restored, but deleting this RaftBackup does not delete the stored backup."
-    if known.namespace != backup.namespace:
-        return say(False, "OtherNamespace", f"The stored backup belongs to the namespace {known.namespace}. {kept}")
-    return say(
+    retention_note = "The backup can be restored, but deleting this RaftBackup does not delete the stored backup."
+    if record.namespace != backup.namespace:
+        return make_condition(
+            False, "OtherNamespace", f"The stored backup belongs to the namespace {record.namespace}. {retention_note}"
+        )
+    return make_condition(
         False,
         "OtherKubernetes",
-        f"The stored backup may belong to a RaftBackup in another Kubernetes cluster. {kept} If the "
+        f"The stored backup may belong to a RaftBackup in another Kubernetes cluster. {retention_note} If the "
         f"original RaftBackup is gone, annotate this RaftBackup with {names.TAKE_OVER_ANNOTATION}=true to take over "
         "the backup.",
     )
 
 
-def schedule_status(view: ObservedBackups, schedule: Schedule, now: datetime) -> ScheduleStatus:
-    quiet = silent(view, schedule)
-    found = ConditionValue("Ready", False, *quiet) if quiet is not None else _ready(view, schedule, now)
-    kept = kept_until(view, schedule)
+def build_schedule_status(view: ObservedBackups, schedule: Schedule, now: datetime) -> ScheduleStatus:
+    quiet = explain_inactive(view, schedule)
+    condition = ConditionValue("Ready", False, *quiet) if quiet is not None else _report_ready(view, schedule, now)
+    last_due_time = find_last_due_time(view, schedule)
     return ScheduleStatus(
         observed_generation=schedule.generation,
-        conditions=_ready_condition(schedule, found, now),
+        conditions=_build_ready_condition(schedule, condition, now),
         effective_schedule=schedule.expression,
-        last_schedule_time=stamp(kept) if kept > schedule.created else None,
-        last_success_time=stamp(last_success(view, schedule)),
-        next_schedule_time=None if quiet else stamp(following(schedule.spec, now, both_days=schedule.both_days)),
+        last_schedule_time=format_timestamp(last_due_time) if last_due_time > schedule.created else None,
+        last_success_time=format_timestamp(find_last_success(view, schedule)),
+        next_schedule_time=None
+        if quiet
+        else format_timestamp(find_next_time(schedule.spec, now, both_days=schedule.both_days)),
     )
 
 
-def _ready_condition(schedule: Schedule, found: ConditionValue, now: datetime) -> tuple[ScheduleCondition]:
+def _build_ready_condition(
+    schedule: Schedule, condition_value: ConditionValue, now: datetime
+) -> tuple[ScheduleCondition]:
     before = next(iter(schedule.status.conditions), None)
-    return (ScheduleCondition.model_validate(condition(found, before, schedule.generation, now).model_dump()),)
+    return (
+        ScheduleCondition.model_validate(
+            build_condition(condition_value, before, schedule.generation, now).model_dump()
+        ),
+    )
 
 
-def _ready(view: ObservedBackups, schedule: Schedule, now: datetime) -> ConditionValue:
-    say, mine = partial(ConditionValue, "Ready"), taken_by(view, schedule)
+def _report_ready(view: ObservedBackups, schedule: Schedule, now: datetime) -> ConditionValue:
+    make_condition, backups = partial(ConditionValue, "Ready"), list_original_backups(view, schedule)
     step = next_step(view, schedule, now)
-    if isinstance(step, Create) and (why := view.rejections.get(f"RaftBackup/{step.manifest['metadata']['name']}")):
-        return say(False, "BackupStalled", f"Kubernetes rejected the next RaftBackup: {why.rstrip('.')}.")
-    for one in mine:
-        if one.succeeded is None and (why := one.message("Stalled")):
-            return say(False, "BackupStalled", f"The RaftBackup {one.name} cannot start. {why}")
-    last = next((one for one in reversed(mine) if one.succeeded is not None), None)
+    if isinstance(step, CreateObject) and (
+        why := view.rejections.get(f"RaftBackup/{step.manifest['metadata']['name']}")
+    ):
+        return make_condition(False, "BackupStalled", f"Kubernetes rejected the next RaftBackup: {why.rstrip('.')}.")
+    for backup in backups:
+        if backup.succeeded is None and (why := backup.message("Stalled")):
+            return make_condition(False, "BackupStalled", f"The RaftBackup {backup.name} cannot start. {why}")
+    last = next((other_backup for other_backup in reversed(backups) if other_backup.succeeded is not None), None)
     if last is not None and not last.succeeded:
-        return say(
+        return make_condition(
             False, "BackupFailed", f"The latest RaftBackup, {last.name}, did not succeed. {last.message('Succeeded')}"
         )
-    due = overdue_from(view, schedule)
+    due = find_overdue_time(view, schedule)
     if due is not None and (now - due).total_seconds() > schedule.spec.active_deadline_seconds:
-        waiting = [f" RaftBackup {one.name}: {one.message('Succeeded')}" for one in mine if one.succeeded is None]
-        why = f"A backup was due at {stamp(due)}, and none has succeeded since.{''.join(waiting[-1:])}"
-        return say(False, "BackupStalled", why)
+        waiting = [
+            f" RaftBackup {other_backup.name}: {other_backup.message('Succeeded')}"
+            for other_backup in backups
+            if other_backup.succeeded is None
+        ]
+        why = f"A backup was due at {format_timestamp(due)}, and none has succeeded since.{''.join(waiting[-1:])}"
+        return make_condition(False, "BackupStalled", why)
     if last is not None and last.unchecked:
         why = f"The latest RaftBackup, {last.name}, is unchecked. {last.message('Succeeded')}"
-        return say(True, "BackupUnchecked", why)
+        return make_condition(True, "BackupUnchecked", why)
     legacy = ""
-    if schedule.expression != expression(schedule.spec.schedule):
+    if schedule.expression != translate_schedule(schedule.spec.schedule):
         legacy = (
             " The day of the month and the day of the week must both match. This schedule keeps that rule from the "
             "older operator that first ran it. After you edit spec.schedule, a match of either field is enough."
         )
-    return say(True, "Scheduled", f"Backups are taken on schedule.{legacy}")
+    return make_condition(True, "Scheduled", f"Backups are taken on schedule.{legacy}")
 
 
-def last_success(view: ObservedBackups, schedule: Schedule) -> datetime | None:
+def find_last_success(view: ObservedBackups, schedule: Schedule) -> datetime | None:
     """Returns the start time of the schedule's last successful backup, even if that backup was deleted.
 
     A backup does not count if it may belong to a RaftBackup in a different namespace or Kubernetes cluster.
     """
-    mine = [one for one in made_by(view, schedule) if one.succeeded and not ownership.foreign(view, one)]
-    times = [schedule.status.last_success_time, *(one.status.start_time for one in mine)]
-    return max(filter(None, map(moment, times)), default=None)
+    backups = [
+        backup
+        for backup in list_schedule_backups(view, schedule)
+        if backup.succeeded and not ownership.is_foreign(view, backup)
+    ]
+    times = [schedule.status.last_success_time, *(backup.status.start_time for backup in backups)]
+    return max(filter(None, map(parse_timestamp, times)), default=None)
 
 
-def overdue_from(view: ObservedBackups, schedule: Schedule) -> datetime | None:
+def find_overdue_time(view: ObservedBackups, schedule: Schedule) -> datetime | None:
     """Returns the first scheduled time after the schedule's last successful backup. That time may be in the past.
 
     Returns None while the schedule is inactive.
     """
-    if silent(view, schedule) is not None:
+    if explain_inactive(view, schedule) is not None:
         return None
-    since = max(last_success(view, schedule) or schedule.created, schedule.created)
-    return following(schedule.spec, since, both_days=schedule.both_days)
+    since = max(find_last_success(view, schedule) or schedule.created, schedule.created)
+    return find_next_time(schedule.spec, since, both_days=schedule.both_days)
 
 
-def last_backup(view: ObservedBackups, cluster: Cluster) -> LastBackupStatus | None:
+def find_last_backup(view: ObservedBackups, cluster: Cluster) -> LastBackupStatus | None:
     """Returns the newest successful backup of this cluster's data, or None.
 
     A stored backup that is kept after its RaftBackup is deleted can still be returned.
     """
-    latch, before = cluster.status.bootstrap, cluster.status.last_backup
-    ids = {latch.cluster_id, latch.recovered_from} - {""} if latch is not None else set()
-    gone = {one.status.location for one in view.backups if one.deleting and removes(view, one)}
-    known = [
-        LastBackupStatus(name=one.name, time=one.status.start_time, location=one.status.location)
-        for one in view.backups
-        if one.succeeded and one.status.start_time and one.status.cluster_id in ids
-        if one.spec.cluster.name == cluster.name and not _copied(view, one)
+    bootstrap, before = cluster.status.bootstrap, cluster.status.last_backup
+    ids = {bootstrap.cluster_id, bootstrap.recovered_from} - {""} if bootstrap is not None else set()
+    gone = {
+        backup.status.location for backup in view.backups if backup.deleting and deletes_stored_backup(view, backup)
+    }
+    backups = [
+        LastBackupStatus(name=backup.name, time=backup.status.start_time, location=backup.status.location)
+        for backup in view.backups
+        if backup.succeeded and backup.status.start_time and backup.status.cluster_id in ids
+        if backup.spec.cluster.name == cluster.name and not _is_copied(view, backup)
     ]
-    known += [before] if before is not None else []
-    return max((one for one in known if one.location not in gone), key=lambda one: (one.time, one.name), default=None)
+    backups += [before] if before is not None else []
+    return max(
+        (backup for backup in backups if backup.location not in gone),
+        key=lambda backup: (backup.time, backup.name),
+        default=None,
+    )
 
 
-def _copied(view: ObservedBackups, backup: Backup) -> bool:
-    known = ownership.record(view, backup)
-    return known is not None and known.namespace != backup.namespace
+def _is_copied(view: ObservedBackups, backup: Backup) -> bool:
+    record = ownership.find_record(view, backup)
+    return record is not None and record.namespace != backup.namespace

@@ -13,7 +13,7 @@ from .job_protocol import CLAIM, S3_SECRET
 S3_KEYS = {"AWS_ACCESS_KEY_ID": False, "AWS_SECRET_ACCESS_KEY": False, "AWS_SESSION_TOKEN": True}  # whether optional
 
 
-def of_store(destination: Destination, *, read_only: bool) -> tuple[list[Any], list[Any], list[Any]]:
+def build_store_mounts(destination: Destination, *, read_only: bool) -> tuple[list[Any], list[Any], list[Any]]:
     """Returns the Pod's volumes, and the container's mounts and environment variables."""
     if destination.persistent_volume_claim is not None:
         claim = {"claimName": destination.persistent_volume_claim.claim_name}

@@ -36,42 +36,42 @@ from oarlock.wire.admin_models import (
 from .. import names
 from ..admin_client import MemberClient, MemberError
 from ..api.base import Manifest, Model
-from ..diagnosis.copies import our_secret
+from ..diagnosis.copies import find_operator_secret
 from ..k8s.client import Kube, KubeError
 from ..planner import drain
 from ..planner.actions import (
     Action,
+    AdoptVolume,
     Bootstrap,
     Configure,
     DeleteVolume,
     EndDrain,
-    Note,
+    RecordVolumeUid,
     Recover,
     RemovePod,
     Reset,
     StartDrain,
     TakeSnapshot,
-    TakeVolume,
     Transfer,
-    Wake,
-    WriteLatch,
+    Unfreeze,
+    WriteBootstrap,
     WriteOperation,
     WriteRecovery,
     WriteRollout,
     WriteTokens,
 )
-from ..planner.certificates import CA_DAYS, DAYS, SINCE, MakeCa, WriteCertificate
+from ..planner.certificates import CA_DAYS, CERTIFICATE_DAYS, SINCE, MakeCa, WriteCertificate
 from ..planner.children import Apply, ChildStep, DeleteChild
 from ..planner.restored_field_ownership import TakeFields
 from ..planner.secret_lifecycle import ReplaceSecret, ReplaceToken
 from ..resources import certificates
-from ..resources.admin_secret import TOKEN, copy_of, secret, with_tokens
+from ..resources.admin_secret import TOKEN, build_copy, build_secret, with_tokens
 from ..state.observed import Cluster, ObservedState, SnapshotAttempt
 from . import quorum_recovery
-from .eviction import remove
+from .eviction import remove_pod
 
 
-async def make(step: ChildStep, world: ObservedState, kube: Kube) -> str:
+async def perform_child_step(step: ChildStep, world: ObservedState, kube: Kube) -> str:
     """Performs one step on a child object and returns a description for the log. Raises KubeError."""
     if isinstance(step, Apply):
         # A new object is applied without force. If a conflicting object was created in the meantime, the write fails.
@@ -85,19 +85,19 @@ async def make(step: ChildStep, world: ObservedState, kube: Kube) -> str:
         await kube.merge(step.manifest)
         return f"took over the fields of {step.manifest['kind']}/{step.manifest['metadata']['name']}"
     if isinstance(step, ReplaceSecret):
-        return await _write(step.manifest, step.manifest, kube)
+        return await _write_secret(step.manifest, step.manifest, kube)
     if isinstance(step, ReplaceToken):
         return await _replace_token(world, kube)
     now = datetime.fromtimestamp(world.now, UTC)
     if isinstance(step, MakeCa):
         pair = new_ca(f"Oarlock {world.cluster.namespace}/{world.cluster.name}", now, CA_DAYS)
         annotations = {SINCE: now.isoformat(), names.ROTATE_CA_ANNOTATION: step.request}
-        return await _write(certificates.authority(world.cluster, pair, annotations), step.live, kube)
+        return await _write_secret(certificates.build_ca_secret(world.cluster, pair, annotations), step.live, kube)
     if isinstance(step, WriteCertificate):
-        shown = step.shown or _issued(step, world, now)
-        made = certificates.certificate(world.cluster, shown, step.authorities, step.annotations)
-        return await _write(made, step.live, kube)
-    return await _write(secret(world.cluster, {TOKEN: _token()}), None, kube)
+        key_pair = step.key_pair or _issue_certificate(step, world, now)
+        manifest = certificates.build_certificate_secret(world.cluster, key_pair, step.authorities, step.annotations)
+        return await _write_secret(manifest, step.live, kube)
+    return await _write_secret(build_secret(world.cluster, {TOKEN: _generate_token()}), None, kube)
 
 
 async def _replace_token(world: ObservedState, kube: Kube) -> str:
@@ -106,18 +106,18 @@ async def _replace_token(world: ObservedState, kube: Kube) -> str:
     The copy is written first. Otherwise, after a crash, the next reconcile could restore the old token from the copy.
     """
     cluster = world.cluster
-    admin = secret(cluster, {TOKEN: _token()}, cluster.annotations.get(names.ROTATE_ANNOTATION, ""))
-    if (spare := our_secret(world, names.admin_copy(cluster.name))) is not None:
-        await _write(copy_of(cluster, admin), spare, kube)
-    return await _write(admin, our_secret(world, names.admin_secret(cluster.name)), kube)
+    admin = build_secret(cluster, {TOKEN: _generate_token()}, cluster.annotations.get(names.ROTATE_ANNOTATION, ""))
+    if (spare := find_operator_secret(world, names.admin_copy(cluster.name))) is not None:
+        await _write_secret(build_copy(cluster, admin), spare, kube)
+    return await _write_secret(admin, find_operator_secret(world, names.admin_secret(cluster.name)), kube)
 
 
-def _issued(step: WriteCertificate, world: ObservedState, now: datetime) -> KeyPair:
+def _issue_certificate(step: WriteCertificate, world: ObservedState, now: datetime) -> KeyPair:
     assert step.signer is not None
-    return issue(step.signer, world.cluster.name, step.hosts, now, DAYS)
+    return issue(step.signer, world.cluster.name, step.hosts, now, CERTIFICATE_DAYS)
 
 
-async def _write(manifest: Manifest, live: Manifest | None, kube: Kube) -> str:
+async def _write_secret(manifest: Manifest, live: Manifest | None, kube: Kube) -> str:
     """Writes a Secret that holds newly generated random data.
 
     If another operator process has written the Secret first, the conflict is ignored. The next reconcile reads and uses
@@ -136,41 +136,47 @@ async def _write(manifest: Manifest, live: Manifest | None, kube: Kube) -> str:
     return f"created {name}" if live is None else f"replaced {name}"
 
 
-def _token() -> str:
+def _generate_token() -> str:
     return secrets.token_urlsafe(32)
 
 
-async def act(action: Action, world: ObservedState, kube: Kube, members: MemberClient) -> str:
+async def perform_action(action: Action, world: ObservedState, kube: Kube, members: MemberClient) -> str:
     """Performs the action and returns a description for the log. Raises KubeError, MemberError or ActionDeferred."""
     match action:
-        case WriteLatch():
-            await _latch(world.cluster, kube, action.resource_version, names.LATCH_MANAGER, bootstrap=action.latch)
+        case WriteBootstrap():
+            await _record_intent(
+                world.cluster, kube, action.resource_version, names.BOOTSTRAP_MANAGER, bootstrap=action.intent
+            )
             return action.why
         case WriteOperation(operation=operation):
-            latch = {} if operation is None else {"operation": operation}
-            await _latch(world.cluster, kube, action.resource_version, names.OPERATION_MANAGER, **latch)
+            operation_field = {} if operation is None else {"operation": operation}
+            await _record_intent(
+                world.cluster, kube, action.resource_version, names.OPERATION_MANAGER, **operation_field
+            )
             return action.why
         case WriteRollout(rollout=rollout):
-            await _latch(world.cluster, kube, action.resource_version, names.ROLLOUT_MANAGER, rollout=rollout)
+            await _record_intent(world.cluster, kube, action.resource_version, names.ROLLOUT_MANAGER, rollout=rollout)
             return action.why
         case WriteRecovery(recovery=recovery):
-            latched = {} if recovery is None else {"recovery": recovery}
-            await _latch(world.cluster, kube, action.resource_version, names.RECOVERY_MANAGER, **latched)
+            recovery_field = {} if recovery is None else {"recovery": recovery}
+            await _record_intent(world.cluster, kube, action.resource_version, names.RECOVERY_MANAGER, **recovery_field)
             return action.why
-        case Recover() | Wake():
+        case Recover() | Unfreeze():
             return await quorum_recovery.perform(action, world, kube, members)
         case Reset(lost=str()):
             return await quorum_recovery.quarantine_member(action, world, members)
         case RemovePod(pod=removed):
-            await remove(removed, world, kube)
+            await remove_pod(removed, world, kube)
             return action.why
-        case Bootstrap(pod=pod, latch=latch):
+        case Bootstrap(pod=pod, intent=operation_field):
             request = BootstrapRequest(
-                request_id=latch.request_id, cluster_id=latch.requested_cluster_id, min_voters=latch.min_voters
+                request_id=operation_field.request_id,
+                cluster_id=operation_field.requested_cluster_id,
+                min_voters=operation_field.min_voters,
             )
-            answer = await members.bootstrap(world.endpoint(pod), request)
-            return f"{pod.name} has bootstrapped cluster {answer.cluster_id}"
-        case Note(pod=pod, volume_uid=volume_uid):
+            response = await members.bootstrap(world.endpoint(pod), request)
+            return f"{pod.name} has bootstrapped cluster {response.cluster_id}"
+        case RecordVolumeUid(pod=pod, volume_uid=volume_uid):
             await members.notes(world.endpoint(pod), NotesRequest(pod_uid=pod.uid, volume_uid=volume_uid))
             return f"sent {pod.name} the UIDs of its Pod and PVC"
         case Reset(pod=pod, node_id=node_id, why=why):
@@ -189,10 +195,10 @@ async def act(action: Action, world: ObservedState, kube: Kube, members: MemberC
             await members.transfer(world.endpoint(leader), TransferRequest(target=target))
             return f"transferred leadership to {target}: {why}"
         case WriteTokens(live=live):
-            tokens = {key: token or _token() for key, token in action.tokens.items()}
+            tokens = {key: token or _generate_token() for key, token in action.tokens.items()}
             await kube.replace(with_tokens(live, tokens, action.request))
             return action.why
-        case TakeVolume(volume=volume):
+        case AdoptVolume(volume=volume):
             # The label has its own field manager, so that other server-side applies to the PVC keep the label.
             meta = {key: volume.manifest["metadata"][key] for key in ("name", "uid", "resourceVersion")}
             meta |= {"namespace": world.cluster.namespace, "labels": {names.CLUSTER_UID_LABEL: world.cluster.uid}}
@@ -221,16 +227,16 @@ async def _drain(action: StartDrain | EndDrain, world: ObservedState, members: M
 async def try_snapshot(action: TakeSnapshot, world: ObservedState, members: MemberClient) -> SnapshotAttempt:
     """Requests a snapshot. If the request fails, the result contains the error so that the status can report it."""
     try:
-        taken = await members.snapshot(world.endpoint(action.pod))
+        response = await members.snapshot(world.endpoint(action.pod))
     except MemberError as error:
         return SnapshotAttempt(action.node_id, action.request, failure=error.why)
-    return SnapshotAttempt(action.node_id, action.request, taken.index)
+    return SnapshotAttempt(action.node_id, action.request, response.index)
 
 
-async def _latch(cluster: Cluster, kube: Kube, resource_version: str, manager: str, **latch: Model) -> None:
+async def _record_intent(cluster: Cluster, kube: Kube, resource_version: str, manager: str, **fields: Model) -> None:
     """Writes a status field, such as `status.operation`, that records what the operator is about to do.
 
-    Each such field has its own field manager, so that other writes to the status cannot remove it. If `latch` is
+    Each such field has its own field manager, so that other writes to the status cannot remove it. If `fields` is
     empty, the field that `manager` owns is cleared.
     """
     manifest = {
@@ -242,6 +248,6 @@ async def _latch(cluster: Cluster, kube: Kube, resource_version: str, manager: s
             "uid": cluster.uid,
             "resourceVersion": resource_version,
         },
-        "status": {name: value.model_dump(by_alias=True, exclude_none=True) for name, value in latch.items()},
+        "status": {name: value.model_dump(by_alias=True, exclude_none=True) for name, value in fields.items()},
     }
     await kube.apply(manifest, manager=manager, subresource="status")

@@ -26,18 +26,18 @@ from ..admin_client import MemberClient, MemberError
 from ..api.base import Manifest
 from ..diagnosis.diagnose import Diagnosis
 from ..k8s.client import Kube, KubeError
-from ..planner.actions import KeepRights
-from ..planner.rules.auth import accepted, may_ask, same_permissions
-from ..resources.client_secrets import secret, token_name
+from ..planner.actions import ReconcileAuth
+from ..planner.rules.auth import has_same_permissions, is_accepted, may_manage_tokens
+from ..resources.client_secrets import build_secret, token_name
 from ..state.observed import Endpoint, ObservedState
-from ..state.users import Issue, Key, ObservedAuth, Revoke, Switch, User, WriteSecret, user
+from ..state.users import IssueToken, Key, ObservedAuth, RevokeToken, SetAuth, User, WriteSecret, parse_user
 from ..status import user_status
 from . import reconcile_errors
 
 log = structlog.get_logger(__name__)
 
-LOOKS = 20  # the maximum number of Secrets read per reconcile, for each of the two groups of users
-TOLD = 100  # the maximum number of statuses written per reconcile
+MAX_SECRET_READS = 20  # the maximum number of Secrets read per reconcile, for each of the two groups of users
+MAX_STATUS_WRITES = 100  # the maximum number of statuses written per reconcile
 RETRY_SECONDS = 60.0
 
 
@@ -48,23 +48,23 @@ class AuthReconciler:
         """`namespace` is the namespace in which RaftUsers are listed, or empty for all namespaces."""
         self._kube, self._members, self._namespace, self._monotonic = kube, members, namespace, monotonic
         self._failures: dict[Key, tuple[float, str]] = {}
-        self._turn = 0
+        self._round = 0
         self._unread_since: float | None = None
         self.error = ""  # the error for the cluster's status, if reading tokens or RaftUsers keeps failing
 
-    async def look(self, world: ObservedState, diagnosis: Diagnosis) -> ObservedAuth | None:
+    async def observe(self, world: ObservedState, diagnosis: Diagnosis) -> ObservedAuth | None:
         """Reads the authentication state. Returns None if authentication is not managed or the state cannot be read.
 
         A failed request raises no exception, because the rest of the cluster must still be reconciled.
         """
         cluster, leader = world.cluster, diagnosis.leader
         since, self._unread_since, self.error = self._unread_since, None, ""
-        if cluster.spec.auth is None or not may_ask(world, diagnosis):
+        if cluster.spec.auth is None or not may_manage_tokens(world, diagnosis):
             return None
         if leader is None or leader.status is None or leader.status.cluster_version < AUTH_SINCE:
             return None
         try:
-            found = await self._users((cluster.namespace, cluster.name))
+            observed_auth = await self._read_users((cluster.namespace, cluster.name))
             admin = await self._kube.get("v1", "Secret", cluster.namespace, names.client_admin(cluster.name))
             tokens = (await self._members.tokens(world.endpoint(leader.pod))).tokens
         except (KubeError, MemberError) as error:
@@ -73,12 +73,17 @@ class AuthReconciler:
             if self._monotonic() - self._unread_since >= reconcile_errors.LASTING_SECONDS:
                 self.error = f"The existing client tokens cannot be read, so no token is issued or revoked: {error}."
             return None
-        found = replace(found, tokens={one.name: one for one in tokens}, admin=admin)
-        chosen = self._chosen([one for one in found.users or () if accepted(cluster, one) and not one.deleting], found)
-        secrets = dict(filter(None, await asyncio.gather(*map(self._secret, chosen))))
-        return replace(found, secrets=secrets, failures=self._failed())
+        observed_auth = replace(
+            observed_auth, tokens={token_info.name: token_info for token_info in tokens}, admin=admin
+        )
+        chosen = self._choose_users(
+            [user for user in observed_auth.users or () if is_accepted(cluster, user) and not user.deleting],
+            observed_auth,
+        )
+        secrets = dict(filter(None, await asyncio.gather(*map(self._read_secret, chosen))))
+        return replace(observed_auth, secrets=secrets, failures=self._list_recent_failures())
 
-    async def do(self, action: KeepRights, world: ObservedState, diagnosis: Diagnosis) -> str:
+    async def perform(self, action: ReconcileAuth, world: ObservedState, diagnosis: Diagnosis) -> str:
         """Performs the step and returns a description for the log.
 
         If a step for a single RaftUser fails with KubeError or MemberError, the error is reported in the status of that
@@ -86,63 +91,66 @@ class AuthReconciler:
         raised, because the Secret will be read again.
         """
         assert diagnosis.leader is not None
-        whose = action.step.user if isinstance(action.step, WriteSecret | Issue) else None
+        user = action.step.user if isinstance(action.step, WriteSecret | IssueToken) else None
         try:
-            return await self._do(action, world, world.endpoint(diagnosis.leader.pod))
+            return await self._perform(action, world, world.endpoint(diagnosis.leader.pod))
         except (KubeError, MemberError) as error:
             if isinstance(error, KubeError) and error.status == 409:
                 return f"the Secret was changed concurrently and will be read again ({error.why})"
-            if whose is None:
+            if user is None:
                 raise
-            self._fail(whose, error)
-            return f"could not issue the token of RaftUser {'/'.join(whose.key)}, and will retry: {error}"
+            self._record_failure(user, error)
+            return f"could not issue the token of RaftUser {'/'.join(user.key)}, and will retry: {error}"
         except Exception as error:
-            if whose is not None:
-                self._fail(whose, error)  # The next reconcile reports this in the user's status and skips the user.
+            if user is not None:
+                # The next reconcile reports this in the user's status and skips the user.
+                self._record_failure(user, error)
             raise
 
-    async def tell(self, world: ObservedState, now: datetime) -> None:
+    async def write_statuses(self, world: ObservedState, now: datetime) -> None:
         """Writes the RaftUser statuses that changed. Never raises, so a failed write cannot fail the reconcile."""
         access, written = world.access, 0
-        for one in (access.users or ()) if access is not None else ():
+        for user in (access.users or ()) if access is not None else ():
             assert access is not None
             try:
-                wanted = user_status.status(world, access, one, now)
+                desired = user_status.build_status(world, access, user, now)
             except Exception as error:
-                log.exception("reconcile_crashed", user="/".join(one.key))
-                self._fail(one, error)
-                wanted = user_status.of(one, user_status.failed(self._failed()[one.key]), now)
-            if one.deleting or wanted == one.status or written == TOLD:
+                log.exception("reconcile_crashed", user="/".join(user.key))
+                self._record_failure(user, error)
+                desired = user_status.build_from_condition(
+                    user, user_status.report_failure(self._list_recent_failures()[user.key]), now
+                )
+            if user.deleting or desired == user.status or written == MAX_STATUS_WRITES:
                 continue
             written += 1
             try:
-                manifest = user_status.manifest(one, wanted)
+                manifest = user_status.build_manifest(user, desired)
                 await self._kube.apply(manifest, manager=names.STATUS_MANAGER, subresource="status")
             except KubeError as error:
                 if error.status not in (404, 409, 422):  # The RaftUser was deleted or recreated.
                     log.warning("users_not_told", cluster=world.cluster.name, why=str(error))
                     return
 
-    async def _do(self, action: KeepRights, world: ObservedState, endpoint: Endpoint) -> str:
+    async def _perform(self, action: ReconcileAuth, world: ObservedState, endpoint: Endpoint) -> str:
         match action.step:
-            case WriteSecret(user=whose, live=live, token=token):
-                wanted = secret(world, whose, token or generate_client_token(token_name(whose)))
+            case WriteSecret(user=user, live=live, token=token):
+                desired = build_secret(world, user, token or generate_client_token(token_name(user)))
                 if live is None:
-                    await self._kube.create(wanted)  # This fails if the Secret was created in the meantime.
+                    await self._kube.create(desired)  # This fails if the Secret was created in the meantime.
                 else:
                     meta = live["metadata"]
-                    seen = {"uid": meta["uid"], "resourceVersion": meta["resourceVersion"]}
-                    await self._kube.apply({**wanted, "metadata": {**wanted["metadata"], **seen}})
-                return f"wrote Secret {wanted['metadata']['namespace']}/{wanted['metadata']['name']}: {action.why}"
-            case Switch(on=on, sha256=sha256):
+                    preconditions = {"uid": meta["uid"], "resourceVersion": meta["resourceVersion"]}
+                    await self._kube.apply({**desired, "metadata": {**desired["metadata"], **preconditions}})
+                return f"wrote Secret {desired['metadata']['namespace']}/{desired['metadata']['name']}: {action.why}"
+            case SetAuth(on=on, sha256=sha256):
                 await self._members.switch(
                     endpoint, AuthRequest(enabled=on, name=names.ADMIN_TOKEN, sha256=sha256 or None)
                 )
                 return f"turned authentication {'on' if on else 'off'}: {action.why}"
-            case Issue(user=whose, sha256=sha256):
-                spec = whose.spec
+            case IssueToken(user=user, sha256=sha256):
+                spec = user.spec
                 request = TokenRequest(
-                    name=whose.token_name,
+                    name=user.token_name,
                     sha256=sha256,
                     replace=True,
                     read=list(spec.read),
@@ -151,12 +159,12 @@ class AuthReconciler:
                     call=list(spec.call),
                 )
                 await self._members.issue(endpoint, request)
-                return f"issued the token {whose.token_name}: {action.why}"
-            case Revoke(name=name):
+                return f"issued the token {user.token_name}: {action.why}"
+            case RevokeToken(name=name):
                 await self._members.revoke(endpoint, name)
                 return f"revoked the token {name}: {action.why}"
 
-    async def _users(self, cluster: Key) -> ObservedAuth:
+    async def _read_users(self, cluster: Key) -> ObservedAuth:
         """Returns the RaftUsers that refer to this cluster, or the reason why they cannot be listed."""
         try:
             listed = await self._kube.list(names.API_VERSION, names.USER_KIND, self._namespace)
@@ -171,53 +179,57 @@ class AuthReconciler:
             else:
                 raise
             return ObservedAuth(users=None, hidden=why)
-        found, unread = [], set()
+        users, unread = [], set()
         for raw in listed:
             try:
-                found.append(user(raw))
+                users.append(parse_user(raw))
             except ValidationError as error:
                 meta = raw["metadata"]
                 unread.add(names.user_token(meta["namespace"], meta["name"]))
                 log.warning("user_not_understood", namespace=meta["namespace"], name=meta["name"], why=str(error))
-        ours = sorted((one for one in found if one.cluster == cluster), key=lambda one: one.key)
-        return ObservedAuth(users=tuple(ours), unread=frozenset(unread))
+        cluster_users = sorted((user for user in users if user.cluster == cluster), key=lambda user: user.key)
+        return ObservedAuth(users=tuple(cluster_users), unread=frozenset(unread))
 
-    def _chosen(self, users: list[User], access: ObservedAuth) -> list[User]:
+    def _choose_users(self, users: list[User], access: ObservedAuth) -> list[User]:
         lacking: list[User] = []
         others: list[User] = []
-        for one in users:
-            known = access.tokens.get(one.token_name)
-            told = one.status.observed_generation == one.generation and _is_ready(one)
-            (others if told and known is not None and same_permissions(one, known) else lacking).append(one)
-        failed = self._failed()
-        lacking = [one for one in lacking if one.key not in failed]
-        self._turn += LOOKS
-        return [*_some(lacking, self._turn), *_some(others, self._turn)]
+        for user in users:
+            token_info = access.tokens.get(user.token_name)
+            is_up_to_date = user.status.observed_generation == user.generation and _is_ready(user)
+            (
+                others
+                if is_up_to_date and token_info is not None and has_same_permissions(user, token_info)
+                else lacking
+            ).append(user)
+        failed = self._list_recent_failures()
+        lacking = [raft_user for raft_user in lacking if raft_user.key not in failed]
+        self._round += MAX_SECRET_READS
+        return [*_select_batch(lacking, self._round), *_select_batch(others, self._round)]
 
-    async def _secret(self, one: User) -> tuple[Key, Manifest | None] | None:
+    async def _read_secret(self, user: User) -> tuple[Key, Manifest | None] | None:
         try:
-            return one.key, await self._kube.get("v1", "Secret", *one.key)
+            return user.key, await self._kube.get("v1", "Secret", *user.key)
         except KubeError as error:
-            self._fail(one, error)
+            self._record_failure(user, error)
             return None
 
-    def _fail(self, whose: User, error: Exception) -> None:
+    def _record_failure(self, user: User, error: Exception) -> None:
         why = str(error)
         if not isinstance(error, KubeError | MemberError):
             why = f"Issuing the token failed: {reconcile_errors.describe(error)}"
-        self._failures[whose.key] = self._monotonic(), why.rstrip(". ") + "."
+        self._failures[user.key] = self._monotonic(), why.rstrip(". ") + "."
 
-    def _failed(self) -> dict[Key, str]:
+    def _list_recent_failures(self) -> dict[Key, str]:
         """Returns the error of each RaftUser whose last step failed less than `RETRY_SECONDS` ago."""
         now = self._monotonic()
-        self._failures = {key: one for key, one in self._failures.items() if now - one[0] < RETRY_SECONDS}
+        self._failures = {key: failure for key, failure in self._failures.items() if now - failure[0] < RETRY_SECONDS}
         return {key: why for key, (_, why) in self._failures.items()}
 
 
-def _some(users: list[User], turn: int) -> list[User]:
-    begin = turn % len(users) if len(users) > LOOKS else 0
-    return (users[begin:] + users[:begin])[:LOOKS]
+def _select_batch(users: list[User], round_number: int) -> list[User]:
+    begin = round_number % len(users) if len(users) > MAX_SECRET_READS else 0
+    return (users[begin:] + users[:begin])[:MAX_SECRET_READS]
 
 
-def _is_ready(one: User) -> bool:
-    return any(condition.status == "True" for condition in one.status.conditions)
+def _is_ready(user: User) -> bool:
+    return any(condition.status == "True" for condition in user.status.conditions)

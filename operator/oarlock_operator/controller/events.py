@@ -13,10 +13,10 @@ from ..k8s.client import Kube, KubeError
 from ..planner import action_descriptions
 from ..planner.actions import (
     Action,
-    KeepRights,
+    ReconcileAuth,
     RemovePod,
     TakeSnapshot,
-    WriteLatch,
+    WriteBootstrap,
     WriteOperation,
     WriteRecovery,
     WriteRollout,
@@ -27,14 +27,14 @@ from ..status.cluster_status import StatusChange
 log = structlog.get_logger(__name__)
 
 
-def event(cluster: Cluster, happening: StatusChange, now: datetime) -> Manifest:
+def build_event(cluster: Cluster, change: StatusChange, now: datetime) -> Manifest:
     """Returns the manifest of the Event.
 
     The name is a hash of the Event's content and time. An identical Event in the same second therefore has the same
     name, and is dropped.
     """
     stamp = now.strftime("%Y-%m-%dT%H:%M:%SZ")
-    digest = hashlib.sha256(f"{cluster.uid} {happening.reason} {happening.message} {stamp}".encode()).hexdigest()[:16]
+    digest = hashlib.sha256(f"{cluster.uid} {change.reason} {change.message} {stamp}".encode()).hexdigest()[:16]
     return {
         "apiVersion": "v1",
         "kind": "Event",
@@ -46,9 +46,9 @@ def event(cluster: Cluster, happening: StatusChange, now: datetime) -> Manifest:
             "namespace": cluster.namespace,
             "uid": cluster.uid,
         },
-        "reason": happening.reason,
-        "message": happening.message,
-        "type": happening.type,
+        "reason": change.reason,
+        "message": change.message,
+        "type": change.type,
         "count": 1,
         "firstTimestamp": stamp,
         "lastTimestamp": stamp,
@@ -57,21 +57,21 @@ def event(cluster: Cluster, happening: StatusChange, now: datetime) -> Manifest:
     }
 
 
-def of(action: Action | TakeSnapshot | KeepRights) -> list[StatusChange]:
+def describe_action(action: Action | TakeSnapshot | ReconcileAuth) -> list[StatusChange]:
     """Returns the events for a completed action. Status change events come from `cluster_status.status_changes`."""
     match action:
         case WriteOperation(operation=None, before=before) if before is not None:
-            return [StatusChange(f"{before.type}Finished", action_descriptions.sentence(action))]
-        case WriteOperation(operation=begun) if begun is not None:
-            return [StatusChange(f"{begun.type}Started", action_descriptions.sentence(action))]
-        case WriteRollout(rollout=latch) if latch.failed_hash:
+            return [StatusChange(f"{before.type}Finished", action_descriptions.describe_action(action))]
+        case WriteOperation(operation=operation) if operation is not None:
+            return [StatusChange(f"{operation.type}Started", action_descriptions.describe_action(action))]
+        case WriteRollout(rollout=record) if record.failed_hash:
             return [StatusChange("RolledBack", f"The rolling update failed: {action.why}.", type="Warning")]
-        case WriteRecovery(recovery=latch) if latch is not None and latch.outcome:
+        case WriteRecovery(recovery=record) if record is not None and record.outcome:
             return [StatusChange("RecoveryFinished", f"The recovery has finished: {action.why}.")]
-        case WriteRecovery(recovery=latch) if latch is not None:
-            lost = f" The disks of {', '.join(latch.lost)} are lost." if latch.lost else ""
+        case WriteRecovery(recovery=record) if record is not None:
+            lost = f" The disks of {', '.join(record.lost)} are lost." if record.lost else ""
             return [StatusChange("RecoveryStarted", f"The recovery has started: {action.why}.{lost}", type="Warning")]
-        case WriteLatch(latch=founded) if founded.recovered_from:
+        case WriteBootstrap(intent=bootstrap) if bootstrap.recovered_from:
             return [StatusChange("ClusterRecovered", f"{action.why}.", type="Warning")]
         case RemovePod(warning=""):
             return [StatusChange("PodRestarted", f"{action.why}.")]
@@ -81,10 +81,10 @@ def of(action: Action | TakeSnapshot | KeepRights) -> list[StatusChange]:
             return []
 
 
-async def post(kube: Kube, cluster: Cluster, happenings: list[StatusChange], now: datetime) -> None:
-    for happening in happenings:
+async def post(kube: Kube, cluster: Cluster, changes: list[StatusChange], now: datetime) -> None:
+    for change in changes:
         try:
-            await kube.create(event(cluster, happening, now))
+            await kube.create(build_event(cluster, change, now))
         except KubeError as error:
             if error.status != 409:
-                log.warning("event_not_posted", cluster=cluster.name, reason=happening.reason, why=error.why)
+                log.warning("event_not_posted", cluster=cluster.name, reason=change.reason, why=error.why)

@@ -22,7 +22,7 @@ class ActionDeferred(Exception):
         self.wait = wait
 
 
-async def remove(pod: Pod, world: ObservedState, kube: Kube) -> None:
+async def remove_pod(pod: Pod, world: ObservedState, kube: Kube) -> None:
     """Evicts or deletes the Pod.
 
     Raises ActionDeferred if a PodDisruptionBudget forbids the eviction, and KubeError for other API errors.
@@ -38,22 +38,22 @@ async def remove(pod: Pod, world: ObservedState, kube: Kube) -> None:
     except KubeError as error:
         if error.status not in (429, 500):
             raise
-        budgets = await _budgets(pod, namespace, kube)
+        budgets = await _list_budgets(pod, namespace, kube)
         if len(budgets) == 1:
-            await _refresh(budgets[0], world, kube)
-        raise ActionDeferred(Wait("EvictionRefused", _words(pod, world, error.why, budgets))) from error
+            await _refresh_budget(budgets[0], world, kube)
+        raise ActionDeferred(Wait("EvictionRefused", _explain_refusal(pod, world, error.why, budgets))) from error
 
 
-async def _budgets(pod: Pod, namespace: str, kube: Kube) -> list[Manifest]:
+async def _list_budgets(pod: Pod, namespace: str, kube: Kube) -> list[Manifest]:
     """Returns the PodDisruptionBudgets that select this Pod, or an empty list if they cannot be listed."""
     try:
-        found = await kube.list("policy/v1", "PodDisruptionBudget", namespace)
+        budgets = await kube.list("policy/v1", "PodDisruptionBudget", namespace)
     except KubeError:
         return []
-    return [one for one in found if selects(one["spec"].get("selector"), pod.labels)]
+    return [budget for budget in budgets if selects(budget["spec"].get("selector"), pod.labels)]
 
 
-async def _refresh(budget: Manifest, world: ObservedState, kube: Kube) -> None:
+async def _refresh_budget(budget: Manifest, world: ObservedState, kube: Kube) -> None:
     """Annotates the cluster's PodDisruptionBudget if its count of healthy Pods is stale, so that Kubernetes recounts.
 
     Kubernetes updates a budget's count when one of the selected Pods changes. If two budgets select the same Pods,
@@ -70,11 +70,11 @@ async def _refresh(budget: Manifest, world: ObservedState, kube: Kube) -> None:
     await kube.apply({**kind, "metadata": {**meta, "annotations": annotations}}, manager=names.REFRESH_MANAGER)
 
 
-def _words(pod: Pod, world: ObservedState, why: str, budgets: list[Manifest]) -> str:
-    found = sorted(one["metadata"]["name"] for one in budgets)
-    named = f" It is selected by these PodDisruptionBudgets: {', '.join(found)}." if found else ""
-    if len(found) > 1:  # Kubernetes rejects the eviction in this case, whatever the budgets allow.
-        others = " ".join(name for name in found if name != world.cluster.name)
+def _explain_refusal(pod: Pod, world: ObservedState, why: str, budgets: list[Manifest]) -> str:
+    budget_names = sorted(budget["metadata"]["name"] for budget in budgets)
+    named = f" It is selected by these PodDisruptionBudgets: {', '.join(budget_names)}." if budget_names else ""
+    if len(budget_names) > 1:  # Kubernetes rejects the eviction in this case, whatever the budgets allow.
+        others = " ".join(name for name in budget_names if name != world.cluster.name)
         remedy = (
             "Kubernetes cannot evict a Pod that has more than one budget. Change the selector of the extra budget, or "
             "delete it: "

@@ -12,12 +12,12 @@ from __future__ import annotations
 import re
 
 from ..api.base import Manifest
-from ..diagnosis.tls_migration import stage
+from ..diagnosis.tls_migration import choose_stage
 from ..k8s.client import Kube, KubeError
 from ..resources import recorded_defaults
 from ..resources.pod_settings import IDS, without_ids
-from ..resources.recorded_defaults import NONE, REQUESTS, Defaults
-from ..resources.statefulset import CONTAINER, sample_pod, template
+from ..resources.recorded_defaults import NO_DEFAULTS, REQUESTS, Defaults
+from ..resources.statefulset import CONTAINER, build_sample_pod, build_template
 from ..state.observed import ObservedState
 
 REJECTED = (400, 403, 422, 500)  # The status is 500 if an admission webhook is down.
@@ -27,14 +27,14 @@ NOT_READY = re.compile(
 """A newly created namespace briefly rejects every Pod with one of these errors. The reconcile is then retried."""
 
 
-async def new_defaults(kube: Kube, world: ObservedState) -> str:
+async def choose_defaults(kube: Kube, world: ObservedState) -> str:
     """Chooses a new cluster's default resource requests, and whether its Pods specify user and group IDs.
 
     Returns these defaults as JSON, or an empty string for an existing cluster. Raises KubeError.
     """
     if not recorded_defaults.is_new(world) or world.cluster.deleting or world.cluster.paused:
         return ""
-    base = Defaults(assigned_ids=await assigns_ids(kube, _pod(world, NONE)))
+    base = Defaults(assigned_ids=await assigns_ids(kube, _build_pod(world, NO_DEFAULTS)))
     return (await _with_requests(kube, world, base)).model_dump_json()
 
 
@@ -57,29 +57,31 @@ async def _with_requests(kube: Kube, world: ObservedState, base: Defaults) -> De
     If the namespace rejects the Pod both with and without the requests, the requests are not the cause. They are then
     kept, and the cluster's status reports the real cause later.
     """
-    bare = await _dry_run(kube, _pod(world, base))
-    supplied = {} if isinstance(bare, str) else _requests(bare)
+    bare = await _dry_run(kube, _build_pod(world, base))
+    supplied = {} if isinstance(bare, str) else _read_requests(bare)
     missing = tuple(request for request in REQUESTS if request[0] not in supplied)
     subsets = dict.fromkeys([missing, *((request,) for request in missing)])
     candidates = [base.model_copy(update={"requests": requests}) for requests in subsets]
     for candidate in candidates:
-        if not isinstance(await _dry_run(kube, _pod(world, candidate)), str):
+        if not isinstance(await _dry_run(kube, _build_pod(world, candidate)), str):
             return candidate
     return candidates[0] if isinstance(bare, str) else base
 
 
-def _requests(pod: Manifest) -> Manifest:
+def _read_requests(pod: Manifest) -> Manifest:
     """Returns the resource requests of the member's container.
 
     That container is not always the first in the Pod, because a service mesh may have inserted a sidecar.
     """
-    member = next(one for one in pod["spec"]["containers"] if one["name"] == CONTAINER)
+    member = next(container for container in pod["spec"]["containers"] if container["name"] == CONTAINER)
     return dict(member.get("resources", {}).get("requests", {}))
 
 
-def _pod(world: ObservedState, candidate: Defaults) -> Manifest:
+def _build_pod(world: ObservedState, candidate: Defaults) -> Manifest:
     cluster = world.cluster.with_spec(resources=None)
-    return sample_pod(cluster.name, cluster.namespace, template(cluster, world.default_image, stage(world), candidate))
+    return build_sample_pod(
+        cluster.name, cluster.namespace, build_template(cluster, world.default_image, choose_stage(world), candidate)
+    )
 
 
 async def _dry_run(kube: Kube, pod: Manifest) -> Manifest | str:

@@ -22,14 +22,14 @@ from ..api.base import Manifest
 from ..api.spec import Spec
 from ..api.status import Status
 from ..diagnosis import copies, disk_loss
-from ..diagnosis.hibernation import places
-from ..diagnosis.storage_class import outlived
-from ..diagnosis.tls_migration import needed
+from ..diagnosis.hibernation import list_ordinals
+from ..diagnosis.storage_class import needs_new_class
+from ..diagnosis.tls_migration import needs_certificate
 from ..k8s.client import Kube, KubeError
 from ..planner import pod_templates
 from ..resources.admin_secret import TOKEN, is_copy, tokens_in
-from ..resources.common import orphaned, owned
-from ..resources.services import pod_services
+from ..resources.common import is_orphaned, is_owned
+from ..resources.services import build_pod_services
 from ..state.observed import (
     Barrier,
     Cluster,
@@ -43,7 +43,7 @@ from ..state.observed import (
 )
 from ..state.pod_status import explain_not_running, find_container_error
 from ..state.timing import timing_of_pod
-from ..state.tls_stage import of_template
+from ..state.tls_stage import stage_of_template
 
 log = structlog.get_logger(__name__)
 
@@ -66,85 +66,99 @@ CERTIFICATES: tuple[tuple[str, str, Callable[[str], str]], ...] = (
 )
 
 
-async def objects(kube: Kube, namespace: str, name: str, uid: str) -> ObservedState | None:
+async def read_objects(kube: Kube, namespace: str, name: str, uid: str) -> ObservedState | None:
     """Reads the RaftCluster and its children. Returns None if no RaftCluster has this UID. Raises KubeError."""
     raw = await kube.get(names.API_VERSION, names.KIND, namespace, name)
     if raw is None or raw["metadata"]["uid"] != uid:
         return None
-    (pods, claims), found = await asyncio.gather(
+    (pods, claims), child_manifests = await asyncio.gather(
         asyncio.gather(
             kube.list("v1", "Pod", namespace, f"{names.CLUSTER_LABEL}={name}"),
             kube.list("v1", "PersistentVolumeClaim", namespace),
         ),
         asyncio.gather(*(kube.get(api, kind, namespace, naming(name)) for api, kind, naming in CHILDREN)),
     )
-    children = {f"{kind}/{naming(name)}": child for (_, kind, naming), child in zip(CHILDREN, found, strict=True)}
+    children = {
+        f"{kind}/{naming(name)}": child for (_, kind, naming), child in zip(CHILDREN, child_manifests, strict=True)
+    }
     present = {key: child for key, child in children.items() if child is not None}
     copy = present.get(f"Secret/{names.admin_copy(name)}")
     token = tokens_in(present.get(f"Secret/{names.admin_secret(name)}")).get(TOKEN, "")
     spare = tokens_in(copy).get(TOKEN, "") if is_copy(copy) else ""
-    found_cluster, found_pods = cluster(raw), [one for one in (pod(name, item) for item in pods) if one is not None]
+    found_cluster = parse_cluster(raw)
+    found_pods = [pod for pod in (parse_pod(name, item) for item in pods) if pod is not None]
     live = present.get(f"StatefulSet/{name}")
     if awaits_backup(found_cluster, live):
-        found_cluster = replace(found_cluster, deleting=False, ending=True)
+        found_cluster = replace(found_cluster, deleting=False, awaits_final_backup=True)
     world = ObservedState(
         cluster=found_cluster,
         statefulset=live,
         children=present,
-        pods=tuple(sorted(found_pods, key=lambda one: one.ordinal)),
-        volumes=tuple(sorted(filter(None, (volume(name, item) for item in claims)), key=lambda v: v.ordinal)),
+        pods=tuple(sorted(found_pods, key=lambda pod: pod.ordinal)),
+        volumes=tuple(sorted(filter(None, (parse_volume(name, item) for item in claims)), key=lambda v: v.ordinal)),
         token=token or spare,
         spare_token=spare,
-        good_template=await _good_template(kube, found_cluster, live),
+        good_template=await _read_good_template(kube, found_cluster, live),
     )
-    world = replace(world, children=present | await _pod_services(kube, world))
-    speaks = live is not None and of_template(live["spec"]["template"])
-    return await certificates(kube, world) if found_cluster.spec.tls or speaks or needed(world) else world
+    world = replace(world, children=present | await _read_pod_services(kube, world))
+    uses_tls = live is not None and stage_of_template(live["spec"]["template"])
+    return (
+        await read_certificates(kube, world)
+        if found_cluster.spec.tls or uses_tls or needs_certificate(world)
+        else world
+    )
 
 
-async def _pod_services(kube: Kube, world: ObservedState) -> dict[str, Manifest]:
+async def _read_pod_services(kube: Kube, world: ObservedState) -> dict[str, Manifest]:
     """Returns this cluster's per-Pod Services.
 
     An unrelated Service may already use a name that a per-Pod Service needs. Such a Service is included too.
     """
-    of, selector = world.cluster, f"{names.CLUSTER_LABEL}={world.cluster.name}"
+    cluster, selector = world.cluster, f"{names.CLUSTER_LABEL}={world.cluster.name}"
     try:
-        listed = await kube.list("v1", "Service", of.namespace, selector)
+        listed = await kube.list("v1", "Service", cluster.namespace, selector)
     except KubeError as error:
         # The operator's older RBAC roles do not allow listing Services. Unused Services are then not deleted.
         if error.status != 403:
             raise
         listed = []
-    ours = [one for one in listed if owned(one, of) or orphaned(one, of)]
-    found = {name: one for one in ours if names.ordinal_of_pod(of.name, name := one["metadata"]["name"]) is not None}
-    wanted = [one["metadata"]["name"] for one in pod_services(of, places(world))]
-    others = [name for name in wanted if name not in found]
-    answers = await asyncio.gather(*(kube.get("v1", "Service", of.namespace, name) for name in others))
-    found |= {name: one for name, one in zip(others, answers, strict=True) if one is not None}
-    return {f"Service/{name}": one for name, one in found.items()}
+    owned_services = [item for item in listed if is_owned(item, cluster) or is_orphaned(item, cluster)]
+    services = {
+        name: service
+        for service in owned_services
+        if names.ordinal_of_pod(cluster.name, name := service["metadata"]["name"]) is not None
+    }
+    desired = [service["metadata"]["name"] for service in build_pod_services(cluster, list_ordinals(world))]
+    others = [name for name in desired if name not in services]
+    other_services = await asyncio.gather(*(kube.get("v1", "Service", cluster.namespace, name) for name in others))
+    services |= {name: service for name, service in zip(others, other_services, strict=True) if service is not None}
+    return {f"Service/{name}": service for name, service in services.items()}
 
 
-async def certificates(kube: Kube, world: ObservedState) -> ObservedState:
+async def read_certificates(kube: Kube, world: ObservedState) -> ObservedState:
     """Adds the operator's certificate objects, and the objects that `spec.tls` refers to, to the observed state."""
-    of, present = world.cluster, dict(world.children)
-    given = of.spec.tls.secret_name if of.spec.tls is not None else None
+    cluster, present = world.cluster, dict(world.children)
+    given = cluster.spec.tls.secret_name if cluster.spec.tls is not None else None
 
-    async def nothing() -> None:
+    async def skip_read() -> None:
         return None
 
-    client_ca = of.spec.client_ca
-    *found, source, for_clients = await asyncio.gather(
-        *(_permitted(kube, api, kind, of.namespace, naming(of.name)) for api, kind, naming in CERTIFICATES),
-        kube.get("v1", "Secret", of.namespace, given) if given else nothing(),
-        kube.get("v1", client_ca.kind, of.namespace, client_ca.name) if client_ca is not None else nothing(),
+    client_ca = cluster.spec.client_ca
+    *objects, source, for_clients = await asyncio.gather(
+        *(
+            _read_if_permitted(kube, api, kind, cluster.namespace, naming(cluster.name))
+            for api, kind, naming in CERTIFICATES
+        ),
+        kube.get("v1", "Secret", cluster.namespace, given) if given else skip_read(),
+        kube.get("v1", client_ca.kind, cluster.namespace, client_ca.name) if client_ca is not None else skip_read(),
     )
-    for (_, kind, naming), live in zip(CERTIFICATES, found, strict=True):
+    for (_, kind, naming), live in zip(CERTIFICATES, objects, strict=True):
         if live is not None:
-            present[f"{kind}/{naming(of.name)}"] = live
+            present[f"{kind}/{naming(cluster.name)}"] = live
     return replace(world, children=present, given_certificate=source, client_ca=for_clients)
 
 
-async def _permitted(kube: Kube, api: str, kind: str, namespace: str, name: str) -> Manifest | None:
+async def _read_if_permitted(kube: Kube, api: str, kind: str, namespace: str, name: str) -> Manifest | None:
     """Reads an object.
 
     A ConfigMap is treated as missing if reading it is forbidden (403), because the RBAC roles of older releases do not
@@ -158,7 +172,7 @@ async def _permitted(kube: Kube, api: str, kind: str, namespace: str, name: str)
         return None
 
 
-async def members(members: MemberClient, world: ObservedState) -> ObservedState:
+async def query_members(members: MemberClient, world: ObservedState) -> ObservedState:
     """Queries each member's status, sends a barrier to the leader, and returns `world` with the results added.
 
     A barrier is a linearizable read. It proves that the leader has a quorum. If a request to a member fails, no
@@ -169,7 +183,7 @@ async def members(members: MemberClient, world: ObservedState) -> ObservedState:
     """
     refused = False
 
-    async def ask(pod: Pod) -> MemberObservation:
+    async def query_status(pod: Pod) -> MemberObservation:
         nonlocal refused
         if not pod.ip:
             return MemberObservation(pod, None, pod.why or "its Pod has no IP address yet")
@@ -185,82 +199,98 @@ async def members(members: MemberClient, world: ObservedState) -> ObservedState:
             return MemberObservation(pod, None, why)
         return MemberObservation(pod, status)
 
-    seen = tuple(await asyncio.gather(*(ask(pod) for pod in world.pods)))
-    if refused and world.spare_token not in ("", world.token) and not any(one.status for one in seen):
+    observations = tuple(await asyncio.gather(*(query_status(pod) for pod in world.pods)))
+    if (
+        refused
+        and world.spare_token not in ("", world.token)
+        and not any(observation.status for observation in observations)
+    ):
         world = replace(world, token=world.spare_token)
-        seen = tuple(await asyncio.gather(*(ask(pod) for pod in world.pods)))
-    leading = [one for one in seen if one.status is not None and one.status.role is Role.LEADER]
-    founded = world.cluster.status.bootstrap
+        observations = tuple(await asyncio.gather(*(query_status(pod) for pod in world.pods)))
+    leading = [
+        observation
+        for observation in observations
+        if observation.status is not None and observation.status.role is Role.LEADER
+    ]
+    bootstrap = world.cluster.status.bootstrap
     # After a quorum recovery, members of the old cluster may come back and report a higher term.
-    if founded is not None and founded.recovered_from:
-        leading = [one for one in leading if one.status and one.status.cluster_id == founded.cluster_id]
+    if bootstrap is not None and bootstrap.recovered_from:
+        leading = [
+            observation
+            for observation in leading
+            if observation.status and observation.status.cluster_id == bootstrap.cluster_id
+        ]
     barrier = None
     if leading:
-        leader = max(leading, key=lambda one: one.status.term if one.status else 0)
+        leader = max(leading, key=lambda observation: observation.status.term if observation.status else 0)
         assert leader.status is not None
         try:
-            answer = await members.barrier(world.endpoint(leader.pod))
+            response = await members.barrier(world.endpoint(leader.pod))
             # If the term is unchanged, this member was the leader when it reported its configuration.
-            if answer.term == leader.status.term:
-                barrier = Barrier(leader.status.node_id, answer.term)
+            if response.term == leader.status.term:
+                barrier = Barrier(leader.status.node_id, response.term)
         except MemberError:
             pass  # Without a barrier, the diagnosis reports no leader.
-    return world.with_members(seen, barrier)
+    return world.with_members(observations, barrier)
 
 
-async def _good_template(kube: Kube, of: Cluster, live: Manifest | None) -> Manifest | None:
+async def _read_good_template(kube: Kube, cluster: Cluster, live: Manifest | None) -> Manifest | None:
     """Reads the last good Pod template from its ControllerRevision, but only if a rollback needs that template."""
-    latch = of.status.rollout
-    if latch is None or not latch.failed_hash or not latch.revision or live is None:
+    rollout = cluster.status.rollout
+    if rollout is None or not rollout.failed_hash or not rollout.revision or live is None:
         return None
-    if live["metadata"].get("annotations", {}).get(names.TEMPLATE_ANNOTATION) == latch.good_hash:
+    if live["metadata"].get("annotations", {}).get(names.TEMPLATE_ANNOTATION) == rollout.good_hash:
         return None
-    kept = await kube.get("apps/v1", "ControllerRevision", of.namespace, latch.revision)
-    return None if kept is None else pod_templates.of_revision(kept)
+    revision = await kube.get("apps/v1", "ControllerRevision", cluster.namespace, rollout.revision)
+    return None if revision is None else pod_templates.parse_revision(revision)
 
 
-async def around(kube: Kube, world: ObservedState) -> Surroundings | None:
+async def read_surroundings(kube: Kube, world: ObservedState) -> Surroundings | None:
     """Reads warning events, the Pods that use each PVC, and the Nodes that hold the volumes of unreachable members.
 
     Returns None if all members respond and no PVC is being deleted or replaced. Nodes and PersistentVolumes are
     cluster-scoped. If the operator cannot read them, the result omits them, and its field `hidden` says why.
     """
     replicas = world.live_replicas or 0
-    answered = {seen.pod.ordinal for seen in world.seen if seen.status is not None}
-    silent = [one for one in world.volumes if one.ordinal < replicas and one.ordinal not in answered]
-    if len(answered) >= replicas and not any(one.terminating or outlived(world, one) for one in world.volumes):
+    answered = {observation.pod.ordinal for observation in world.observations if observation.status is not None}
+    silent = [volume for volume in world.volumes if volume.ordinal < replicas and volume.ordinal not in answered]
+    if len(answered) >= replicas and not any(
+        volume.terminating or needs_new_class(world, volume) for volume in world.volumes
+    ):
         return None
-    mounts = _mounts(await kube.list("v1", "Pod", world.cluster.namespace))
-    warnings = await _warnings(kube, world)
-    silent = [one for one in silent if one.disk]
+    mounts = _collect_mounts(await kube.list("v1", "Pod", world.cluster.namespace))
+    warnings = await _read_warnings(kube, world)
+    silent = [volume for volume in silent if volume.disk]
     try:
-        found = await asyncio.gather(*(_hosts(kube, world, one) for one in silent))
+        nodes_per_volume = await asyncio.gather(*(_read_hosts(kube, world, volume) for volume in silent))
     except KubeError as error:
-        return Surroundings(mounts=mounts, warnings=warnings, hidden=_hidden(error))
-    hosts = {one.disk: nodes for one, nodes in zip(silent, found, strict=True) if nodes is not None}
+        return Surroundings(mounts=mounts, warnings=warnings, hidden=_explain_unreadable(error))
+    hosts = {volume.disk: nodes for volume, nodes in zip(silent, nodes_per_volume, strict=True) if nodes is not None}
     return Surroundings(hosts, mounts, warnings)
 
 
-async def _warnings(kube: Kube, world: ObservedState) -> dict[str, str]:
+async def _read_warnings(kube: Kube, world: ObservedState) -> dict[str, str]:
     """Returns the warning events that explain missing Pods and unbound PVCs, for example an exceeded quota."""
     cluster = world.cluster
-    asked = [("PersistentVolumeClaim", one.name) for one in world.volumes if one.pending]
+    subjects = [("PersistentVolumeClaim", volume.name) for volume in world.volumes if volume.pending]
     if len(world.pods) < (world.live_replicas or 0):
-        asked.append(("StatefulSet", cluster.name))
-    found = {}
-    for kind, name in asked:
+        subjects.append(("StatefulSet", cluster.name))
+    warnings = {}
+    for kind, name in subjects:
         fields = f"type=Warning,involvedObject.kind={kind},involvedObject.name={name}"
         try:
             events = await kube.list("v1", "Event", cluster.namespace, fields=fields)
         except KubeError as error:
             log.warning("events_not_read", cluster=cluster.name, why=error.why)
             break
-        if last := max(events, key=lambda one: str(one.get("lastTimestamp") or one.get("eventTime")), default=None):
-            found[name] = str(last.get("message", "")).strip()
-    return found
+        if last := max(
+            events, key=lambda event: str(event.get("lastTimestamp") or event.get("eventTime")), default=None
+        ):
+            warnings[name] = str(last.get("message", "")).strip()
+    return warnings
 
 
-async def _hosts(kube: Kube, world: ObservedState, volume: Volume) -> tuple[KubeNode, ...] | None:
+async def _read_hosts(kube: Kube, world: ObservedState, volume: Volume) -> tuple[KubeNode, ...] | None:
     """Returns a tuple with the one Node that this volume is tied to, or an empty tuple if that Node does not exist.
 
     Returns None if more than one Node might be able to use the volume. The function looks up the Node by name or label,
@@ -269,7 +299,7 @@ async def _hosts(kube: Kube, world: ObservedState, volume: Volume) -> tuple[Kube
     disk = await kube.get("v1", "PersistentVolume", "", volume.disk)
     pods = [pod.node for pod in world.pods if pod.ordinal == volume.ordinal]
     used = {name for name in (*pods, volume.node) if name}
-    host = disk_loss.only_host(disk, used) if disk is not None else None
+    host = disk_loss.find_only_host(disk, used) if disk is not None else None
     if host is None:
         return None
     key, value = host
@@ -277,34 +307,36 @@ async def _hosts(kube: Kube, world: ObservedState, volume: Volume) -> tuple[Kube
     queries = {("", f"metadata.name={name}") for name in used} | {
         ("", f"metadata.name={value}") if key == disk_loss.NODE_NAME else (f"{key}={value}", "")
     }
-    answers = await asyncio.gather(*(kube.list("v1", "Node", "", labels, fields=fields) for labels, fields in queries))
-    return tuple({raw["metadata"]["name"]: node(raw) for answer in answers for raw in answer}.values())
+    node_lists = await asyncio.gather(
+        *(kube.list("v1", "Node", "", labels, fields=fields) for labels, fields in queries)
+    )
+    return tuple({raw["metadata"]["name"]: parse_node(raw) for nodes in node_lists for raw in nodes}.values())
 
 
-def _hidden(error: KubeError) -> str:
+def _explain_unreadable(error: KubeError) -> str:
     return (
         f"The operator cannot read Nodes and PersistentVolumes ({error}), so it cannot detect a deleted Node. If the "
         f"disk of an unreachable member is lost, set the annotation {names.REPLACE_ANNOTATION}=<node ID>."
     )
 
 
-def _mounts(pods: list[Manifest]) -> dict[str, tuple[str, ...]]:
-    found: dict[str, tuple[str, ...]] = {}
+def _collect_mounts(pods: list[Manifest]) -> dict[str, tuple[str, ...]]:
+    mounts: dict[str, tuple[str, ...]] = {}
     for raw in pods:
-        for one in raw.get("spec", {}).get("volumes", []):
-            claim = one.get("persistentVolumeClaim", {}).get("claimName")
+        for volume in raw.get("spec", {}).get("volumes", []):
+            claim = volume.get("persistentVolumeClaim", {}).get("claimName")
             if claim and raw.get("status", {}).get("phase") not in ("Succeeded", "Failed"):
-                found[claim] = (*found.get(claim, ()), raw["metadata"]["name"])
-    return found
+                mounts[claim] = (*mounts.get(claim, ()), raw["metadata"]["name"])
+    return mounts
 
 
-def node(raw: Manifest) -> KubeNode:
+def parse_node(raw: Manifest) -> KubeNode:
     meta, taints = raw["metadata"], raw.get("spec", {}).get("taints") or []
     off = any(taint["key"] == OUT_OF_SERVICE for taint in taints)
     return KubeNode(meta["name"], off)
 
 
-def cluster(raw: Manifest) -> Cluster:
+def parse_cluster(raw: Manifest) -> Cluster:
     meta = raw["metadata"]
     return Cluster(
         name=meta["name"],
@@ -327,14 +359,18 @@ def awaits_backup(cluster: Cluster, statefulset: Manifest | None) -> bool:
     Returns False if the cluster's children are already being deleted or orphaned (`--cascade=foreground`,
     `--cascade=orphan`). The operator must not recreate or adopt such children.
     """
-    if not cluster.deleting or names.FINAL_FINALIZER not in cluster.finalizers or cluster.spec.last_backup_to is None:
+    if (
+        not cluster.deleting
+        or names.FINAL_FINALIZER not in cluster.finalizers
+        or cluster.spec.required_final_destination is None
+    ):
         return False
     if statefulset is None or {*names.CASCADES} & {*cluster.finalizers}:
         return False
-    return owned(statefulset, cluster) and "deletionTimestamp" not in statefulset["metadata"]
+    return is_owned(statefulset, cluster) and "deletionTimestamp" not in statefulset["metadata"]
 
 
-def pod(cluster_name: str, raw: Manifest) -> Pod | None:
+def parse_pod(cluster_name: str, raw: Manifest) -> Pod | None:
     meta, status = raw["metadata"], raw.get("status", {})
     ordinal = names.ordinal_of_pod(cluster_name, meta["name"])
     if ordinal is None:
@@ -351,25 +387,27 @@ def pod(cluster_name: str, raw: Manifest) -> Pod | None:
         why=explain_not_running(status),
         node=raw.get("spec", {}).get("nodeName", ""),
         waiting=find_container_error(status),
-        created=_seconds(meta.get("creationTimestamp")),
+        created=_parse_timestamp(meta.get("creationTimestamp")),
         resource_version=meta.get("resourceVersion", ""),
         labels=meta.get("labels", {}),
-        ready_since=_seconds(ready.get("lastTransitionTime")) if ready is not None else 0.0,
-        crash=_crash(status) if "deletionTimestamp" not in meta else None,
-        tls_stage=of_template(raw),
+        ready_since=_parse_timestamp(ready.get("lastTransitionTime")) if ready is not None else 0.0,
+        crash=_parse_crash(status) if "deletionTimestamp" not in meta else None,
+        tls_stage=stage_of_template(raw),
         scope=copies.scope_of_pod(raw, meta["name"]),
-        initializing=_initializing(raw),
+        initializing=_is_initializing(raw),
         timing=timing_of_pod(raw),
     )
 
 
-def _initializing(raw: Manifest) -> bool:
+def _is_initializing(raw: Manifest) -> bool:
     conditions = raw.get("status", {}).get("conditions", [])
-    done = any(one["type"] == "Initialized" and one["status"] == "True" for one in conditions)
-    return bool(raw.get("spec", {}).get("initContainers")) and not done
+    is_initialized = any(
+        condition["type"] == "Initialized" and condition["status"] == "True" for condition in conditions
+    )
+    return bool(raw.get("spec", {}).get("initContainers")) and not is_initialized
 
 
-def volume(cluster_name: str, raw: Manifest) -> Volume | None:
+def parse_volume(cluster_name: str, raw: Manifest) -> Volume | None:
     meta = raw["metadata"]
     ordinal = names.ordinal_of_claim(cluster_name, meta["name"])
     if ordinal is None:
@@ -384,12 +422,12 @@ def volume(cluster_name: str, raw: Manifest) -> Volume | None:
     )
 
 
-def _seconds(stamp: str | None) -> float:
+def _parse_timestamp(stamp: str | None) -> float:
     """Converts a Kubernetes timestamp to Unix seconds. Returns 0 if it is absent."""
     return datetime.fromisoformat(stamp).timestamp() if stamp else 0.0
 
 
-def _crash(status: dict[str, Any]) -> Crash | None:
+def _parse_crash(status: dict[str, Any]) -> Crash | None:
     """Returns the Pod's last crash. Evictions (phase Failed) and Node restarts (reason Unknown) do not count."""
     if status.get("phase") == "Failed":
         return None
@@ -398,11 +436,11 @@ def _crash(status: dict[str, Any]) -> Crash | None:
         ended = now or last
         if ended and ended.get("reason") not in ("Unknown", "ContainerStatusUnknown"):
             restarts = int(container.get("restartCount", 0)) + bool(now)
-            return Crash(restarts, _seconds(ended.get("finishedAt")), exit_of(ended))
+            return Crash(restarts, _parse_timestamp(ended.get("finishedAt")), describe_exit(ended))
     return None
 
 
-def exit_of(ended: dict[str, Any]) -> str:
+def describe_exit(ended: dict[str, Any]) -> str:
     """Describes how a container terminated, such as "exit code 137 (OOMKilled)"."""
     reason = f" ({ended['reason']})" if ended.get("reason") not in (None, "Error", "Completed") else ""
     return f"exit code {ended.get('exitCode')}{reason}"

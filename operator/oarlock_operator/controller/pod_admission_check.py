@@ -18,59 +18,70 @@ from decimal import Decimal
 from ..api.base import Manifest
 from ..k8s.client import Kube, KubeError
 from ..planner import pod_templates
-from ..planner.children import this
-from ..quantities import quantity
-from ..resources.statefulset import Template, sample_pod, statefulset
+from ..planner.children import pin_uid
+from ..quantities import evaluate_quantity
+from ..resources.statefulset import Template, build_sample_pod, build_statefulset
 from ..state.observed import ObservedState
 
 
-async def template_rejection(kube: Kube, world: ObservedState) -> str:
+async def find_template_rejection(kube: Kube, world: ObservedState) -> str:
     """Returns why Pods with the new template would be unable to run, or an empty string.
 
     The cause is an error from the API server, a problem with the client CA, or a conflict of timing settings. The
     result is empty if the Pods are accepted, or if no update is about to start.
     """
-    live, want = world.statefulset, pod_templates.wanted(world)
-    if live is None or world.cluster.deleting or pod_templates.is_recorded(world) or not pod_templates.outdated(world):
+    live, desired = world.statefulset, pod_templates.choose_desired(world)
+    if (
+        live is None
+        or world.cluster.deleting
+        or pod_templates.is_recorded(world)
+        or not pod_templates.list_outdated(world)
+    ):
         return ""
-    if pod_templates.failed(world):
+    if pod_templates.has_failed(world):
         return ""  # A rollback to the last good template can only help.
     if why := pod_templates.find_obstacle(world):
         return why
     try:
-        await kube.apply(this(statefulset(world.cluster, world.live_replicas or 0, want, live), live), dry_run=True)
-        await kube.create(_pod(live, want), dry_run=True)
+        await kube.apply(
+            pin_uid(build_statefulset(world.cluster, world.live_replicas or 0, desired, live), live), dry_run=True
+        )
+        await kube.create(_build_pod(live, desired), dry_run=True)
     except KubeError as error:
-        return "" if _unable(error.why) or _fits(error.why, world, want) else error.why
+        return "" if _is_dry_run_unavailable(error.why) or _fits_quota(error.why, world, desired) else error.why
     return ""
 
 
-def _pod(live: Manifest, want: Template) -> Manifest:
+def _build_pod(live: Manifest, desired: Template) -> Manifest:
     """Returns a Pod as the StatefulSet would create it, but with a name that is not in use."""
     meta = live["metadata"]
-    pod = sample_pod(meta["name"], meta["namespace"], want)
+    pod = build_sample_pod(meta["name"], meta["namespace"], desired)
     owner = {"apiVersion": "apps/v1", "kind": "StatefulSet", "name": meta["name"], "uid": meta["uid"]}
     pod["metadata"]["ownerReferences"] = [{**owner, "controller": True}]
     return pod
 
 
-def _unable(why: str) -> bool:
+def _is_dry_run_unavailable(why: str) -> bool:
     """Returns True if the error means that a dry run is unsupported or forbidden, not that the template is bad."""
     return "does not support dry run" in why or re.search(r"User .* cannot (create|patch) resource", why) is not None
 
 
-def _fits(why: str, world: ObservedState, want: Template) -> bool:
+def _fits_quota(why: str, world: ObservedState, desired: Template) -> bool:
     """Returns True if `why` is a quota error, but the new Pods will fit the quota once they replace the old Pods."""
-    told = re.search(r"exceeded quota: .*, requested: .*, used: (\S+), limited: (\S+)", why)
-    if told is None or world.statefulset is None:
+    match = re.search(r"exceeded quota: .*, requested: .*, used: (\S+), limited: (\S+)", why)
+    if match is None or world.statefulset is None:
         return False
-    used, limits = (dict(one.split("=") for one in part.split(",")) for part in told.groups())
-    old, new = world.statefulset["spec"]["template"], want.body
-    grown = {name: len(world.pods) * (_asked(new, name) - _asked(old, name)) for name in limits}
-    return all(quantity(used[name]) + grown[name] <= quantity(limit) for name, limit in limits.items())
+    used, limits = (dict(entry.split("=") for entry in part.split(",")) for part in match.groups())
+    old, new = world.statefulset["spec"]["template"], desired.body
+    grown = {
+        name: len(world.pods) * (_compute_quota_usage(new, name) - _compute_quota_usage(old, name)) for name in limits
+    }
+    return all(
+        evaluate_quantity(used[name]) + grown[name] <= evaluate_quantity(limit) for name, limit in limits.items()
+    )
 
 
-def _asked(template: Manifest, name: str) -> Decimal:
+def _compute_quota_usage(template: Manifest, name: str) -> Decimal:
     """Returns how much a Pod of the template counts toward the quota entry `name`, such as `requests.cpu`.
 
     Only the container's requests and limits are counted, because any other usage is the same for every template.
@@ -79,5 +90,5 @@ def _asked(template: Manifest, name: str) -> Decimal:
     kind, _, resource = name.rpartition(".")
     resources = container.get("resources") or {}
     limit = (resources.get("limits") or {}).get(resource, 0)
-    asked = limit if kind == "limits" else (resources.get("requests") or {}).get(resource, limit)
-    return quantity(asked)
+    amount = limit if kind == "limits" else (resources.get("requests") or {}).get(resource, limit)
+    return evaluate_quantity(amount)

@@ -33,26 +33,26 @@ from oarlock.wire.recovery_steps import (
 
 from .. import names
 from ..admin_client import MemberClient, MemberError
-from ..diagnosis.disk_loss import permanently_gone
-from ..diagnosis.known_revision import known_revision
+from ..diagnosis.disk_loss import is_permanently_gone
+from ..diagnosis.known_revision import compute_known_revision
 from ..k8s.client import Kube
-from ..planner.actions import Recover, Reset, Wait, Wake
+from ..planner.actions import Recover, Reset, Unfreeze, Wait
 from ..state.observed import ObservedState, Pod
 from .eviction import ActionDeferred
 
 T = TypeVar("T")
 
 MAX_SECONDS = 90.0  # limits one attempt, so that the reconcile does not appear to hang
-HARMLESS = ("idle", "removed")  # the error codes of members that have no vote and no data to recover
+HARMLESS_CODES = ("idle", "removed")  # the error codes of members that have no vote and no data to recover
 
 
-async def perform(action: Recover | Wake, world: ObservedState, kube: Kube, members: MemberClient) -> str:
+async def perform(action: Recover | Unfreeze, world: ObservedState, kube: Kube, members: MemberClient) -> str:
     """Performs the action and returns a description for the log. Raises ActionDeferred or KubeError."""
     try:
         async with asyncio.timeout(MAX_SECONDS):
             if isinstance(action, Recover):
                 return await recover_cluster(action, world, kube, members)
-            return await wake(action, world, members)
+            return await unfreeze_members(action, world, members)
     except TimeoutError:
         why = (
             "The members did not respond in time, possibly because they are replaying their logs. The operator retries."
@@ -60,15 +60,15 @@ async def perform(action: Recover | Wake, world: ObservedState, kube: Kube, memb
         raise ActionDeferred(Wait("RecoveryBlocked", why)) from None
 
 
-async def drive(steps: RecoverySteps[T], world: ObservedState, members: MemberClient) -> T:
-    said: AdminReply = None
+async def run_steps(steps: RecoverySteps[T], world: ObservedState, members: MemberClient) -> T:
+    reply: AdminReply = None
     while True:
         try:
-            call = steps.send(said)
+            call = steps.send(reply)
         except StopIteration as end:
             result: T = end.value
             return result
-        said = await _answer(call, world, members)
+        reply = await _send_call(call, world, members)
 
 
 async def recover_cluster(action: Recover, world: ObservedState, kube: Kube, members: MemberClient) -> str:
@@ -76,43 +76,54 @@ async def recover_cluster(action: Recover, world: ObservedState, kube: Kube, mem
 
     Raises ActionDeferred or KubeError.
     """
-    lost, request_id = action.latch.cluster_id, f"{action.latch.request_id}.{secrets.token_hex(8)}"
-    urls = [_url(world, seen.pod, seen.status) for seen in world.seen if seen.status is not None]
-    everybody = await drive(freeze(request_id, lost, urls), world, members)
+    lost, request_id = action.intent.cluster_id, f"{action.intent.request_id}.{secrets.token_hex(8)}"
+    urls = [
+        _find_peer_url(world, observation.pod, observation.status)
+        for observation in world.observations
+        if observation.status is not None
+    ]
+    step_results = await run_steps(freeze(request_id, lost, urls), world, members)
     # The members' logs also list members that left long ago. In a copied cluster, they also list the members of the
     # original cluster. Such members have no Pod here, so a failure to freeze them is ignored. If the recovery still
     # needs one of them, `judge` reports that member as missing.
-    asked = {url: one for url, one in everybody.failures.items() if _pod_at(url, world) is not None}
-    everybody = everybody._replace(failures=asked)
-    told = [configuration for one in everybody.frozen.values() for configuration in one.configurations]
-    ids = {member.id for configuration in told for member in members_of(configuration)}
-    judgement = everybody.decide(frozenset(id_ for id_ in ids if permanently_gone(world, id_)))
-    refused = {url: one for url, one in everybody.failures.items() if url in urls and one.code not in HARMLESS}
-    if refused or not judgement.can_proceed:
-        why = _obstacle(everybody, judgement, refused)
+    local_failures = {url: failure for url, failure in step_results.failures.items() if _pod_at(url, world) is not None}
+    step_results = step_results._replace(failures=local_failures)
+    configurations = [
+        configuration for response in step_results.frozen.values() for configuration in response.configurations
+    ]
+    ids = {member.id for configuration in configurations for member in members_of(configuration)}
+    decision = step_results.decide(frozenset(id_ for id_ in ids if is_permanently_gone(world, id_)))
+    refused = {
+        url: failure
+        for url, failure in step_results.failures.items()
+        if url in urls and failure.code not in HARMLESS_CODES
+    }
+    if refused or not decision.can_proceed:
+        why = _describe_obstacle(step_results, decision, refused)
         raise ActionDeferred(
             Wait(
                 "RecoveryBlocked",
-                f"The remaining members are frozen, so they neither vote nor serve clients. {why} {_way_back(world)}",
+                f"The remaining members are frozen, so they neither vote nor serve clients. {why} "
+                f"{_explain_cancellation(world)}",
             )
         )
-    assert judgement.survivor is not None, "may_go_on implies a survivor"
+    assert decision.survivor is not None, "may_go_on implies a survivor"
     live = await kube.get(names.API_VERSION, names.KIND, world.cluster.namespace, world.cluster.name)
     meta = live["metadata"] if live is not None else {}
-    if not names.asks_to_recover(meta.get("annotations") or {}, meta.get("uid", "")):
+    if not names.requests_recovery(meta.get("annotations") or {}, meta.get("uid", "")):
         raise ActionDeferred(
             Wait("RecoveryBlocked", "The recovery request was removed, so the operator will unfreeze the members.")
         )
-    jump = _requested_jump(meta["annotations"])
-    steps = recover(request_id, lost, everybody, jump=jump, known_revision=known_revision(world))
-    done = await drive(steps, world, members)
-    if isinstance(done, AdminFailure):
-        why = f"The recovery from {judgement.survivor.node_id} has not succeeded yet: {done.why}."
-        raise ActionDeferred(Wait("RecoveryBlocked", f"{why} The operator retries. {_way_back(world)}"))
-    return f"{judgement.survivor.node_id} kept its data and is now {done.node_id} in cluster {done.cluster_id}"
+    jump = _parse_requested_jump(meta["annotations"])
+    steps = recover(request_id, lost, step_results, jump=jump, known_revision=compute_known_revision(world))
+    response = await run_steps(steps, world, members)
+    if isinstance(response, AdminFailure):
+        why = f"The recovery from {decision.survivor.node_id} has not succeeded yet: {response.why}."
+        raise ActionDeferred(Wait("RecoveryBlocked", f"{why} The operator retries. {_explain_cancellation(world)}"))
+    return f"{decision.survivor.node_id} kept its data and is now {response.node_id} in cluster {response.cluster_id}"
 
 
-def _requested_jump(annotations: Mapping[str, str]) -> RevisionJump:
+def _parse_requested_jump(annotations: Mapping[str, str]) -> RevisionJump:
     """Returns the options in the RaftCluster's annotations. Raises ActionDeferred if a value is invalid."""
     for name in names.JUMP_ANNOTATIONS:
         value = annotations.get(name)
@@ -122,24 +133,28 @@ def _requested_jump(annotations: Mapping[str, str]) -> RevisionJump:
     return RevisionJump(*(int(annotations.get(name, 0)) for name in names.JUMP_ANNOTATIONS))
 
 
-async def wake(action: Wake, world: ObservedState, members: MemberClient) -> str:
+async def unfreeze_members(action: Unfreeze, world: ObservedState, members: MemberClient) -> str:
     """Cancels a quorum recovery by unfreezing the members.
 
     Unfreezing is unsafe if an earlier recovery attempt may have created a new cluster, or may still create one. In that
     case, the function raises ActionDeferred.
     """
-    urls = [_url(world, seen.pod, seen.status) for seen in world.seen if seen.status is not None]
-    known = {
+    urls = [
+        _find_peer_url(world, observation.pod, observation.status)
+        for observation in world.observations
+        if observation.status is not None
+    ]
+    member_ids = {
         m.id
-        for seen in world.seen
-        if seen.status and seen.status.configuration
-        for m in members_of(seen.status.configuration)
+        for observation in world.observations
+        if observation.status and observation.status.configuration
+        for m in members_of(observation.status.configuration)
     }
-    gone = frozenset(id_ for id_ in known if permanently_gone(world, id_))
+    gone = frozenset(id_ for id_ in member_ids if is_permanently_gone(world, id_))
     request_id = f"{action.request_id}.{secrets.token_hex(8)}"
-    refused = await drive(cancel(request_id, action.cluster_id, urls, gone), world, members)
+    refused = await run_steps(cancel(request_id, action.cluster_id, urls, gone), world, members)
     if refused:
-        why = "; ".join(f"{urlsplit(url).hostname}: {one.why}" for url, one in refused.items())
+        why = "; ".join(f"{urlsplit(url).hostname}: {failure.why}" for url, failure in refused.items())
         raise ActionDeferred(Wait("RecoveryBlocked", f"Some members could not be unfrozen yet: {why}."))
     return f"unfroze the members: {action.why}"
 
@@ -151,30 +166,30 @@ async def quarantine_member(action: Reset, world: ObservedState, members: Member
     Raises MemberError.
     """
     assert action.lost is not None
-    founded = world.cluster.status.bootstrap
-    assert founded is not None
-    seen = next(one for one in world.seen if one.pod == action.pod)
-    url = _url(world, action.pod, seen.status)
+    bootstrap = world.cluster.status.bootstrap
+    assert bootstrap is not None
+    observation = next(candidate for candidate in world.observations if candidate.pod == action.pod)
+    url = _find_peer_url(world, action.pod, observation.status)
     request = FreezeRequest(request_id=f"recovered.{secrets.token_hex(8)}", cluster_id=action.lost)
-    said = await _answer(AdminCall(url, "/admin/freeze", request, FrozenResponse), world, members)
-    if isinstance(said, AdminFailure) and said.code == "removed":
+    reply = await _send_call(AdminCall(url, "/admin/freeze", request, FrozenResponse), world, members)
+    if isinstance(reply, AdminFailure) and reply.code == "removed":
         plain = ResetRequest(request_id=f"reset.{action.node_id}", node_id=action.node_id)
-        answer = await members.reset(world.endpoint(action.pod), plain)
-        return f"{action.pod.name} quarantined its data ({answer.quarantine}): {action.why}"
-    if isinstance(said, AdminFailure):
-        raise MemberError(said.why, said.code or "unreachable")
-    done = (await drive(reset({url: action.node_id}, founded.cluster_id), world, members))[url]
-    if isinstance(done, AdminFailure):
-        raise MemberError(done.why, done.code or "unreachable")
-    return f"{action.pod.name} quarantined its data ({done.quarantine}): {action.why}"
+        response = await members.reset(world.endpoint(action.pod), plain)
+        return f"{action.pod.name} quarantined its data ({response.quarantine}): {action.why}"
+    if isinstance(reply, AdminFailure):
+        raise MemberError(reply.why, reply.code or "unreachable")
+    reset_result = (await run_steps(reset({url: action.node_id}, bootstrap.cluster_id), world, members))[url]
+    if isinstance(reset_result, AdminFailure):
+        raise MemberError(reset_result.why, reset_result.code or "unreachable")
+    return f"{action.pod.name} quarantined its data ({reset_result.quarantine}): {action.why}"
 
 
 def _pod_at(url: str, world: ObservedState) -> Pod | None:
-    host, of = urlsplit(url).hostname, world.cluster
-    return next((pod for pod in world.pods if names.host(of.name, of.namespace, pod.name) == host), None)
+    host, cluster = urlsplit(url).hostname, world.cluster
+    return next((pod for pod in world.pods if names.host(cluster.name, cluster.namespace, pod.name) == host), None)
 
 
-async def _answer(call: AdminCall, world: ObservedState, members: MemberClient) -> AdminReply:
+async def _send_call(call: AdminCall, world: ObservedState, members: MemberClient) -> AdminReply:
     pod = _pod_at(call.url, world)
     if pod is None or not pod.ip:
         return AdminFailure("", "its Pod is not running")
@@ -188,39 +203,43 @@ async def _answer(call: AdminCall, world: ObservedState, members: MemberClient) 
         return AdminFailure("" if error.code == "unreachable" else error.code, error.why)
 
 
-def _url(world: ObservedState, pod: Pod, status: StatusResponse | None) -> str:
+def _find_peer_url(world: ObservedState, pod: Pod, status: StatusResponse | None) -> str:
     """Returns the peer URL that Raft configurations list for this member."""
     return (status.peer_url if status is not None else "") or world.urls(pod.name, pod.tls_stage.scheme)[0]
 
 
-def _obstacle(everybody: StepResults, judgement: RecoveryDecision, refused: dict[str, AdminFailure]) -> str:
+def _describe_obstacle(step_results: StepResults, decision: RecoveryDecision, refused: dict[str, AdminFailure]) -> str:
     if refused:
-        return " ".join(f"{urlsplit(url).hostname} could not be frozen: {one.why}." for url, one in refused.items())
-    if judgement.outdated:
-        told = " ".join(f"The data of {one.node_id} is intact, but {one.failure}." for one in judgement.outdated)
-        return f"{told} Cancel the recovery, and set spec.image back to the image that the members ran before."
-    if judgement.missing:
-        ids = ", ".join(member.id for member in judgement.missing)
+        return " ".join(
+            f"{urlsplit(url).hostname} could not be frozen: {failure.why}." for url, failure in refused.items()
+        )
+    if decision.outdated:
+        description = " ".join(
+            f"The data of {response.node_id} is intact, but {response.failure}." for response in decision.outdated
+        )
+        return f"{description} Cancel the recovery, and set spec.image back to the image that the members ran before."
+    if decision.missing:
+        ids = ", ".join(member.id for member in decision.missing)
         return (
             f"Some members are missing and may have newer data: {ids}. Start each missing member. If a member's disk "
             f"is permanently lost, add its node ID to the annotation {names.REPLACE_ANNOTATION} instead."
         )
-    if judgement.returned:
+    if decision.returned:
         return (
-            f"A member that was declared lost is running again ({', '.join(judgement.returned)}). Remove the "
+            f"A member that was declared lost is running again ({', '.join(decision.returned)}). Remove the "
             f"annotation {names.REPLACE_ANNOTATION}."
         )
-    if judgement.chosen:
+    if decision.chosen:
         return (
-            f"The cluster may already have been recovered from the data of {', '.join(judgement.chosen)}. Start that "
+            f"The cluster may already have been recovered from the data of {', '.join(decision.chosen)}. Start that "
             "member. If its disk is also lost, run `oarlock cluster recover --start-over` in a member's Pod instead."
         )
-    if judgement.contested or judgement.silent:
+    if decision.contested or decision.silent:
         return "Another recovery of this cluster is running, or a member just became unreachable. The operator retries."
     return "No member has readable data. Restore the cluster from a backup."
 
 
-def _way_back(world: ObservedState) -> str:
+def _explain_cancellation(world: ObservedState) -> str:
     return (
         "To cancel the recovery and unfreeze the members, run: "
         f"kubectl raft recover {world.cluster.name} -n {world.cluster.namespace} --cancel"

@@ -34,11 +34,11 @@ def describe(error: Exception) -> str:
     return f"the operator hit an unexpected error ({text}); its log has the traceback"
 
 
-def conditions(raw: Manifest, error: Exception, now: datetime) -> list[Manifest]:
+def build_conditions(raw: Manifest, error: Exception, now: datetime) -> list[Manifest]:
     """Returns the conditions of a RaftCluster that cannot be reconciled."""
-    before = {one["type"]: one for one in (raw.get("status") or {}).get("conditions") or ()}
+    before = {condition["type"]: condition for condition in (raw.get("status") or {}).get("conditions") or ()}
     failed = f"The reconcile failed: {describe(error)}. The operator retries at least every 30 seconds."
-    found = []
+    conditions = []
     for type_, value, message in (
         ("Available", "Unknown", UNKNOWN),
         ("Progressing", "False", failed),
@@ -47,8 +47,8 @@ def conditions(raw: Manifest, error: Exception, now: datetime) -> list[Manifest]
         old = before.get(type_, {})
         since = old["lastTransitionTime"] if old.get("status") == value else now.strftime("%Y-%m-%dT%H:%M:%SZ")
         times = {"observedGeneration": raw["metadata"]["generation"], "lastTransitionTime": since}
-        found.append({"type": type_, "status": value, "reason": REASON, "message": message, **times})
-    return found
+        conditions.append({"type": type_, "status": value, "reason": REASON, "message": message, **times})
+    return conditions
 
 
 async def report(kube: Kube, namespace: str, name: str, uid: str, error: Exception, now: datetime) -> None:
@@ -57,10 +57,10 @@ async def report(kube: Kube, namespace: str, name: str, uid: str, error: Excepti
         raw = await kube.get(names.API_VERSION, names.KIND, namespace, name)
         if raw is None or raw["metadata"]["uid"] != uid:
             return
-        wanted, live = conditions(raw, error, now), (raw.get("status") or {}).get("conditions") or ()
-        if any(one not in live for one in wanted):
+        desired, live = build_conditions(raw, error, now), (raw.get("status") or {}).get("conditions") or ()
+        if any(condition not in live for condition in desired):
             meta = {"name": name, "namespace": namespace, "uid": uid}
-            body = {"observedGeneration": raw["metadata"]["generation"], "conditions": wanted}
+            body = {"observedGeneration": raw["metadata"]["generation"], "conditions": desired}
             manifest = {"apiVersion": names.API_VERSION, "kind": names.KIND, "metadata": meta, "status": body}
             await kube.apply(manifest, manager=MANAGER, subresource="status")
     except KubeError as failed:

@@ -14,16 +14,16 @@ class RolloutLimiter:
     No lock is needed, because a caller checks for a free slot and takes it without an `await` in between.
     """
 
-    def __init__(self, most: int):
-        self._most = most
+    def __init__(self, limit: int):
+        self._limit = limit
         self._held: set[str] = set()
 
-    def free(self, uid: str) -> bool:
+    def has_slot(self, uid: str) -> bool:
         """Returns True if this cluster may start or continue a rolling update."""
-        return uid in self._held or len(self._held) < self._most
+        return uid in self._held or len(self._held) < self._limit
 
     def hold(self, uid: str) -> None:
         self._held.add(uid)
 
-    def give(self, uid: str) -> None:
+    def release(self, uid: str) -> None:
         self._held.discard(uid)

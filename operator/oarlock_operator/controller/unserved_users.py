@@ -24,42 +24,45 @@ from oarlock.wire.token import generate_client_token
 from .. import names
 from ..api.base import Manifest
 from ..k8s.client import Kube, KubeError
-from ..resources.client_secrets import detached, is_copy, token_name
-from ..state.users import Key, User, user
+from ..resources.client_secrets import build_detach_patch, is_copy, token_name
+from ..state.users import Key, User, parse_user
 from ..status import user_status
 from ..status.conditions import ConditionValue
 
 log = structlog.get_logger(__name__)
 
 POLL_SECONDS = 30.0
-GATHER_SECONDS = 1.0  # batches a burst of changes into one list request
-MOST = 100  # each reconcile writes at most this many statuses, and reads at most this many Secrets
+BATCH_SECONDS = 1.0  # batches a burst of changes into one list request
+MAX_USERS_PER_RECONCILE = 100  # each reconcile writes at most this many statuses, and reads at most this many Secrets
 WITHOUT_CLUSTER = ("ClusterNotFound", "AuthNotConfigured", "ClusterNotWatched")
 
 
-def ready(one: User, cluster: Manifest | None, watched: str) -> ConditionValue | None:
+def report_ready(user: User, cluster: Manifest | None, watched: str) -> ConditionValue | None:
     """Returns the RaftUser's `Ready` condition, or None to keep the existing condition.
 
     `watched` is the namespace that the operator manages, or an empty string if it manages all namespaces.
     """
-    say, where = partial(ConditionValue, "Ready"), "/".join(one.cluster)
-    told = next(iter(one.status.conditions), None)
-    current = told is not None and told.observed_generation == one.generation
-    if watched not in ("", one.cluster[0]):
+    make_condition, where = partial(ConditionValue, "Ready"), "/".join(user.cluster)
+    condition = next(iter(user.status.conditions), None)
+    current = condition is not None and condition.observed_generation == user.generation
+    if watched not in ("", user.cluster[0]):
         why = f"This operator manages only namespace {watched}, so it cannot issue a token for RaftCluster {where}."
-        return None if current else say(None, "ClusterNotWatched", why)  # Another operator may manage the cluster.
+        # Another operator may manage the cluster.
+        return None if current else make_condition(None, "ClusterNotWatched", why)
     if cluster is None or _is_deleted(cluster):
-        return say(False, "ClusterNotFound", f"RaftCluster {where} does not exist. Create it, or correct spec.cluster.")
+        return make_condition(
+            False, "ClusterNotFound", f"RaftCluster {where} does not exist. Create it, or correct spec.cluster."
+        )
     if (cluster.get("spec") or {}).get("auth") is None:
         why = f"RaftCluster {where} has no spec.auth, so the operator issues no tokens for it. Set spec.auth there."
-        return say(False, "AuthNotConfigured", why)
-    if _is_bootstrapped(cluster) and current and told is not None and told.reason not in WITHOUT_CLUSTER:
+        return make_condition(False, "AuthNotConfigured", why)
+    if _is_bootstrapped(cluster) and current and condition is not None and condition.reason not in WITHOUT_CLUSTER:
         return None
     why = (
         f"The token will be issued once RaftCluster {where} is available and not paused. Check that cluster's "
         "conditions."
     )
-    return say(False, "TokenPending", why)
+    return make_condition(False, "TokenPending", why)
 
 
 def _is_deleted(cluster: Manifest) -> bool:
@@ -78,69 +81,72 @@ def _is_bootstrapped(cluster: Manifest) -> bool:
 class UnservedUsersReconciler:
     """Reconciles the RaftUsers that no cluster's loop handles. An empty `namespace` means all namespaces."""
 
-    def __init__(
-        self, kube: Kube, namespace: str, wall: Callable[[], datetime], gather_seconds: float = GATHER_SECONDS
-    ):
+    def __init__(self, kube: Kube, namespace: str, wall: Callable[[], datetime], gather_seconds: float = BATCH_SECONDS):
         self._kube, self._namespace, self._wall, self._gather_seconds = kube, namespace, wall, gather_seconds
-        self._turn = 0
+        self._round = 0
 
-    async def one_pass(self, *, woken: bool) -> float | None:
+    async def reconcile(self, *, woken: bool) -> float | None:
         """Runs one reconcile and returns the seconds until the next. Raises KubeError."""
         await asyncio.sleep(self._gather_seconds)
-        users = await self._users()  # Users are listed first, so that no user is newer than the list of clusters.
+        users = await self._list_users()  # Users are listed first, so that no user is newer than the list of clusters.
         listed = await self._kube.list(names.API_VERSION, names.KIND, self._namespace)
-        clusters = {(one["metadata"]["namespace"], one["metadata"]["name"]): one for one in listed}
+        clusters = {(item["metadata"]["namespace"], item["metadata"]["name"]): item for item in listed}
         secrets: list[tuple[Key, User | None]] = [
             (key, None)
-            for key, one in clusters.items()
-            if (one.get("spec") or {}).get("auth") is not None and not _is_bootstrapped(one)
+            for key, cluster_manifest in clusters.items()
+            if (cluster_manifest.get("spec") or {}).get("auth") is not None and not _is_bootstrapped(cluster_manifest)
         ]
-        secrets += [(one.cluster, one) for one, _ in users if all(c.status != "True" for c in one.status.conditions)]
-        start = self._turn % len(secrets) if secrets else 0
-        self._turn += MOST
-        for cluster, whose in (secrets[start:] + secrets[:start])[:MOST]:
-            await self._detach(cluster, whose)
+        secrets += [
+            (user.cluster, user) for user, _ in users if all(c.status != "True" for c in user.status.conditions)
+        ]
+        start = self._round % len(secrets) if secrets else 0
+        self._round += MAX_USERS_PER_RECONCILE
+        for cluster, raft_user in (secrets[start:] + secrets[:start])[:MAX_USERS_PER_RECONCILE]:
+            await self._detach(cluster, raft_user)
         written = 0
-        for one, version in users:
-            written += await self._tell(one, version, clusters.get(one.cluster))
-            if written == MOST:
+        for user, version in users:
+            written += await self._write_status(user, version, clusters.get(user.cluster))
+            if written == MAX_USERS_PER_RECONCILE:
                 return 0.0
         return POLL_SECONDS
 
     async def close(self) -> None:
         """There is nothing to release."""
 
-    async def _users(self) -> list[tuple[User, str]]:
+    async def _list_users(self) -> list[tuple[User, str]]:
         """Returns each RaftUser with its resourceVersion."""
-        found = []
+        users = []
         for raw in await self._kube.list(names.API_VERSION, names.USER_KIND, self._namespace):
             try:
-                found.append((user(raw), raw["metadata"]["resourceVersion"]))
+                users.append((parse_user(raw), raw["metadata"]["resourceVersion"]))
             except ValidationError:
                 continue  # The RaftUser was written for a newer operator version. The clusters' loops log this.
-        return [(one, version) for one, version in found if not one.deleting]
+        return [(user, version) for user, version in users if not user.deleting]
 
-    async def _tell(self, one: User, version: str, cluster: Manifest | None) -> bool:
+    async def _write_status(self, user: User, version: str, cluster: Manifest | None) -> bool:
         """Writes the user's status if it has changed. Returns True if it was written."""
-        found = ready(one, cluster, self._namespace)
-        if found is None or (wanted := user_status.of(one, found, self._wall())) == one.status:
+        condition = report_ready(user, cluster, self._namespace)
+        if (
+            condition is None
+            or (desired := user_status.build_from_condition(user, condition, self._wall())) == user.status
+        ):
             return False
-        manifest = user_status.manifest(one, wanted)
+        manifest = user_status.build_manifest(user, desired)
         manifest["metadata"]["resourceVersion"] = version
         try:
             await self._kube.apply(manifest, manager=names.STATUS_MANAGER, subresource="status")
         except KubeError as error:
             if error.status not in (404, 409):  # The RaftUser was deleted or changed in the meantime.
-                log.warning("users_not_told", user="/".join(one.key), why=str(error))
+                log.warning("users_not_told", user="/".join(user.key), why=str(error))
             return False
         return True
 
-    async def _detach(self, cluster: Key, whose: User | None) -> None:
-        key = whose.key if whose is not None else (cluster[0], names.client_admin(cluster[1]))
+    async def _detach(self, cluster: Key, user: User | None) -> None:
+        key = user.key if user is not None else (cluster[0], names.client_admin(cluster[1]))
         try:
             live = await self._kube.get("v1", "Secret", *key)
-            if live is not None and is_copy(live, whose):
-                await self._kube.merge(detached(live, cluster, generate_client_token(token_name(whose))))
+            if live is not None and is_copy(live, user):
+                await self._kube.merge(build_detach_patch(live, cluster, generate_client_token(token_name(user))))
                 log.info("object_applied", what=f"gave the copied Secret {'/'.join(key)} a new endpoint and token")
         except KubeError as error:
             log.warning("users_not_told", secret="/".join(key), why=str(error))

@@ -19,8 +19,8 @@ from oarlock.wire.recovery_decision import members_of
 
 from .. import names
 from ..api.base import Manifest
-from ..resources.common import orphaned, owned
-from ..state.observed import ObservedState, Pod, pair_of, quorum, voters_of
+from ..resources.common import is_orphaned, is_owned
+from ..state.observed import ObservedState, Pod, quorum, read_key_pair, voters_of
 
 
 def scope_of_pod(pod: Manifest, name: str) -> str:
@@ -28,8 +28,10 @@ def scope_of_pod(pod: Manifest, name: str) -> str:
 
     `name` is the Pod's name.
     """
-    arguments = (argument for one in pod.get("spec", {}).get("containers", []) for argument in one.get("args") or [])
-    url = next((one.partition("=")[2] for one in arguments if one.startswith("--peer-url=")), "")
+    arguments = (
+        argument for container in pod.get("spec", {}).get("containers", []) for argument in container.get("args") or []
+    )
+    url = next((argument.partition("=")[2] for argument in arguments if argument.startswith("--peer-url=")), "")
     return scope_of(url.replace("$(POD_NAME)", name))
 
 
@@ -44,11 +46,11 @@ def has_foreign_template(world: ObservedState) -> bool:
     return live is not None and is_foreign(world, scope_of_pod(live["spec"]["template"], first))
 
 
-def foreign_pods(world: ObservedState) -> list[Pod]:
+def list_foreign_pods(world: ObservedState) -> list[Pod]:
     return [pod for pod in world.pods if is_foreign(world, pod.scope)]
 
 
-def copied_from(world: ObservedState, cluster_id: str) -> str:
+def find_original(world: ObservedState, cluster_id: str) -> str:
     """Returns the original cluster's `NAMESPACE/NAME` if this cluster is a copy, or else an empty string.
 
     A cluster is a copy if its data or its Pods were copied.
@@ -57,8 +59,10 @@ def copied_from(world: ObservedState, cluster_id: str) -> str:
     to be reset, and must not make the cluster count as a copy. The function therefore ignores members whose cluster ID
     differs from `cluster_id`.
     """
-    answers = [seen.status for seen in world.seen if seen.status is not None]
-    scopes = [scope for one in answers if cluster_id in ("", one.cluster_id) for scope in _scopes_of_data(one)]
+    statuses = [observation.status for observation in world.observations if observation.status is not None]
+    scopes = [
+        scope for status in statuses if cluster_id in ("", status.cluster_id) for scope in _scopes_of_data(status)
+    ]
     return next((scope for scope in (*scopes, *(pod.scope for pod in world.pods)) if is_foreign(world, scope)), "")
 
 
@@ -74,7 +78,9 @@ def _scopes_of_data(status: StatusResponse) -> Iterator[str]:
             yield scope_of(member.peer_url)
 
 
-def restored(world: ObservedState, configuration: ConfigurationModel | None, lost: frozenset[str]) -> frozenset[str]:
+def find_restored_voters(
+    world: ObservedState, configuration: ConfigurationModel | None, lost: frozenset[str]
+) -> frozenset[str]:
     """Returns the voters that run on restored volumes, but only if the cluster needs a quorum recovery as a result.
 
     The result is empty if the operator can replace these voters one at a time instead. A replacement starts by removing
@@ -85,12 +91,12 @@ def restored(world: ObservedState, configuration: ConfigurationModel | None, los
     if len(voters - lost) >= quorum(len(voters) - 1):
         return frozenset()
     return frozenset(
-        seen.status.node_id
-        for seen in world.seen
-        if seen.status is not None
-        and seen.status.node_id in voters
-        and (volume := world.volume(seen.pod.ordinal)) is not None
-        and seen.status.volume_uid not in (None, volume.uid)
+        observation.status.node_id
+        for observation in world.observations
+        if observation.status is not None
+        and observation.status.node_id in voters
+        and (volume := world.volume(observation.pod.ordinal)) is not None
+        and observation.status.volume_uid not in (None, volume.uid)
     )
 
 
@@ -102,10 +108,10 @@ def origin_of(secret: Manifest) -> str:
     return str(secret["metadata"].get("annotations", {}).get(names.ORIGIN_ANNOTATION, ""))
 
 
-def our_secret(world: ObservedState, name: str) -> Manifest | None:
+def find_operator_secret(world: ObservedState, name: str) -> Manifest | None:
     """Returns the Secret, or None if it does not exist or was not created by an operator."""
     live = world.children.get(f"Secret/{name}")
-    return live if live is not None and (owned(live, world.cluster) or orphaned(live, world.cluster)) else None
+    return live if live is not None and (is_owned(live, world.cluster) or is_orphaned(live, world.cluster)) else None
 
 
 def inherits_token(world: ObservedState, *, is_copy: bool) -> bool:
@@ -116,26 +122,26 @@ def inherits_token(world: ObservedState, *, is_copy: bool) -> bool:
     token yet.
     """
     name = world.cluster.name
-    admin = our_secret(world, names.admin_secret(name))
+    admin = find_operator_secret(world, names.admin_secret(name))
     if admin is None and f"Secret/{names.admin_secret(name)}" in world.children:
         return False
-    found = [one for one in (admin, our_secret(world, names.admin_copy(name))) if one is not None]
-    if any(is_foreign(world, origin_of(one)) for one in found):
+    secrets = [secret for secret in (admin, find_operator_secret(world, names.admin_copy(name))) if secret is not None]
+    if any(is_foreign(world, origin_of(secret)) for secret in secrets):
         return True
-    if not found or origin_of(found[0]):
+    if not secrets or origin_of(secrets[0]):
         return False
-    return is_copy or not (world.pods or owned(found[0], world.cluster))
+    return is_copy or not (world.pods or is_owned(secrets[0], world.cluster))
 
 
 def inherits_ca(world: ObservedState, *, is_copy: bool) -> bool:
-    live = our_secret(world, names.ca_secret(world.cluster.name))
+    live = find_operator_secret(world, names.ca_secret(world.cluster.name))
     if live is None:
         return False
     return is_foreign(world, origin_of(live)) if origin_of(live) else is_copy or _certifies_others(world)
 
 
 def inherits_certificate(world: ObservedState, *, is_copy: bool) -> bool:
-    live = our_secret(world, names.certificate_secret(world.cluster.name))
+    live = find_operator_secret(world, names.certificate_secret(world.cluster.name))
     if live is None:
         return False
     return is_foreign(world, origin_of(live)) if origin_of(live) else is_copy or _certifies_others(world)
@@ -146,6 +152,6 @@ def _certifies_others(world: ObservedState) -> bool:
 
     The operator never writes such a certificate, so the certificate's Secret must have come from another cluster.
     """
-    pair, cluster = pair_of(world.certificate), world.cluster
+    pair, cluster = read_key_pair(world.certificate), world.cluster
     host = f"{names.pod(cluster.name, 0)}.{names.peers_service(cluster.name)}.{cluster.namespace}.svc"
     return pair is not None and not matches_host(certificate_infos(pair.certificate)[0].names, host)

@@ -20,11 +20,11 @@ from oarlock.wire.admin_models import ConfigurationModel, MemberModel, Role, Sta
 
 from ..state.disk_evidence import DiskLoss, is_quorum_lost
 from ..state.observed import MemberObservation, ObservedState, voters_of
-from .copies import copied_from, restored
-from .disk_loss import loss
-from .hibernation import hibernates, replicas_before
-from .storage_class import changing
-from .tls_migration import place
+from .copies import find_original, find_restored_voters
+from .disk_loss import find_disk_loss
+from .hibernation import is_hibernated, replicas_before
+from .storage_class import is_changing_class
+from .tls_migration import parse_log_position
 
 
 class ClusterHealth(StrEnum):
@@ -61,30 +61,31 @@ class Diagnosis:
 
 def diagnose(world: ObservedState) -> Diagnosis:
     """Returns the diagnosis of the observed state. Never raises."""
-    latch = world.cluster.status.bootstrap
-    founded = latch.cluster_id if latch else ""
-    claims = _cluster_ids(world, founded)
-    cluster_id = founded or (claims[0] if len(claims) == 1 else "")
-    original = copied_from(world, cluster_id)
+    bootstrap = world.cluster.status.bootstrap
+    recorded_id = bootstrap.cluster_id if bootstrap else ""
+    claims = _list_cluster_ids(world, recorded_id)
+    cluster_id = recorded_id or (claims[0] if len(claims) == 1 else "")
+    original = find_original(world, cluster_id)
     # A leader in a copy is ignored, because its configuration still lists the members of the original cluster.
-    leader = None if original else _leader(world, cluster_id)
-    configuration = _configuration(world, leader, cluster_id)
-    if hibernates(world, configuration):
-        return _hibernated(world, cluster_id, configuration)
+    leader = None if original else _find_leader(world, cluster_id)
+    configuration = _find_configuration(world, leader, cluster_id)
+    if is_hibernated(world, configuration):
+        return _diagnose_hibernated(world, cluster_id, configuration)
     confirmed = (
         leader is not None and configuration is not None and configuration.committed and not configuration.outgoing
     )
-    losses = _losses(world, configuration) if configuration else {}
-    gone = frozenset(id_ for id_, found in losses.items() if not found.given_up)
+    losses = _find_losses(world, configuration) if configuration else {}
+    gone = frozenset(id_ for id_, disk_loss in losses.items() if not disk_loss.given_up)
     participating = (
-        frozenset(_participating(world, configuration, leader, cluster_id, gone)) if configuration else frozenset()
+        frozenset(_find_participating(world, configuration, leader, cluster_id, gone)) if configuration else frozenset()
     )
     # A new cluster accepts no writes until it first reaches `min_voters` voters. A lower `spec.replicas` therefore
     # takes effect only after that.
     target = max(world.cluster.spec.replicas, configuration.min_voters if configuration and cluster_id else 0)
-    target += changing(world)  # During a storage class change, an extra voter joins before an old voter leaves.
+    # During a storage class change, an extra voter joins before an old voter leaves.
+    target += is_changing_class(world)
     return Diagnosis(
-        verdict=_verdict(world, founded, claims, configuration, leader, participating, gone),
+        verdict=_assess_health(world, recorded_id, claims, configuration, leader, participating, gone),
         cluster_id=cluster_id,
         leader=leader,
         configuration=configuration,
@@ -93,25 +94,27 @@ def diagnose(world: ObservedState) -> Diagnosis:
         lost=frozenset(losses),
         losses=losses,
         target=target,
-        replicas=_replicas(world, configuration, confirmed, target, adopted=bool(founded)),
+        replicas=_compute_replicas(world, configuration, confirmed, target, adopted=bool(recorded_id)),
         copied_from=original,
-        restored=restored(world, configuration, frozenset(losses)),
+        restored=find_restored_voters(world, configuration, frozenset(losses)),
     )
 
 
-def _cluster_ids(world: ObservedState, founded: str) -> list[str]:
+def _list_cluster_ids(world: ObservedState, recorded_id: str) -> list[str]:
     """Returns the cluster IDs that the members report.
 
     A quorum recovery gives the cluster a new ID, but a retained volume may still have the old ID. While the
     RaftCluster's status records no cluster ID, the result omits that old ID. Otherwise the operator would see two
     conflicting IDs, and could not adopt the recovered cluster.
     """
-    found = {status.cluster_id for _, status in answers(world) if status.cluster_id and status.state != State.STALE}
-    replaced = set() if founded else {status.recovered_from for _, status in answers(world)}
-    return sorted(found - replaced)
+    cluster_ids = {
+        status.cluster_id for _, status in iter_statuses(world) if status.cluster_id and status.state != State.STALE
+    }
+    replaced = set() if recorded_id else {status.recovered_from for _, status in iter_statuses(world)}
+    return sorted(cluster_ids - replaced)
 
 
-def _hibernated(world: ObservedState, cluster_id: str, configuration: ConfigurationModel | None) -> Diagnosis:
+def _diagnose_hibernated(world: ObservedState, cluster_id: str, configuration: ConfigurationModel | None) -> Diagnosis:
     """Returns the diagnosis of a hibernated cluster. Pods that are still terminating are ignored."""
     return Diagnosis(
         verdict=ClusterHealth.HIBERNATED,
@@ -126,24 +129,24 @@ def _hibernated(world: ObservedState, cluster_id: str, configuration: Configurat
     )
 
 
-def answers(world: ObservedState) -> Iterator[tuple[MemberObservation, StatusResponse]]:
+def iter_statuses(world: ObservedState) -> Iterator[tuple[MemberObservation, StatusResponse]]:
     """Yields each member that responded, with its status."""
-    for seen in world.seen:
-        if seen.status is not None:
-            yield seen, seen.status
+    for observation in world.observations:
+        if observation.status is not None:
+            yield observation, observation.status
 
 
-def differing(diagnosis: Diagnosis) -> list[str]:
+def list_diverged(diagnosis: Diagnosis) -> list[str]:
     """Returns the members whose state differs from the leader's, according to the leader. Lost members are omitted."""
     leader, configuration = diagnosis.leader, diagnosis.configuration
     if leader is None or leader.status is None or configuration is None:
         return []
     peers = leader.status.peers
-    known = {member.id for member in everybody(configuration)} - diagnosis.lost
-    return sorted(id_ for id_ in known if id_ in peers and peers[id_].diverged)
+    member_ids = {member.id for member in iter_members(configuration)} - diagnosis.lost
+    return sorted(id_ for id_ in member_ids if id_ in peers and peers[id_].diverged)
 
 
-def transfer_target(diagnosis: Diagnosis, leaving: Set[str]) -> str:
+def choose_transfer_target(diagnosis: Diagnosis, leaving: Set[str]) -> str:
     """Returns the node ID of the voter that should become the leader, or an empty string.
 
     The voter must be participating and must not be in `leaving`. A voter that is marked for replacement is chosen only
@@ -154,36 +157,36 @@ def transfer_target(diagnosis: Diagnosis, leaving: Set[str]) -> str:
     assert diagnosis.leader is not None
     assert diagnosis.leader.status is not None
     match = {id_: peer.match_index for id_, peer in diagnosis.leader.status.peers.items()}
-    others = differing(diagnosis)
-    heirs = sorted(diagnosis.participating - leaving)
-    return max(heirs, key=lambda id_: (id_ not in diagnosis.lost, id_ in others, match.get(id_, -1)), default="")
+    others = list_diverged(diagnosis)
+    candidates = sorted(diagnosis.participating - leaving)
+    return max(candidates, key=lambda id_: (id_ not in diagnosis.lost, id_ in others, match.get(id_, -1)), default="")
 
 
-def blocked_claims(world: ObservedState, diagnosis: Diagnosis) -> list[str]:
+def list_blocked_claims(world: ObservedState, diagnosis: Diagnosis) -> list[str]:
     """Returns the terminating PVCs. Until such a PVC is gone, Kubernetes creates no Pod at its ordinal or above."""
     return [volume.name for volume in world.volumes if volume.terminating and volume.ordinal < diagnosis.replicas]
 
 
-def everybody(configuration: ConfigurationModel) -> Iterator[MemberModel]:
+def iter_members(configuration: ConfigurationModel) -> Iterator[MemberModel]:
     """Yields all voters, learners and outgoing voters, without duplicates."""
-    told: set[str] = set()
+    yielded_ids: set[str] = set()
     for member in (*configuration.voters, *configuration.learners, *configuration.outgoing):
-        if member.id not in told:
-            told.add(member.id)
+        if member.id not in yielded_ids:
+            yielded_ids.add(member.id)
             yield member
 
 
-def _leader(world: ObservedState, cluster_id: str) -> MemberObservation | None:
+def _find_leader(world: ObservedState, cluster_id: str) -> MemberObservation | None:
     if world.barrier is None or not cluster_id:
         return None
-    for seen, status in answers(world):
+    for observation, status in iter_statuses(world):
         same = status.node_id == world.barrier.node_id and status.term == world.barrier.term
         if same and status.role is Role.LEADER and status.cluster_id == cluster_id:
-            return seen
+            return observation
     return None
 
 
-def _configuration(
+def _find_configuration(
     world: ObservedState, leader: MemberObservation | None, cluster_id: str
 ) -> ConfigurationModel | None:
     """Returns the leader's configuration, or else the newest configuration that a member of this cluster reports.
@@ -192,18 +195,20 @@ def _configuration(
     """
     if leader is not None and leader.status is not None:
         return leader.status.configuration
-    told = [
-        status.configuration for _, status in answers(world) if status.cluster_id == cluster_id and status.configuration
+    configurations = [
+        status.configuration
+        for _, status in iter_statuses(world)
+        if status.cluster_id == cluster_id and status.configuration
     ]
-    return max(told, key=place, default=None) if cluster_id else None
+    return max(configurations, key=parse_log_position, default=None) if cluster_id else None
 
 
-def _losses(world: ObservedState, configuration: ConfigurationModel) -> dict[str, DiskLoss]:
-    found = {member.id: loss(world, member.id) for member in everybody(configuration)}
-    return {id_: one for id_, one in found.items() if one is not None}
+def _find_losses(world: ObservedState, configuration: ConfigurationModel) -> dict[str, DiskLoss]:
+    disk_losses = {member.id: find_disk_loss(world, member.id) for member in iter_members(configuration)}
+    return {id_: disk_loss for id_, disk_loss in disk_losses.items() if disk_loss is not None}
 
 
-def _participating(
+def _find_participating(
     world: ObservedState,
     configuration: ConfigurationModel,
     leader: MemberObservation | None,
@@ -213,7 +218,7 @@ def _participating(
     if leader is None or leader.status is None:
         return
     voters = voters_of(configuration)
-    for seen, status in answers(world):
+    for observation, status in iter_statuses(world):
         if (
             status.state is State.PARTICIPATING
             and status.node_id in voters
@@ -221,36 +226,36 @@ def _participating(
             and status.cluster_id == cluster_id
             and status.leader == leader.status.node_id
             and status.storage.healthy
-            and not seen.pod.terminating
+            and not observation.pod.terminating
         ):
             yield status.node_id
 
 
-def _verdict(
+def _assess_health(
     world: ObservedState,
-    founded: str,
+    recorded_id: str,
     claims: list[str],
     configuration: ConfigurationModel | None,
     leader: MemberObservation | None,
     participating: frozenset[str],
     lost: frozenset[str],
 ) -> ClusterHealth:
-    if founded and claims and founded not in claims:
+    if recorded_id and claims and recorded_id not in claims:
         return ClusterHealth.SPLIT_IDENTITY
-    if not founded and len(claims) > 1:
+    if not recorded_id and len(claims) > 1:
         return ClusterHealth.SPLIT_IDENTITY
     if configuration is None:
-        if founded:
-            empty = [status.state is State.IDLE for _, status in answers(world)]
-            all_answer = len(empty) == len(world.seen) == (world.live_replicas or 0) and bool(empty)
+        if recorded_id:
+            empty = [status.state is State.IDLE for _, status in iter_statuses(world)]
+            all_answer = len(empty) == len(world.observations) == (world.live_replicas or 0) and bool(empty)
             return ClusterHealth.DATA_LOST if all_answer and all(empty) else ClusterHealth.QUORUM_UNCERTAIN
-        return ClusterHealth.FOREIGN_VOLUMES if foreign(world) else ClusterHealth.UNINITIALISED
+        return ClusterHealth.FOREIGN_VOLUMES if list_foreign_claims(world) else ClusterHealth.UNINITIALISED
     voters = voters_of(configuration)
     if leader is not None:
         return ClusterHealth.HEALTHY if participating == voters else ClusterHealth.DEGRADED
     if is_quorum_lost(voters, lost):
         return ClusterHealth.QUORUM_LOST
-    if not founded and foreign(world):
+    if not recorded_id and list_foreign_claims(world):
         return ClusterHealth.FOREIGN_VOLUMES
     return ClusterHealth.QUORUM_UNCERTAIN
 
@@ -260,16 +265,16 @@ def holds_data(world: ObservedState) -> bool:
 
     No member needs to respond.
     """
-    latch = world.cluster.status.bootstrap
-    return bool(latch and latch.cluster_id) or any(volume.member for volume in world.volumes)
+    bootstrap = world.cluster.status.bootstrap
+    return bool(bootstrap and bootstrap.cluster_id) or any(volume.member for volume in world.volumes)
 
 
-def foreign(world: ObservedState) -> list[str]:
+def list_foreign_claims(world: ObservedState) -> list[str]:
     """Returns the names of the PVCs that were created for a different RaftCluster object."""
     return [volume.name for volume in world.volumes if volume.cluster_uid != world.cluster.uid]
 
 
-def _replicas(
+def _compute_replicas(
     world: ObservedState, configuration: ConfigurationModel | None, confirmed: bool, target: int, *, adopted: bool
 ) -> int:
     """Returns the desired number of Pods.
@@ -283,24 +288,28 @@ def _replicas(
     """
     spec = max(world.cluster.spec.replicas, target)
     if confirmed and adopted and configuration is not None:
-        return max(spec, _pods_for(world, configuration, frozenset()))
-    told = [status.configuration for _, status in answers(world) if status.configuration is not None]
-    dead = frozenset(id_ for one in told if one.committed for id_ in one.tombstones)
-    needed = max((_pods_for(world, one, dead) for one in told), default=0)
+        return max(spec, _count_needed_pods(world, configuration, frozenset()))
+    configurations = [status.configuration for _, status in iter_statuses(world) if status.configuration is not None]
+    dead = frozenset(
+        id_ for configuration in configurations if configuration.committed for id_ in configuration.tombstones
+    )
+    needed = max((_count_needed_pods(world, configuration, dead) for configuration in configurations), default=0)
     before = replicas_before(world)
     if world.live_replicas is None:  # The StatefulSet is being recreated, and the new one must keep all existing Pods.
         before = max((pod.ordinal + 1 for pod in world.pods), default=0)
     # Before a cluster is bootstrapped or adopted, every existing volume gets a Pod, because only a member can report
     # what its disk holds. Every volume also gets a Pod if the previous number of replicas is unknown.
-    known = adopted and before > 0
-    disks = 0 if known else max((volume.ordinal + 1 for volume in world.volumes if not volume.pending), default=0)
-    if not adopted and not told:  # A Pod without a bound volume holds no data, so it may be deleted.
+    is_count_known = adopted and before > 0
+    disks = (
+        0 if is_count_known else max((volume.ordinal + 1 for volume in world.volumes if not volume.pending), default=0)
+    )
+    if not adopted and not configurations:  # A Pod without a bound volume holds no data, so it may be deleted.
         # A scheduled Pod has a bound volume, even if a stale read shows its PVC as pending.
         scheduled = max((pod.ordinal + 1 for pod in world.pods if pod.node), default=0)
         return max(spec, needed, disks, min(before, scheduled))
     return max(spec, before, needed, disks)
 
 
-def _pods_for(world: ObservedState, configuration: ConfigurationModel, dead: frozenset[str]) -> int:
-    ordinals = [world.ordinal(member.id) for member in everybody(configuration) if member.id not in dead]
+def _count_needed_pods(world: ObservedState, configuration: ConfigurationModel, dead: frozenset[str]) -> int:
+    ordinals = [world.ordinal(member.id) for member in iter_members(configuration) if member.id not in dead]
     return 1 + max((ordinal for ordinal in ordinals if ordinal is not None), default=-1)

@@ -2,8 +2,8 @@
 
 `state/disk_evidence.py` defines what counts as proof.
 
-A quorum recovery needs stronger proof (see `permanently_gone`). Even after its PVC was deleted, a member may still be
-running on an unreachable Node.
+A quorum recovery needs stronger proof (see `is_permanently_gone`). Even after its PVC was deleted, a member may still
+be running on an unreachable Node.
 """
 
 from __future__ import annotations
@@ -14,63 +14,67 @@ from .. import names
 from ..api.base import Manifest
 from ..state.disk_evidence import DiskEvidence, DiskLoss, prove_disk_loss
 from ..state.observed import ObservedState, Pod, Volume
-from .storage_class import outlived
+from .storage_class import needs_new_class
 
 NODE_NAME = "metadata.name"
-_OF_ONE_NODE = ("kubernetes.io/hostname", NODE_NAME)
+_SINGLE_NODE_KEYS = ("kubernetes.io/hostname", NODE_NAME)
 
 
-def loss(world: ObservedState, node_id: str) -> DiskLoss | None:
+def find_disk_loss(world: ObservedState, node_id: str) -> DiskLoss | None:
     """Returns the evidence that this member's disk is lost, or None if there is no proof."""
     ordinal = world.ordinal(node_id)
     if ordinal is None:
         return None
-    seen, volume = world.at(ordinal), world.volume(ordinal)
+    observation, volume = world.member_at(ordinal), world.volume(ordinal)
     evidence = DiskEvidence(
         node_id=node_id,
-        status=seen.status if seen is not None else None,
-        pod_missing=seen is None,
+        status=observation.status if observation is not None else None,
+        pod_missing=observation is None,
         claim_name=names.claim(world.cluster.name, ordinal),
         claim_uid=volume.uid if volume is not None else None,
         claim_missing=volume is None,
         claim_terminating=volume is not None and volume.terminating,
         declared_lost=node_id in world.cluster.given_up,
-        why_stranded=stranded(world, seen.pod if seen is not None else None, volume) if volume is not None else "",
+        why_stranded=explain_stranded(world, observation.pod if observation is not None else None, volume)
+        if volume is not None
+        else "",
     )
     return prove_disk_loss(evidence)
 
 
-def permanently_gone(world: ObservedState, node_id: str) -> bool:
+def is_permanently_gone(world: ObservedState, node_id: str) -> bool:
     """Returns True if this member can never run with its data again. A recovery may then proceed without the member.
 
     See safety rule 37 (quorum recovery). A member that still responds with this node ID is never considered gone. The
     recovery must freeze such a member instead of skipping it.
     """
     ordinal = world.ordinal(node_id)
-    seen = world.at(ordinal) if ordinal is not None else None
-    if seen is not None and seen.status is not None:
-        return seen.status.node_id != node_id
+    observation = world.member_at(ordinal) if ordinal is not None else None
+    if observation is not None and observation.status is not None:
+        return observation.status.node_id != node_id
     if node_id in world.cluster.given_up:
         return True
     volume = world.volume(ordinal) if ordinal is not None else None
-    return volume is not None and bool(stranded(world, seen.pod if seen is not None else None, volume))
+    return volume is not None and bool(
+        explain_stranded(world, observation.pod if observation is not None else None, volume)
+    )
 
 
-def condemned(world: ObservedState, ordinal: int) -> str:
+def explain_replacement(world: ObservedState, ordinal: int) -> str:
     """Returns a clause that explains why the PVC at this ordinal must be replaced, or an empty string.
 
     Call this only for ordinals that have no member in the confirmed configuration. If the member in this ordinal's Pod
     responds, the operator normally keeps the PVC and resets the member. The reset moves the old data to quarantine. The
     operator replaces the PVC of a responding member only if the PVC is terminating or needs a different storage class.
     """
-    volume, seen = world.volume(ordinal), world.at(ordinal)
+    volume, observation = world.volume(ordinal), world.member_at(ordinal)
     if volume is None:
         return ""
     if volume.terminating:
         return f"PVC {volume.name} is being deleted"
-    if outlived(world, volume):
+    if needs_new_class(world, volume):
         return f"PVC {volume.name} does not have storage class {world.cluster.spec.storage.storage_class_name}"
-    if seen is not None and seen.status is not None:
+    if observation is not None and observation.status is not None:
         return ""
     # Compare the node ID in the PVC's annotation, so that the new, empty PVC at the same ordinal is not deleted too.
     if volume.member in world.cluster.given_up and world.ordinal(volume.member) == ordinal:
@@ -78,19 +82,19 @@ def condemned(world: ObservedState, ordinal: int) -> str:
             f"PVC {volume.name} belongs to {volume.member}, which is listed in the annotation "
             f"{names.REPLACE_ANNOTATION}"
         )
-    return stranded(world, seen.pod if seen is not None else None, volume)
+    return explain_stranded(world, observation.pod if observation is not None else None, volume)
 
 
-def stranded(world: ObservedState, pod: Pod | None, volume: Volume) -> str:
+def explain_stranded(world: ObservedState, pod: Pod | None, volume: Volume) -> str:
     """Returns a clause that explains why no Node can use this volume, or an empty string if a Node still might."""
-    hosts = world.around.hosts.get(volume.disk) if world.around is not None else None
+    hosts = world.surroundings.hosts.get(volume.disk) if world.surroundings is not None else None
     if hosts is None or any(not node.out_of_service for node in hosts):
         return ""
     where = f"Node {pod.node}" if pod is not None and pod.node else "its Node"
     return f"{where} is deleted or out of service, and no other Node can use PVC {volume.name}"
 
 
-def only_host(disk: Manifest, nodes: Collection[str]) -> tuple[str, str] | None:
+def find_only_host(disk: Manifest, nodes: Collection[str]) -> tuple[str, str] | None:
     """Returns the label and value that tie a PersistentVolume to one Node, or None if other Nodes might use the volume.
 
     The label comes from the volume's node affinity. The hostname label always identifies a single Node. However,
@@ -102,8 +106,12 @@ def only_host(disk: Manifest, nodes: Collection[str]) -> tuple[str, str] | None:
     terms = required.get("nodeSelectorTerms") or []
     if len(terms) != 1:  # A Node has to match only one of several terms.
         return None
-    for one in (*(terms[0].get("matchFields") or []), *(terms[0].get("matchExpressions") or [])):
-        values = one.get("values") or []
-        if one["operator"] == "In" and len(values) == 1 and (one["key"] in _OF_ONE_NODE or values[0] in nodes):
-            return one["key"], values[0]
+    for requirement in (*(terms[0].get("matchFields") or []), *(terms[0].get("matchExpressions") or [])):
+        values = requirement.get("values") or []
+        if (
+            requirement["operator"] == "In"
+            and len(values) == 1
+            and (requirement["key"] in _SINGLE_NODE_KEYS or values[0] in nodes)
+        ):
+            return requirement["key"], values[0]
     return None

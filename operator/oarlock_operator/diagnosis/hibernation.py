@@ -20,15 +20,15 @@ START_SECONDS = 120.0
 """When a cluster resumes, its Pods have this long to start. After that, the operator treats them as broken."""
 
 
-def hibernates(world: ObservedState, configuration: ConfigurationModel | None) -> bool:
+def is_hibernated(world: ObservedState, configuration: ConfigurationModel | None) -> bool:
     """Returns True if the cluster should have no Pods because it is hibernated."""
     cluster = world.cluster
     if not cluster.spec.hibernated or cluster.deleting:
         return False
-    return world.live_replicas == 0 or not (cluster.paused or ending(world, configuration))
+    return world.live_replicas == 0 or not (cluster.paused or list_terminating_claims(world, configuration))
 
 
-def ending(world: ObservedState, configuration: ConfigurationModel | None) -> list[str]:
+def list_terminating_claims(world: ObservedState, configuration: ConfigurationModel | None) -> list[str]:
     """Returns the members' PVCs that are being deleted and still have a Pod.
 
     Kubernetes delays the deletion of a PVC only while a Pod uses it. If the cluster hibernated now, its Pods would be
@@ -51,21 +51,21 @@ def ending(world: ObservedState, configuration: ConfigurationModel | None) -> li
 
 def replicas_before(world: ObservedState) -> int:
     """Returns the StatefulSet's current replica count, or its count before hibernation, or 0 if neither is known."""
-    return max(world.live_replicas or 0, _noted(world))
+    return max(world.live_replicas or 0, _read_recorded_replicas(world))
 
 
-def places(world: ObservedState) -> range:
+def list_ordinals(world: ObservedState) -> range:
     """Returns the ordinals of the Pods that exist or should exist, including those that return after hibernation."""
-    there = max((pod.ordinal + 1 for pod in world.pods), default=0)
-    return range(max(world.cluster.spec.replicas, replicas_before(world), there))
+    pod_count = max((pod.ordinal + 1 for pod in world.pods), default=0)
+    return range(max(world.cluster.spec.replicas, replicas_before(world), pod_count))
 
 
-def resumes(world: ObservedState) -> bool:
+def is_resuming(world: ObservedState) -> bool:
     """Returns True if the cluster is resuming from hibernation and some voters are not participating yet."""
-    return _noted(world) > 0 and not world.cluster.spec.hibernated
+    return _read_recorded_replicas(world) > 0 and not world.cluster.spec.hibernated
 
 
-def _noted(world: ObservedState) -> int:
+def _read_recorded_replicas(world: ObservedState) -> int:
     annotations = (world.statefulset or {}).get("metadata", {}).get("annotations", {})
     text = str(annotations.get(names.HIBERNATED_ANNOTATION, ""))
     return int(text) if text.isdecimal() else 0

@@ -9,10 +9,12 @@ from ..state.observed import ObservedState
 STEP = 1_000_000  # The value is rounded up, so that writes to the store rarely cause a write of the status.
 
 
-def known_revision(world: ObservedState) -> int:
+def compute_known_revision(world: ObservedState) -> int:
     """Returns a number above every revision that the operator has observed. It never decreases."""
     status = world.cluster.status
-    revision = max((seen.status.revision for seen in world.seen if seen.status is not None), default=0)
+    revision = max(
+        (observation.status.revision for observation in world.observations if observation.status is not None), default=0
+    )
     if not revision and status.known_revision is None and status.bootstrap and status.bootstrap.recovered_from:
         revision = LEGACY_FROM  # An earlier release recovered the cluster, and did not record the revision.
     if status.restore is not None:

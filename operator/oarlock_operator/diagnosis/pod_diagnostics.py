@@ -6,15 +6,15 @@ from .. import names
 from ..state.observed import ObservedState
 
 
-def why_unreachable(world: ObservedState, ordinal: int) -> str:
+def explain_unreachable(world: ObservedState, ordinal: int) -> str:
     """Returns a clause that explains why the member is unreachable. It includes the PVC's last warning event.
 
     If the Pod does not exist and the PVC has no warning, the clause includes the StatefulSet's last warning instead.
     """
-    seen, cluster = world.at(ordinal), world.cluster.name
-    warnings = world.around.warnings if world.around is not None else {}
+    observation, cluster = world.member_at(ordinal), world.cluster.name
+    warnings = world.surroundings.warnings if world.surroundings is not None else {}
     claim = names.claim(cluster, ordinal)
-    said = f"{claim}: {warnings[claim]}" if claim in warnings else ""
-    if seen is None:
-        return ": ".join(filter(None, ("its Pod does not exist yet", said or warnings.get(cluster, ""))))
-    return ". ".join(filter(None, (seen.why, said)))
+    claim_warning = f"{claim}: {warnings[claim]}" if claim in warnings else ""
+    if observation is None:
+        return ": ".join(filter(None, ("its Pod does not exist yet", claim_warning or warnings.get(cluster, ""))))
+    return ". ".join(filter(None, (observation.why, claim_warning)))

@@ -15,12 +15,12 @@ from oarlock.wire.admin_models import StatusResponse
 from .. import names
 from ..api.status import LastSnapshot
 from ..state.observed import Cluster, ObservedState, SnapshotAttempt
-from .diagnose import Diagnosis, answers
+from .diagnose import Diagnosis, iter_statuses
 
 REQUEST_LENGTH = 128
 
 
-def requested(cluster: Cluster) -> str:
+def read_request(cluster: Cluster) -> str:
     """Returns the value of the snapshot-now annotation.
 
     A long value is truncated, because the status repeats the value for each member.
@@ -28,42 +28,44 @@ def requested(cluster: Cluster) -> str:
     return cluster.annotations.get(names.SNAPSHOT_ANNOTATION, "")[:REQUEST_LENGTH]
 
 
-def records(world: ObservedState) -> dict[str, LastSnapshot]:
+def collect_records(world: ObservedState) -> dict[str, LastSnapshot]:
     """Returns each member's last snapshot, by node ID.
 
     The result starts from the RaftCluster's status, and adds the snapshots that this reconcile observed or requested.
     """
-    found = {m.node_id: m.last_snapshot for m in world.cluster.status.members if m.last_snapshot is not None}
-    for _, answer in answers(world):
-        if (record := _seen(found.get(answer.node_id), answer, world.now)) is not None:
-            found[answer.node_id] = record
-    if world.tried is not None:
-        found[world.tried.node_id] = _tried(found.get(world.tried.node_id), world.tried, world.now)
-    return found
+    snapshots = {m.node_id: m.last_snapshot for m in world.cluster.status.members if m.last_snapshot is not None}
+    for _, status in iter_statuses(world):
+        if (record := _record_observation(snapshots.get(status.node_id), status, world.now)) is not None:
+            snapshots[status.node_id] = record
+    if world.snapshot_attempt is not None:
+        snapshots[world.snapshot_attempt.node_id] = _record_attempt(
+            snapshots.get(world.snapshot_attempt.node_id), world.snapshot_attempt, world.now
+        )
+    return snapshots
 
 
-def carried_out(world: ObservedState, diagnosis: Diagnosis) -> str:
+def find_completed_request(world: ObservedState, diagnosis: Diagnosis) -> str:
     """Returns `status.snapshotNow`, which is the last completed snapshot request.
 
     A request is complete when every participating member has taken a snapshot for it.
     """
-    request, last = requested(world.cluster), world.cluster.status.snapshot_now
-    found = records(world)
-    everybody = bool(diagnosis.participating) and all(
-        (record := found.get(id_)) is not None and record.request == request and not record.failure
+    request, last = read_request(world.cluster), world.cluster.status.snapshot_now
+    snapshots = collect_records(world)
+    is_complete = bool(diagnosis.participating) and all(
+        (record := snapshots.get(id_)) is not None and record.request == request and not record.failure
         for id_ in diagnosis.participating
     )
-    return request if request and everybody else last
+    return request if request and is_complete else last
 
 
-def failures(world: ObservedState) -> Iterator[str]:
+def describe_failures(world: ObservedState) -> Iterator[str]:
     """Yields a sentence for each member whose last snapshot attempt failed."""
-    for node_id, record in sorted(records(world).items()):
+    for node_id, record in sorted(collect_records(world).items()):
         if record.failure:
             yield f"{node_id} could not take a snapshot: {record.failure}."
 
 
-def age(record: LastSnapshot, now: float) -> float:
+def compute_age(record: LastSnapshot, now: float) -> float:
     """Returns the seconds since the last snapshot attempt.
 
     If the clock was set back, the attempt may appear to be in the future. The result is then infinity, so that the
@@ -73,32 +75,34 @@ def age(record: LastSnapshot, now: float) -> float:
     return seconds if seconds >= 0 else float("inf")
 
 
-def _seen(before: LastSnapshot | None, answer: StatusResponse, now: float) -> LastSnapshot | None:
-    snapshot = answer.snapshot
+def _record_observation(before: LastSnapshot | None, status: StatusResponse, now: float) -> LastSnapshot | None:
+    snapshot = status.snapshot
     if snapshot is None:
         return before
-    failure = _clause(snapshot.failure or "")
+    failure = _trim_clause(snapshot.failure or "")
     if before is None or before.index != snapshot.index:
         request = before.request if before is not None else ""
-        return LastSnapshot(index=snapshot.index, time=_stamp(now), failure=failure, request=request)
+        return LastSnapshot(index=snapshot.index, time=_format_timestamp(now), failure=failure, request=request)
     if failure and not before.failure:
-        return before.model_copy(update={"failure": failure, "time": _stamp(now)})
+        return before.model_copy(update={"failure": failure, "time": _format_timestamp(now)})
     return before  # The first failure message is kept until a snapshot succeeds.
 
 
-def _tried(before: LastSnapshot | None, tried: SnapshotAttempt, now: float) -> LastSnapshot:
-    request = tried.request or (before.request if before is not None else "")
-    if tried.failure:
+def _record_attempt(before: LastSnapshot | None, attempt: SnapshotAttempt, now: float) -> LastSnapshot:
+    request = attempt.request or (before.request if before is not None else "")
+    if attempt.failure:
         index = before.index if before is not None else 0
-        return LastSnapshot(index=index, time=_stamp(now), failure=_clause(tried.failure), request=request)
-    if before is not None and before.index == tried.index:  # The existing snapshot was already up to date.
+        return LastSnapshot(
+            index=index, time=_format_timestamp(now), failure=_trim_clause(attempt.failure), request=request
+        )
+    if before is not None and before.index == attempt.index:  # The existing snapshot was already up to date.
         return before.model_copy(update={"failure": "", "request": request})
-    return LastSnapshot(index=tried.index, time=_stamp(now), request=request)
+    return LastSnapshot(index=attempt.index, time=_format_timestamp(now), request=request)
 
 
-def _clause(why: str) -> str:
+def _trim_clause(why: str) -> str:
     return why[:1024].rstrip(". ")
 
 
-def _stamp(now: float) -> str:
+def _format_timestamp(now: float) -> str:
     return datetime.fromtimestamp(now, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")

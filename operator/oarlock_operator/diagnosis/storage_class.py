@@ -16,51 +16,51 @@ from ..api.base import Manifest
 from ..state.observed import ObservedState, Volume
 
 
-def differs(world: ObservedState, volume: Volume) -> bool:
+def has_different_class(world: ObservedState, volume: Volume) -> bool:
     """Returns True if the PVC's storage class differs from the spec. If the spec has no class, every class matches.
 
     There is one exception. If the StatefulSet requested the right class but the PVC was created with a different class,
     an admission policy must have changed the request. The result is then False, because the policy would change the
     class of a replacement PVC too.
     """
-    wanted, spec = world.cluster.spec.storage.storage_class_name, volume.manifest.get("spec")
-    if wanted is None or spec is None or spec.get("storageClassName") == wanted:
+    desired, spec = world.cluster.spec.storage.storage_class_name, volume.manifest.get("spec")
+    if desired is None or spec is None or spec.get("storageClassName") == desired:
         return False
-    made, since = (_created(one) for one in (volume.manifest, world.statefulset or {}))
-    return not (_makes_new_ones(world) and since and made >= since)
+    claim_created, since = (_read_creation_time(manifest) for manifest in (volume.manifest, world.statefulset or {}))
+    return not (_template_has_new_class(world) and since and claim_created >= since)
 
 
-def _created(manifest: Manifest) -> str:
+def _read_creation_time(manifest: Manifest) -> str:
     """Returns the creation timestamp. Kubernetes timestamps can be compared as strings."""
     return str(manifest.get("metadata", {}).get("creationTimestamp") or "")
 
 
-def _makes_new_ones(world: ObservedState) -> bool:
+def _template_has_new_class(world: ObservedState) -> bool:
     """Returns True if the StatefulSet's PVC template has the storage class in the spec."""
     templates = (world.statefulset or {}).get("spec", {}).get("volumeClaimTemplates") or []
-    wanted = world.cluster.spec.storage.storage_class_name
-    return any(one["spec"].get("storageClassName") == wanted for one in templates)
+    desired = world.cluster.spec.storage.storage_class_name
+    return any(template["spec"].get("storageClassName") == desired for template in templates)
 
 
-def outlived(world: ObservedState, volume: Volume) -> bool:
+def needs_new_class(world: ObservedState, volume: Volume) -> bool:
     """Returns True if the PVC has the wrong storage class, and a replacement PVC would get the requested class.
 
     The result is False for a bound PVC whose ordinal is `spec.replicas` or higher. Such a PVC may be left from a
     scale-in, and may hold data that a user chose to retain.
     """
-    kept = volume.ordinal >= world.cluster.spec.replicas and not volume.pending
-    return not kept and differs(world, volume) and _makes_new_ones(world)
+    is_retained = volume.ordinal >= world.cluster.spec.replicas and not volume.pending
+    return not is_retained and has_different_class(world, volume) and _template_has_new_class(world)
 
 
-def changing(world: ObservedState) -> bool:
+def is_changing_class(world: ObservedState) -> bool:
     """Returns True if a bootstrapped cluster has volumes left to replace. Such a cluster runs one extra member."""
-    latch = world.cluster.status.bootstrap
-    founded = latch is not None and bool(latch.cluster_id)
-    places = [volume for volume in world.volumes if volume.ordinal < world.cluster.spec.replicas]
-    return founded and any(outlived(world, volume) for volume in places)
+    bootstrap = world.cluster.status.bootstrap
+    is_bootstrapped = bootstrap is not None and bool(bootstrap.cluster_id)
+    member_volumes = [volume for volume in world.volumes if volume.ordinal < world.cluster.spec.replicas]
+    return is_bootstrapped and any(needs_new_class(world, volume) for volume in member_volumes)
 
 
-def progress(world: ObservedState) -> str:
+def describe_progress(world: ObservedState) -> str:
     replicas = world.cluster.spec.replicas
-    old = sum(differs(world, volume) for volume in world.volumes if volume.ordinal < replicas)
+    old = sum(has_different_class(world, volume) for volume in world.volumes if volume.ordinal < replicas)
     return f"{replicas - old} of {replicas} volumes have class {world.cluster.spec.storage.storage_class_name}"

@@ -11,60 +11,68 @@ from __future__ import annotations
 
 from oarlock.wire.admin_models import ConfigurationModel
 
-from ..resources.common import orphaned, owned
+from ..resources.common import is_orphaned, is_owned
 from ..state.observed import ObservedState
-from ..state.tls_stage import TlsStage, of_spec, of_template
+from ..state.tls_stage import TlsStage, stage_of_spec, stage_of_template
 
 
-def wanted(world: ObservedState) -> TlsStage:
+def find_target_stage(world: ObservedState) -> TlsStage:
     """Returns the TLS stage that the Pods will have once the migration to `spec.tls` is complete."""
-    return of_spec(world.cluster.spec.tls)
+    return stage_of_spec(world.cluster.spec.tls)
 
 
-def stage(world: ObservedState) -> TlsStage:
+def choose_stage(world: ObservedState) -> TlsStage:
     """Returns the TLS stage that a new Pod gets at this point of the migration."""
-    want, live = wanted(world), world.statefulset
-    there = of_template(live["spec"]["template"]) if live is not None else want
-    if live is not None and not _mountable(world):
-        return there  # A Pod with a TLS stage could not start without its certificate.
-    configuration, latch = _told(world), world.cluster.status.bootstrap
+    target_stage, live = find_target_stage(world), world.statefulset
+    live_stage = stage_of_template(live["spec"]["template"]) if live is not None else target_stage
+    if live is not None and not _is_mountable(world):
+        return live_stage  # A Pod with a TLS stage could not start without its certificate.
+    configuration, bootstrap = _find_newest_configuration(world), world.cluster.status.bootstrap
     if configuration is None:
-        return there if latch is not None and latch.cluster_id else want
-    return want if schemes(configuration) == {want.scheme} else TlsStage.BOTH
+        return live_stage if bootstrap is not None and bootstrap.cluster_id else target_stage
+    return target_stage if collect_schemes(configuration) == {target_stage.scheme} else TlsStage.BOTH
 
 
-def needed(world: ObservedState) -> bool:
+def needs_certificate(world: ObservedState) -> bool:
     """Returns True if the spec, an existing Pod, or an https URL in the configuration requires a certificate."""
-    told = _told(world)
-    speaks = any(pod.tls_stage is not TlsStage.PLAIN for pod in world.pods)
-    return wanted(world) is not TlsStage.PLAIN or speaks or (told is not None and "https" in schemes(told))
+    configuration = _find_newest_configuration(world)
+    uses_tls = any(pod.tls_stage is not TlsStage.PLAIN for pod in world.pods)
+    return (
+        find_target_stage(world) is not TlsStage.PLAIN
+        or uses_tls
+        or (configuration is not None and "https" in collect_schemes(configuration))
+    )
 
 
-def follows(world: ObservedState, stage: TlsStage) -> bool:
+def can_reach_peers(world: ObservedState, stage: TlsStage) -> bool:
     """Returns True if Pods in this TLS stage can reach the other members at their current URLs."""
-    told = _told(world)
-    return told is None or stage is TlsStage.BOTH or schemes(told) == {stage.scheme}
+    configuration = _find_newest_configuration(world)
+    return configuration is None or stage is TlsStage.BOTH or collect_schemes(configuration) == {stage.scheme}
 
 
-def _mountable(world: ObservedState) -> bool:
+def _is_mountable(world: ObservedState) -> bool:
     secret = world.certificate
-    ours = secret is not None and (owned(secret, world.cluster) or orphaned(secret, world.cluster))
-    return ours and world.certified
+    is_managed = secret is not None and (is_owned(secret, world.cluster) or is_orphaned(secret, world.cluster))
+    return is_managed and world.certified
 
 
-def schemes(configuration: ConfigurationModel) -> set[str]:
+def collect_schemes(configuration: ConfigurationModel) -> set[str]:
     """Returns the schemes of the members' peer URLs."""
     members = (*configuration.voters, *configuration.learners, *configuration.outgoing)
     return {member.peer_url.partition(":")[0] for member in members}
 
 
-def _told(world: ObservedState) -> ConfigurationModel | None:
+def _find_newest_configuration(world: ObservedState) -> ConfigurationModel | None:
     """Returns the newest configuration that any member reports."""
-    told = [seen.status.configuration for seen in world.seen if seen.status is not None and seen.status.configuration]
-    return max(told, key=place, default=None)
+    configurations = [
+        observation.status.configuration
+        for observation in world.observations
+        if observation.status is not None and observation.status.configuration
+    ]
+    return max(configurations, key=parse_log_position, default=None)
 
 
-def place(configuration: ConfigurationModel) -> tuple[int, int]:
+def parse_log_position(configuration: ConfigurationModel) -> tuple[int, int]:
     """Returns the term and the log index of a configuration."""
     term, _, index = configuration.id.partition(".")
     return (int(term), int(index)) if term.isdigit() and index.isdigit() else (0, 0)

@@ -98,8 +98,8 @@ class KubeClient:
     """Implements `Kube` for a real API server."""
 
     def __init__(self, configuration: aio_client.Configuration):
-        self._client = _client(configuration)
-        self._before: DynamicClient | None = None
+        self._client = _create_client(configuration)
+        self._previous_client: DynamicClient | None = None
         self._renewed = -math.inf
         self._renewing = asyncio.Lock()
 
@@ -109,13 +109,13 @@ class KubeClient:
         return cls(await kubeconfig.load())
 
     async def close(self) -> None:
-        for client in (self._client, self._before):
+        for client in (self._client, self._previous_client):
             if client is not None:
                 await client.client.close()
 
     async def get(self, api: str, kind: str, namespace: str, name: str) -> Manifest | None:
         try:
-            return await self._request("get", _path(api, kind, namespace, name))
+            return await self._request("get", _build_path(api, kind, namespace, name))
         except KubeError as error:
             if error.status == 404:
                 return None
@@ -126,10 +126,10 @@ class KubeClient:
 
         `selector` is a label selector, and `fields` is a field selector such as `involvedObject.name=x`.
         """
-        answer = await self._request(
-            "get", _path(api, kind, namespace), label_selector=selector or None, field_selector=fields or None
+        response = await self._request(
+            "get", _build_path(api, kind, namespace), label_selector=selector or None, field_selector=fields or None
         )
-        return [{"apiVersion": api, "kind": kind, **item} for item in answer["items"]]
+        return [{"apiVersion": api, "kind": kind, **item} for item in response["items"]]
 
     async def apply(
         self,
@@ -157,7 +157,7 @@ class KubeClient:
         )
 
     async def create(self, manifest: Manifest, *, dry_run: bool = False) -> Manifest:
-        path = _path(manifest["apiVersion"], manifest["kind"], manifest["metadata"]["namespace"])
+        path = _build_path(manifest["apiVersion"], manifest["kind"], manifest["metadata"]["namespace"])
         dry = ALL if dry_run else None
         return await self._request("post", path, body=manifest, field_manager=names.MANAGER, dry_run=dry)
 
@@ -196,7 +196,7 @@ class KubeClient:
         Raises KubeError with status 429 while a PodDisruptionBudget forbids the eviction.
         """
         meta = manifest["metadata"]
-        path = _path("v1", "Pod", meta["namespace"], meta["name"])
+        path = _build_path("v1", "Pod", meta["namespace"], meta["name"])
         body = {
             "apiVersion": "policy/v1",
             "kind": "Eviction",
@@ -215,12 +215,12 @@ class KubeClient:
         A watch that is started before the resource is served never receives events.
         """
         try:
-            answer = await self._request("get", f"/apis/{names.API_VERSION}")
+            response = await self._request("get", f"/apis/{names.API_VERSION}")
         except KubeError as error:
             if error.status == 404:
                 return False
             raise
-        return any(resource["name"] == plural for resource in answer["resources"])
+        return any(resource["name"] == plural for resource in response["resources"])
 
     async def unreadable(self, namespace: str) -> str:
         """Returns why RaftClusters cannot be listed, or an empty string if they can.
@@ -228,7 +228,7 @@ class KubeClient:
         An empty `namespace` means all namespaces. The list request asks for at most one RaftCluster.
         """
         try:
-            await self._request("get", _path(names.API_VERSION, names.KIND, namespace), limit=1)
+            await self._request("get", _build_path(names.API_VERSION, names.KIND, namespace), limit=1)
         except KubeError as error:
             absent = f"{names.PLURAL}.{names.GROUP} is not served"
             return absent if error.status == 404 else f"cannot list RaftClusters: {error}"
@@ -237,11 +237,11 @@ class KubeClient:
     async def _request(self, method: str, path: str, **parameters: Any) -> Manifest:
         client = self._client
         try:
-            return await _ask(client, method, path, **parameters)
+            return await _send_request(client, method, path, **parameters)
         except KubeError as error:
             if error.status != 401 or not await self._renew(client):
                 raise
-        return await _ask(self._client, method, path, **parameters)
+        return await _send_request(self._client, method, path, **parameters)
 
     async def _renew(self, refused: DynamicClient) -> bool:
         """Reloads the credentials. `refused` is the client whose credentials the API server has rejected.
@@ -254,54 +254,54 @@ class KubeClient:
             if time.monotonic() - self._renewed < kubeconfig.RENEW_SECONDS:
                 return False
             try:
-                client = _client(await kubeconfig.load())
+                client = _create_client(await kubeconfig.load())
             except kubeconfig.KubeconfigError as error:
                 raise KubeError(401, str(error)) from error
             finally:
                 self._renewed = time.monotonic()
-            if self._before is not None:
-                await self._before.client.close()  # its requests time out in less than one renewal interval
-            self._before, self._client = self._client, client
+            if self._previous_client is not None:
+                await self._previous_client.client.close()  # its requests time out in less than one renewal interval
+            self._previous_client, self._client = self._client, client
             return True
 
 
-def _client(configuration: aio_client.Configuration) -> DynamicClient:
+def _create_client(configuration: aio_client.Configuration) -> DynamicClient:
     return DynamicClient(aio_client.ApiClient(configuration))  # type: ignore[no-untyped-call]  # has no annotations
 
 
-async def _ask(client: DynamicClient, method: str, path: str, **parameters: Any) -> Manifest:
+async def _send_request(client: DynamicClient, method: str, path: str, **parameters: Any) -> Manifest:
     try:
         response = await client.request(
             method, path, serialize=False, _request_timeout=REQUEST_TIMEOUT_SECONDS, **parameters
         )
-        return _accepted(await response.json())
+        return _check_response(await response.json())
     except ApiException as error:
-        raise KubeError(int(error.status or 0), _message(error)) from error
+        raise KubeError(int(error.status or 0), _extract_message(error)) from error
     except (ClientError, TimeoutError, OSError, ValueError, ConfigException) as error:
         # ValueError means that the body is not JSON. ConfigException means that the ServiceAccount token is missing.
         raise KubeError(0, f"{type(error).__name__}: {error}") from error
 
 
-def _accepted(answer: Any) -> Manifest:
+def _check_response(response: Any) -> Manifest:
     """Returns the object in a successful response. Raises KubeError if the body is invalid or reports a failure."""
-    if not isinstance(answer, dict):
-        raise KubeError(0, f"the response body is not a JSON object: {str(answer)[:100]}")
-    if answer.get("kind") == "Status" and answer.get("status") == "Failure":
-        raise KubeError(int(answer.get("code") or 500), str(answer.get("message") or "no reason given"))
-    return cast(Manifest, answer)
+    if not isinstance(response, dict):
+        raise KubeError(0, f"the response body is not a JSON object: {str(response)[:100]}")
+    if response.get("kind") == "Status" and response.get("status") == "Failure":
+        raise KubeError(int(response.get("code") or 500), str(response.get("message") or "no reason given"))
+    return cast(Manifest, response)
 
 
-def _path(api: str, kind: str, namespace: str, name: str = "") -> str:
+def _build_path(api: str, kind: str, namespace: str, name: str = "") -> str:
     """Returns the URL path of an object or a collection. Raises KubeError for an invalid name.
 
     The namespace is empty for a cluster-scoped kind, and for a list across all namespaces.
     """
     prefix, plural = _PATHS[(api, kind)]
-    inside = f"/namespaces/{_segment(namespace)}" if namespace else ""
-    return f"{prefix}{inside}/{plural}" + (f"/{_segment(name)}" if name else "")
+    inside = f"/namespaces/{_encode_segment(namespace)}" if namespace else ""
+    return f"{prefix}{inside}/{plural}" + (f"/{_encode_segment(name)}" if name else "")
 
 
-def _segment(name: str) -> str:
+def _encode_segment(name: str) -> str:
     """Returns a name as one segment of a URL path. The name is validated, because it may come from a user's input.
 
     Percent-encoding does not make slashes and dots safe, because servers decode a path before they resolve it. A name
@@ -315,10 +315,10 @@ def _segment(name: str) -> str:
 
 def _path_of(manifest: Manifest) -> str:
     meta = manifest["metadata"]
-    return _path(manifest["apiVersion"], manifest["kind"], meta["namespace"], meta["name"])
+    return _build_path(manifest["apiVersion"], manifest["kind"], meta["namespace"], meta["name"])
 
 
-def _message(error: ApiException) -> str:
+def _extract_message(error: ApiException) -> str:
     """Returns the message in the API server's Status body, or falls back to the HTTP reason or the raw body."""
     try:
         return str(json.loads(error.body or "")["message"])

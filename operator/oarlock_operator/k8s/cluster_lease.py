@@ -27,7 +27,7 @@ RENEW_SECONDS = 5.0
 
 
 @dataclass(slots=True)
-class _Foreign:
+class _ForeignHolder:
     """The resourceVersion of a Lease that another process holds, and the time when that version was first seen."""
 
     resource_version: str
@@ -47,7 +47,7 @@ class ClusterLease:
         self._identity = identity
         self._monotonic = monotonic
         self._held_since: float | None = None
-        self._foreign: _Foreign | None = None
+        self._foreign: _ForeignHolder | None = None
 
     @property
     def held(self) -> bool:
@@ -99,7 +99,7 @@ class ClusterLease:
             return True
         version = live["metadata"]["resourceVersion"]
         if self._foreign is None or self._foreign.resource_version != version:
-            self._foreign = _Foreign(version, now)
+            self._foreign = _ForeignHolder(version, now)
         return now - self._foreign.since > float(live["spec"].get("leaseDurationSeconds", DURATION_SECONDS))
 
     def _manifest(self, live: Manifest) -> Manifest:

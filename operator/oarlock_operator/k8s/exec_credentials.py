@@ -16,14 +16,14 @@ from typing import Any
 from kubernetes.aio.config.exec_provider import ExecProvider
 
 
-async def credentials(described: Any) -> dict[str, str]:
+async def fetch_credentials(described: Any) -> dict[str, str]:
     """Runs the plugin and returns the fields that replace `exec` in the kubeconfig's user entry.
 
     Raises ValueError if the plugin fails or returns no credentials, and OSError if it cannot be started.
     """
     command = ExecProvider(described)  # type: ignore[no-untyped-call]  # reads the arguments and the environment
-    asked = {"apiVersion": command.api_version, "kind": "ExecCredential", "spec": {"interactive": False}}
-    environment = {**command.env, "KUBERNETES_EXEC_INFO": json.dumps(asked)}
+    exec_info = {"apiVersion": command.api_version, "kind": "ExecCredential", "spec": {"interactive": False}}
+    environment = {**command.env, "KUBERNETES_EXEC_INFO": json.dumps(exec_info)}
     process = await asyncio.create_subprocess_exec(
         *command.args, env=environment, stdin=DEVNULL, stdout=PIPE, stderr=PIPE
     )
@@ -33,17 +33,20 @@ async def credentials(described: Any) -> dict[str, str]:
         if process.returncode is None:
             process.kill()
             await process.wait()
-    name, said = command.args[0], errors.decode(errors="replace").strip()
+    name, stderr = command.args[0], errors.decode(errors="replace").strip()
     if process.returncode:
-        raise ValueError(f"the credential plugin {name} exited with status {process.returncode}: {said}")
+        raise ValueError(f"the credential plugin {name} exited with status {process.returncode}: {stderr}")
     try:
         given = json.loads(output)["status"]
-        found = {"token": given["token"]} if given.get("token") else {}
+        credentials = {"token": given["token"]} if given.get("token") else {}
         if given.get("clientCertificateData"):
-            for key, of in (("client-certificate-data", "clientCertificateData"), ("client-key-data", "clientKeyData")):
-                found[key] = base64.b64encode(given[of].encode()).decode()
+            for key, cluster in (
+                ("client-certificate-data", "clientCertificateData"),
+                ("client-key-data", "clientKeyData"),
+            ):
+                credentials[key] = base64.b64encode(given[cluster].encode()).decode()
     except (ValueError, TypeError, KeyError, AttributeError):
-        found = {}
-    if not found:
-        raise ValueError(f"the credential plugin {name} returned no credentials: {said}")
-    return found
+        credentials = {}
+    if not credentials:
+        raise ValueError(f"the credential plugin {name} returned no credentials: {stderr}")
+    return credentials

@@ -48,7 +48,7 @@ async def load() -> aio_client.Configuration:
                 load_incluster_config(client_configuration=configuration)  # type: ignore[no-untyped-call]
             else:
                 await _load_kubeconfig(file, configuration)
-        configuration.proxy = _proxy(configuration)
+        configuration.proxy = _choose_proxy(configuration)
         if key_file := configuration.key_file or configuration.cert_file:
             # The library would prompt for the password of an encrypted key, and block the event loop meanwhile.
             pem.private_key(pem.read(Path(key_file)), "the client key")
@@ -64,12 +64,12 @@ async def _load_kubeconfig(file: str | None, configuration: aio_client.Configura
     loader = KubeConfigLoader(merged, config_base_path=None)  # type: ignore[no-untyped-call]
     user = loader._user
     if user is not None and "exec" in user:
-        user.value |= await exec_credentials.credentials(user["exec"])
+        user.value |= await exec_credentials.fetch_credentials(user["exec"])
         del user.value["exec"]
     await loader.load_and_set(configuration)  # type: ignore[no-untyped-call]
 
 
-def _proxy(configuration: aio_client.Configuration) -> str | None:
+def _choose_proxy(configuration: aio_client.Configuration) -> str | None:
     """Returns the kubeconfig's `proxy-url`, or else the environment's proxy. Raises ValueError if it is unsupported."""
     proxy: str | None = configuration.proxy or proxy_for(configuration.host, os.environ)
     if proxy and (scheme := urlsplit(proxy).scheme) not in ("http", "https"):
@@ -77,7 +77,7 @@ def _proxy(configuration: aio_client.Configuration) -> str | None:
     return proxy
 
 
-def session(configuration: aio_client.Configuration, *middlewares: ClientMiddlewareType) -> ClientSession:
+def create_session(configuration: aio_client.Configuration, *middlewares: ClientMiddlewareType) -> ClientSession:
     """Returns an aiohttp session that uses the proxy, TLS settings and credentials in `configuration`."""
 
     async def named(request: ClientRequest, handler: ClientHandlerType) -> ClientResponse:

@@ -21,19 +21,19 @@ def proxy_for(url: str, environ: Mapping[str, str]) -> str | None:
     Raises ValueError if `url` is not valid.
     """
     to = urlsplit(url)
-    proxy = _variable(environ, f"{to.scheme}_proxy")
+    proxy = _read_variable(environ, f"{to.scheme}_proxy")
     host, port = to.hostname or "", to.port or PORTS.get(to.scheme, 0)
-    if not proxy or _direct(host, port, _variable(environ, "no_proxy")):
+    if not proxy or _bypasses_proxy(host, port, _read_variable(environ, "no_proxy")):
         return None
     return proxy if "://" in proxy else f"http://{proxy}"
 
 
-def _variable(environ: Mapping[str, str], name: str) -> str:
+def _read_variable(environ: Mapping[str, str], name: str) -> str:
     return environ.get(name.upper()) or environ.get(name) or ""
 
 
-def _direct(host: str, port: int, no_proxy: str) -> bool:
-    address = _address(host)
+def _bypasses_proxy(host: str, port: int, no_proxy: str) -> bool:
+    address = _parse_address(host)
     if host == "localhost" or (address is not None and address.is_loopback):
         return True
     return any(_covers(entry.strip().lower(), host, address, port) for entry in no_proxy.split(","))
@@ -48,17 +48,17 @@ def _covers(entry: str, host: str, address: Address | None, port: int) -> bool:
         return True
     if "/" in entry:
         return address is not None and _in_range(address, entry)
-    name, only_port = _split(entry)
+    name, only_port = _split_host_port(entry)
     if not name or only_port not in ("", str(port)):
         return False
-    one = _address(name)
-    if address is not None or one is not None:
-        return address == one
+    entry_address = _parse_address(name)
+    if address is not None or entry_address is not None:
+        return address == entry_address
     domain = name.removeprefix("*") if name.startswith("*.") else name
     return host.endswith(domain if domain.startswith(".") else f".{domain}") or host == domain
 
 
-def _split(entry: str) -> tuple[str, str]:
+def _split_host_port(entry: str) -> tuple[str, str]:
     """Splits `host:port` or `[address]:port` into host and port. A bare IPv6 address has colons but no port."""
     name, _, port = entry.rpartition(":")
     if name.startswith("[") and name.endswith("]"):
@@ -73,7 +73,7 @@ def _in_range(address: Address, entry: str) -> bool:
         return False
 
 
-def _address(host: str) -> Address | None:
+def _parse_address(host: str) -> Address | None:
     try:
         address = ipaddress.ip_address(host)
     except ValueError:

@@ -32,7 +32,7 @@ class _Server6(_Server):
         super().server_bind()
 
 
-class _Silent(WSGIRequestHandler):
+class _QuietHandler(WSGIRequestHandler):
     def log_message(self, format: str, *args: Any) -> None:
         """Logs nothing, because a line for every probe would flood the log."""
 
@@ -41,10 +41,10 @@ Probe = Callable[[], str]
 """Returns a description of the problem, or an empty string if there is none. It is called from a server thread."""
 
 
-def application(registry: CollectorRegistry, sick: Probe, unready: Probe) -> WSGIApplication:
-    """Returns the WSGI application. `sick` is the liveness check, and `unready` is the readiness check."""
+def build_application(registry: CollectorRegistry, check_liveness: Probe, unready: Probe) -> WSGIApplication:
+    """Returns the WSGI application. `check_liveness` is the liveness check, and `unready` is the readiness check."""
     metrics: WSGIApplication = make_wsgi_app(registry)
-    probes = {"/healthz": sick, "/readyz": unready}
+    probes = {"/healthz": check_liveness, "/readyz": unready}
 
     def app(environ: WSGIEnvironment, start_response: StartResponse) -> Iterable[bytes]:
         path = environ.get("PATH_INFO", "")
@@ -61,7 +61,7 @@ def application(registry: CollectorRegistry, sick: Probe, unready: Probe) -> WSG
 
 
 def serve(
-    host: str, port: int, registry: CollectorRegistry, sick: Probe, unready: Probe
+    host: str, port: int, registry: CollectorRegistry, check_liveness: Probe, unready: Probe
 ) -> tuple[int, Callable[[], None]]:
     """Starts the server, and returns its port and a function that stops it. Raises OSError if the port is in use.
 
@@ -69,7 +69,9 @@ def serve(
     """
     host = host or ("::" if socket.has_dualstack_ipv6() else "0.0.0.0")
     kind = _Server6 if ":" in host else _Server
-    server = make_server(host, port, application(registry, sick, unready), server_class=kind, handler_class=_Silent)
+    server = make_server(
+        host, port, build_application(registry, check_liveness, unready), server_class=kind, handler_class=_QuietHandler
+    )
     thread = threading.Thread(target=server.serve_forever, name="metrics and probes", daemon=True)
     thread.start()
 

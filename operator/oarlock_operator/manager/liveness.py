@@ -94,8 +94,8 @@ class WatchHealth:
 
 async def supervise(main: asyncio.Task[None], background: Collection[asyncio.Task[Any]]) -> None:
     """Returns when `main` returns. Raises MustRestart if `main` fails, or if a background task ends first."""
-    done, _ = await asyncio.wait({main, *background}, return_when=asyncio.FIRST_COMPLETED)
-    task = main if main in done else done.pop()
+    finished, _ = await asyncio.wait({main, *background}, return_when=asyncio.FIRST_COMPLETED)
+    task = main if main in finished else finished.pop()
     error = None if task.cancelled() else task.exception()
     if isinstance(error, MustRestart):
         raise error

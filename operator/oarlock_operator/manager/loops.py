@@ -26,69 +26,73 @@ from ..k8s.client import KubeError
 
 log = structlog.get_logger(__name__)
 
-PASS_SECONDS = 90.0  # longer than a cluster reconciler's own timeout, so that it has time to report that timeout
+RECONCILE_SECONDS = 90.0  # longer than a cluster reconciler's own timeout, so that it has time to report that timeout
 STALE_SECONDS = 180.0
 FIRST_RETRY_SECONDS, LAST_RETRY_SECONDS = 1.0, 30.0
 
 
-class Reconciles(Protocol):
+class LoopReconciler(Protocol):
     """The reconciler that a loop runs, such as `controller.reconcile.Reconciler`."""
 
-    async def one_pass(self, *, woken: bool) -> float | None: ...
+    async def reconcile(self, *, woken: bool) -> float | None: ...
     async def close(self) -> None: ...
 
 
 class Loop:
     """The reconcile loop of one RaftCluster."""
 
-    def __init__(self, uid: str, passes: Reconciles, monotonic: Callable[[], float], rng: random.Random):
+    def __init__(self, uid: str, passes: LoopReconciler, monotonic: Callable[[], float], rng: random.Random):
         self.uid = uid
-        self._passes = passes
+        self._reconciler = passes
         self._monotonic = monotonic
         self._rng = rng
-        self._news = True  # something has changed since the last reconcile started
-        self._rouse = asyncio.Event()  # interrupts the wait between reconciles
-        self.beat = monotonic()
+        self._has_changes = True  # something has changed since the last reconcile started
+        self._wakeup = asyncio.Event()  # interrupts the wait between reconciles
+        self.last_heartbeat = monotonic()
         self.died = False  # its task ended although its object still exists
         self.task: asyncio.Task[None] | None = None
 
     def wake(self, *, at_once: bool = True) -> None:
         """Makes the next reconcile read all objects again. With `at_once`, that reconcile starts immediately."""
-        self._news = True
+        self._has_changes = True
         if at_once:
-            self._rouse.set()
+            self._wakeup.set()
 
     async def run(self) -> None:
         """Reconciles repeatedly until the object is deleted or the task is cancelled."""
         retry = FIRST_RETRY_SECONDS
         try:
             while True:
-                woken, self._news = self._news, False  # cleared before any read, so that a later change sets it again
-                self._rouse.clear()
+                # cleared before any read, so that a later change sets it again
+                woken, self._has_changes = (
+                    self._has_changes,
+                    False,
+                )
+                self._wakeup.clear()
                 try:
-                    async with asyncio.timeout(PASS_SECONDS):
-                        delay = await self._passes.one_pass(woken=woken)
+                    async with asyncio.timeout(RECONCILE_SECONDS):
+                        delay = await self._reconciler.reconcile(woken=woken)
                     if delay is None:
                         return
                     retry = FIRST_RETRY_SECONDS
                 except (KubeError, TimeoutError) as error:
                     log.warning("reconcile_failed", uid=self.uid, why=str(error) or type(error).__name__)
                     delay, retry = retry * self._rng.uniform(0.5, 1.0), min(2 * retry, LAST_RETRY_SECONDS)
-                    self._news = True
+                    self._has_changes = True
                 except Exception:
                     log.exception("reconcile_crashed", uid=self.uid)
                     delay, retry = retry * self._rng.uniform(0.5, 1.0), min(2 * retry, LAST_RETRY_SECONDS)
-                    self._news = True
-                self.beat = self._monotonic()
+                    self._has_changes = True
+                self.last_heartbeat = self._monotonic()
                 await self._pause(delay)
         finally:
-            await self._passes.close()
+            await self._reconciler.close()
 
     async def _pause(self, seconds: float) -> None:
         """Waits for `seconds`, or until `wake` interrupts the wait."""
         try:
             async with asyncio.timeout(seconds):
-                await self._rouse.wait()
+                await self._wakeup.wait()
         except TimeoutError:
             return
 
@@ -98,14 +102,14 @@ class Loops:
 
     def __init__(
         self,
-        make: Callable[[str, str, str], Reconciles],
+        make: Callable[[str, str, str], LoopReconciler],
         *,
         monotonic: Callable[[], float],
         rng: random.Random,
         on_count: Callable[[int], None] = lambda count: None,
         on_gone: Callable[[str, str], None] = lambda namespace, name: None,
     ):
-        self._make = make
+        self._make_reconciler = make
         self._monotonic = monotonic
         self._rng = rng
         self._on_count = on_count
@@ -120,7 +124,7 @@ class Loops:
         generation, the annotations and the deletionTimestamp. The object's loop is woken if `mark` has changed since
         the previous event.
         """
-        key, news = (namespace, name), True
+        key, has_changed = (namespace, name), True
         loop = self._loops.get(key)
         if loop is None or loop.uid != uid or loop.task is None or loop.task.done():
             if loop is not None and loop.task is not None:
@@ -129,9 +133,9 @@ class Loops:
         elif self._marks.get(key) != mark:
             loop.wake()
         else:
-            news = False
+            has_changed = False
         self._marks[key] = mark
-        return news
+        return has_changed
 
     def cluster_gone(self, namespace: str, name: str, uid: str) -> None:
         key = (namespace, name)
@@ -152,7 +156,7 @@ class Loops:
         """Returns "namespace/name" for each loop that has died or has not finished a reconcile for too long."""
         now = self._monotonic()
         loops = list(self._loops.items())
-        return ["/".join(key) for key, loop in loops if loop.died or now - loop.beat > STALE_SECONDS]
+        return ["/".join(key) for key, loop in loops if loop.died or now - loop.last_heartbeat > STALE_SECONDS]
 
     async def stop(self) -> None:
         """Cancels all loops and waits until they have finished and released their Leases."""
@@ -163,13 +167,13 @@ class Loops:
         await asyncio.gather(*tasks, return_exceptions=True)
 
     def _start(self, key: tuple[str, str], uid: str) -> None:
-        loop = Loop(uid, self._make(*key, uid), self._monotonic, self._rng)
+        loop = Loop(uid, self._make_reconciler(*key, uid), self._monotonic, self._rng)
         loop.task = asyncio.create_task(loop.run(), name=f"cluster {'/'.join(key)}")
-        loop.task.add_done_callback(lambda task: self._ended(key, loop, task))
+        loop.task.add_done_callback(lambda task: self._remove_loop(key, loop, task))
         self._loops[key] = loop
         self._on_count(len(self._loops))
 
-    def _ended(self, key: tuple[str, str], loop: Loop, task: asyncio.Task[None]) -> None:
+    def _remove_loop(self, key: tuple[str, str], loop: Loop, task: asyncio.Task[None]) -> None:
         """Removes a loop that ended because its object is gone.
 
         A loop that has died for any other reason is kept, so that `stale` reports it.

@@ -18,7 +18,7 @@ import structlog
 from .. import names
 from ..admin_client import MemberClient
 from ..api.base import Manifest
-from ..backups.observe import ask_over_http
+from ..backups.observe import fetch_progress_over_http
 from ..backups.reconcile import BackupReconciler
 from ..controller.reconcile import Reconciler
 from ..controller.rollout_limiter import RolloutLimiter
@@ -38,30 +38,30 @@ log = structlog.get_logger(__name__)
 
 
 SERVED_SECONDS = 5
-ENDING_SECONDS = 10.0  # kopf needs up to 5 s after its cleanup handlers
+SHUTDOWN_SECONDS = 10.0  # kopf needs up to 5 s after its cleanup handlers
 
 
 class EventLoopHeartbeat:
     """Detects a blocked event loop. A task updates a timestamp every second, and the probe's thread checks its age."""
 
     def __init__(self) -> None:
-        self.beat = time.monotonic()
+        self.last_heartbeat = time.monotonic()
 
     async def run(self) -> None:
         while True:
-            self.beat = time.monotonic()
+            self.last_heartbeat = time.monotonic()
             await asyncio.sleep(1)
 
     def stale(self) -> bool:
-        return time.monotonic() - self.beat > STALE_SECONDS / 2
+        return time.monotonic() - self.last_heartbeat > STALE_SECONDS / 2
 
 
-async def until_served(kube: Kube, namespace: str) -> list[Manifest]:
+async def wait_until_served(kube: Kube, namespace: str) -> list[Manifest]:
     """Waits until the RaftCluster CRD is available, and returns the RaftClusters in `namespace` (all if empty).
 
     If a watch is started before its custom resource is served, it never receives events.
     """
-    said = ""
+    last_message = ""
     while True:
         try:
             if await kube.served():
@@ -69,33 +69,33 @@ async def until_served(kube: Kube, namespace: str) -> list[Manifest]:
             why = f"{names.PLURAL}.{names.GROUP} is not served yet"
         except KubeError as error:
             why = str(error)
-        if why != said:
+        if why != last_message:
             log.info("start_delayed", why=why)
-            said = why
+            last_message = why
         await asyncio.sleep(1)
 
 
-async def users_served(kube: Kube) -> bool:
+async def are_users_served(kube: Kube) -> bool:
     """Returns True if RaftUsers can be watched. The operator manages RaftClusters even if the result is False."""
-    why = await _unserved(kube, names.USER_PLURAL, "does not watch RaftUsers for changes")
+    why = await _explain_unserved(kube, names.USER_PLURAL, "does not watch RaftUsers for changes")
     if why:
         log.warning("raftusers_not_watched", why=why)
     return not why
 
 
-async def backups_served(kube: Kube) -> bool:
+async def are_backups_served(kube: Kube) -> bool:
     """Returns True if RaftBackups and their schedules can be watched.
 
     The operator manages RaftClusters even if the result is False.
     """
     for plural in (names.BACKUP_PLURAL, names.SCHEDULE_PLURAL):
-        if why := await _unserved(kube, plural, "takes no backups"):
+        if why := await _explain_unserved(kube, plural, "takes no backups"):
             log.warning("raftbackups_not_watched", why=why)
             return False
     return True
 
 
-async def _unserved(kube: Kube, plural: str, otherwise: str) -> str:
+async def _explain_unserved(kube: Kube, plural: str, otherwise: str) -> str:
     """Returns a warning if the API server does not serve the custom resource `plural`, or else an empty string.
 
     The check is repeated for a few seconds, because CustomResourceDefinitions that are installed together become
@@ -134,11 +134,11 @@ async def restart_when_served(kube: Kube, missing: Iterable[tuple[str, ...]]) ->
 async def restart_when_hung(ended: asyncio.Event) -> None:
     """Raises MustRestart if kopf does not exit soon after its watches have ended. A failed watch makes kopf hang."""
     await ended.wait()
-    await asyncio.sleep(ENDING_SECONDS)
+    await asyncio.sleep(SHUTDOWN_SECONDS)
     raise MustRestart("the watches have ended; the preceding log lines have the cause")
 
 
-def take_up(clusters: Iterable[Manifest], turns: RolloutLimiter, loops: Loops) -> None:
+def reserve_rollout_slots(clusters: Iterable[Manifest], rollout_limiter: RolloutLimiter, loops: Loops) -> None:
     """Reserves a `RolloutLimiter` slot for each cluster that was in a rolling update when the operator stopped.
 
     This happens before any other cluster can request a slot. The loops of these clusters are also started here. If one
@@ -147,11 +147,11 @@ def take_up(clusters: Iterable[Manifest], turns: RolloutLimiter, loops: Loops) -
     for cluster in clusters:
         meta, operation = cluster["metadata"], cluster.get("status", {}).get("operation") or {}
         if operation.get("type") == ROLLING and not cluster.get("spec", {}).get("hibernated"):
-            turns.hold(meta["uid"])
+            rollout_limiter.hold(meta["uid"])
             loops.cluster_seen(meta["namespace"], meta["name"], meta["uid"], None)
 
 
-def end_on_signals() -> None:
+def cancel_on_signals() -> None:
     """Makes SIGTERM and SIGINT cancel the current task. Once the watches start, kopf installs its own handlers."""
     task = asyncio.current_task()
     assert task is not None
@@ -164,11 +164,11 @@ async def operate(settings: Settings) -> None:
 
     Raises CannotStart or MustRestart. After MustRestart, kopf may have left tasks that cannot be cancelled.
     """
-    end_on_signals()
+    cancel_on_signals()
     kube = await KubeClient.connect()
     http = httpx.AsyncClient(trust_env=False, limits=httpx.Limits(max_keepalive_connections=50))
-    members, metrics, pulse = MemberClient(http), Metrics(), EventLoopHeartbeat()
-    turns = RolloutLimiter(settings.rolling_clusters)
+    members, metrics, heartbeat = MemberClient(http), Metrics(), EventLoopHeartbeat()
+    rollout_limiter = RolloutLimiter(settings.rolling_clusters)
 
     def make(namespace: str, name: str, uid: str) -> Reconciler:
         return Reconciler(
@@ -183,7 +183,7 @@ async def operate(settings: Settings) -> None:
             monotonic=time.monotonic,
             wall=lambda: datetime.now(UTC),
             operator_namespace=settings.namespace,
-            turns=turns,
+            rollout_limiter=rollout_limiter,
             watch_namespace=settings.watch_namespace,
         )
 
@@ -198,7 +198,7 @@ async def operate(settings: Settings) -> None:
             image=settings.image,
             metrics=metrics,
             wall=lambda: datetime.now(UTC),
-            ask=partial(ask_over_http, http),
+            fetch_progress=partial(fetch_progress_over_http, http),
         )
 
     backups = Loops(make_backups, monotonic=time.monotonic, rng=random.Random())
@@ -219,12 +219,12 @@ async def operate(settings: Settings) -> None:
         finally:
             ended.set()
 
-    def sick() -> str:
+    def check_liveness() -> str:
         if ended.is_set():
             return "the watches have ended"
         if why := watches.dead():
             return why
-        if pulse.stale():
+        if heartbeat.stale():
             return "the event loop is blocked"
         stale = [*loops.stale(), *backups.stale(), *waiting.stale()]
         return f"these loops have died or have not finished a reconcile in time: {', '.join(stale)}" if stale else ""
@@ -235,12 +235,12 @@ async def operate(settings: Settings) -> None:
         return readiness.unready() or watches.rejected(REQUIRED)
 
     try:
-        _, stop_serving = serve(settings.host, settings.port, metrics.registry, sick, unready)
+        _, stop_serving = serve(settings.host, settings.port, metrics.registry, check_liveness, unready)
     except OSError as error:
         raise CannotStart(f"cannot listen on {settings.host}:{settings.port}: {error.strerror}") from None
     ready = readiness.run(lambda: kube.unreadable(settings.watch_namespace))
-    beside = [
-        asyncio.create_task(pulse.run(), name="pulse"),
+    background_tasks = [
+        asyncio.create_task(heartbeat.run(), name="pulse"),
         asyncio.create_task(ready, name="readiness"),
         asyncio.create_task(restart_when_hung(ended), name="end of the watches"),
     ]
@@ -248,12 +248,12 @@ async def operate(settings: Settings) -> None:
         log.info(
             "operator_started", version=version("oarlock"), identity=settings.identity, node_image=settings.node_image
         )
-        take_up(await until_served(kube, settings.watch_namespace), turns, loops)
-        users = await users_served(kube)
-        served = backups if await backups_served(kube) else None
+        reserve_rollout_slots(await wait_until_served(kube, settings.watch_namespace), rollout_limiter, loops)
+        users = await are_users_served(kube)
+        served = backups if await are_backups_served(kube) else None
         optional = {(names.USER_PLURAL,): users, (names.BACKUP_PLURAL, names.SCHEDULE_PLURAL): served is not None}
         missing = [plurals for plurals, watched in optional.items() if not watched]
-        beside.append(asyncio.create_task(restart_when_served(kube, missing), name="missing resources"))
+        background_tasks.append(asyncio.create_task(restart_when_served(kube, missing), name="missing resources"))
         watching = run_watches(
             loops,
             on_exit,
@@ -263,10 +263,10 @@ async def operate(settings: Settings) -> None:
             watches=watches,
             waiting=waiting if users else None,
         )
-        await supervise(asyncio.create_task(watching, name="watches"), beside)
+        await supervise(asyncio.create_task(watching, name="watches"), background_tasks)
     finally:
         await stop_loops()  # kopf's cleanup handler does this only if the watches had started
-        for task in beside:
+        for task in background_tasks:
             task.cancel()
         await members.close()
         await kube.close()

@@ -11,28 +11,28 @@ import asyncio
 import math
 from collections.abc import Awaitable, Callable
 
-ASK_SECONDS, ASK_AGAIN_SECONDS = 10.0, 1.0
+CHECK_SECONDS, RETRY_SECONDS = 10.0, 1.0
 UNREADY_SECONDS = 25.0  # long enough for one request to time out and the next one to succeed
-SILENCE = "the API server has not responded recently"
+NO_RESPONSE = "the API server has not responded recently"
 
 
 class Readiness:
     def __init__(self, monotonic: Callable[[], float]):
         self._monotonic = monotonic
-        self._why = SILENCE
+        self._why = NO_RESPONSE
         self._ready = -math.inf
 
-    async def run(self, ask: Callable[[], Awaitable[str]]) -> None:
-        """Calls `ask` periodically. `ask` returns why RaftClusters cannot be listed, or an empty string if they can."""
+    async def run(self, check_access: Callable[[], Awaitable[str]]) -> None:
+        """Calls `check_access` periodically. It returns why RaftClusters cannot be listed, or an empty string."""
         while True:
-            why = await ask()
-            self.note(why)
-            await asyncio.sleep(ASK_AGAIN_SECONDS if why else ASK_SECONDS)
+            why = await check_access()
+            self.record(why)
+            await asyncio.sleep(RETRY_SECONDS if why else CHECK_SECONDS)
 
-    def note(self, why: str) -> None:
+    def record(self, why: str) -> None:
         if not why:
             self._ready = self._monotonic()
-        self._why = why or SILENCE
+        self._why = why or NO_RESPONSE
 
     def unready(self) -> str:
         """Returns why the operator is not ready, or an empty string. It is thread-safe and needs no event loop."""

@@ -26,7 +26,7 @@ from typing import Any
 import kopf
 
 from .. import names
-from ..backups.restore_plan import OPEN
+from ..backups.restore_plan import UNFINISHED_REASONS
 from ..k8s import kubeconfig
 from ..state.users import Key
 from .liveness import WatchHealth
@@ -49,30 +49,30 @@ class BackupEvents:
     def __init__(self, loops: Loops):
         """`loops` holds the backup loops. A namespace gets its loop when it first needs a backup or a restore."""
         self._loops = loops
-        self._known: dict[str, Any] = {}  # by uid
+        self._versions: dict[str, Any] = {}  # by uid
         self._counter = itertools.count()
 
-    def hear(self, raw: Mapping[str, Any], *, gone: bool) -> None:
+    def handle_event(self, raw: Mapping[str, Any], *, gone: bool) -> None:
         """Handles one watch event. `gone` is True if the object was deleted."""
         meta = raw["metadata"]
         now = meta.get("generation"), meta.get("deletionTimestamp")
-        before = self._known.pop(meta["uid"], None) if gone else self._known.get(meta["uid"])
+        before = self._versions.pop(meta["uid"], None) if gone else self._versions.get(meta["uid"])
         if not gone:
-            self._known[meta["uid"]] = now
+            self._versions[meta["uid"]] = now
         if gone or now != before:
             self._wake(meta["namespace"])
 
     def cluster(self, raw: Mapping[str, Any], *, gone: bool = False) -> None:
         """Handles a watch event of a RaftCluster. The backup loop also runs each cluster's restore and final backup."""
         if gone:
-            self._known.pop(raw["metadata"]["uid"], None)
+            self._versions.pop(raw["metadata"]["uid"], None)
             return
         if (raw.get("spec") or {}).get("finalBackup") == "Required" or raw["metadata"].get("finalizers"):
-            self.hear(raw, gone=False)
-        begins = ((raw.get("spec") or {}).get("bootstrap") or {}).get("restore")
+            self.handle_event(raw, gone=False)
+        restore_spec = ((raw.get("spec") or {}).get("bootstrap") or {}).get("restore")
         status = raw.get("status") or {}
-        unsettled = (status.get("restore") or {}).get("reason") in OPEN
-        if unsettled or (begins and not (status.get("bootstrap") or {}).get("clusterID")):
+        unsettled = (status.get("restore") or {}).get("reason") in UNFINISHED_REASONS
+        if unsettled or (restore_spec and not (status.get("bootstrap") or {}).get("clusterID")):
             self._wake(raw["metadata"]["namespace"])
 
     def _wake(self, namespace: str) -> None:
@@ -84,23 +84,23 @@ class UserEvents:
 
     def __init__(self, wake: Callable[[str, str], None]):
         self._wake = wake
-        self._known: dict[str, tuple[Key, Any]] = {}  # by uid
+        self._versions: dict[str, tuple[Key, Any]] = {}  # by uid
 
-    def hear(self, raw: Mapping[str, Any], *, gone: bool) -> None:
+    def handle_event(self, raw: Mapping[str, Any], *, gone: bool) -> None:
         """Handles one watch event. The RaftUser in `raw` may lack fields that the current schema requires."""
         meta, named = raw["metadata"], (raw.get("spec") or {}).get("cluster") or {}
         cluster = (named.get("namespace") or meta["namespace"], named.get("name", ""))
         now = cluster, (meta.get("generation"), meta.get("deletionTimestamp"))
-        before = self._known.pop(meta["uid"], None) if gone else self._known.get(meta["uid"])
+        before = self._versions.pop(meta["uid"], None) if gone else self._versions.get(meta["uid"])
         if not gone:
-            self._known[meta["uid"]] = now
+            self._versions[meta["uid"]] = now
             if now == before:
                 return
-        for one in sorted({cluster, before[0] if before is not None else cluster}):
-            self._wake(*one)
+        for key in sorted({cluster, before[0] if before is not None else cluster}):
+            self._wake(*key)
 
 
-def watch_registry(
+def build_watch_registry(
     loops: Loops,
     on_exit: Callable[[], Awaitable[None]],
     *,
@@ -110,10 +110,10 @@ def watch_registry(
     waiting: Loops | None = None,
 ) -> kopf.OperatorRegistry:
     """Registers the operator's kopf handlers. `on_exit` runs at shutdown, before kopf cancels the remaining tasks."""
-    found = kopf.OperatorRegistry()
-    heard = BackupEvents(backups) if backups is not None else None
+    registry = kopf.OperatorRegistry()
+    backup_events = BackupEvents(backups) if backups is not None else None
     watches = watches or WatchHealth(time.monotonic)
-    of_backups = (names.BACKUP_PLURAL, names.SCHEDULE_PLURAL) if heard is not None else ()
+    of_backups = (names.BACKUP_PLURAL, names.SCHEDULE_PLURAL) if backup_events is not None else ()
     watches.expect((*REQUIRED, *((names.USER_PLURAL,) if users else ()), *of_backups))
 
     changes = itertools.count()
@@ -122,7 +122,7 @@ def watch_registry(
         if waiting is not None:
             waiting.cluster_seen("", names.USER_PLURAL, "", next(changes))
 
-    @kopf.on.startup(registry=found)
+    @kopf.on.startup(registry=registry)
     async def configure(settings: kopf.OperatorSettings, **_: Any) -> None:
         settings.scanning.disabled = True  # avoids the need for permission to list namespaces and CRDs
         settings.posting.enabled = False  # the operator posts its own Events
@@ -137,7 +137,7 @@ def watch_registry(
 
     last_login = -math.inf
 
-    @kopf.on.login(registry=found)
+    @kopf.on.login(registry=registry)
     async def login(**_: Any) -> kopf.AiohttpSession:
         """Loads the credentials. kopf calls this at startup and after each 401 response."""
         nonlocal last_login
@@ -147,18 +147,18 @@ def watch_registry(
             configuration = await kubeconfig.load()
         except kubeconfig.KubeconfigError as error:
             raise kopf.TemporaryError(str(error), delay=kubeconfig.RENEW_SECONDS) from error
-        session = kubeconfig.session(configuration, watches.middleware)
+        session = kubeconfig.create_session(configuration, watches.middleware)
         return kopf.AiohttpSession(server=configuration.host, aiohttp_session=session)
 
-    @kopf.on.cleanup(registry=found)
+    @kopf.on.cleanup(registry=registry)
     async def cleanup(**_: Any) -> None:
         await asyncio.shield(on_exit())
 
-    @kopf.on.event(names.GROUP, names.VERSION, names.PLURAL, registry=found, id="cluster")
+    @kopf.on.event(names.GROUP, names.VERSION, names.PLURAL, registry=registry, id="cluster")
     async def cluster_event(type: str | None, meta: Any, body: Any, **_: Any) -> None:
         namespace, name, uid = meta["namespace"], meta["name"], meta["uid"]
-        if heard is not None:
-            heard.cluster(body, gone=type == "DELETED")
+        if backup_events is not None:
+            backup_events.cluster(body, gone=type == "DELETED")
         if type == "DELETED":
             loops.cluster_gone(namespace, name, uid)
             wake_waiting()
@@ -170,7 +170,7 @@ def watch_registry(
     for group, version, plural in CHILDREN:
 
         @kopf.on.event(
-            group, version, plural, registry=found, id=f"child-{plural}", labels={names.CLUSTER_LABEL: kopf.PRESENT}
+            group, version, plural, registry=registry, id=f"child-{plural}", labels={names.CLUSTER_LABEL: kopf.PRESENT}
         )
         async def child_event(meta: Any, resource: kopf.Resource, **_: Any) -> None:
             pod = resource.plural == "pods"
@@ -182,21 +182,21 @@ def watch_registry(
             loops.child_seen(namespace, cluster, pod=True)
             wake_waiting()
 
-        news = UserEvents(user_changed)
+        user_events = UserEvents(user_changed)
 
-        @kopf.on.event(names.GROUP, names.VERSION, names.USER_PLURAL, registry=found, id="user")
+        @kopf.on.event(names.GROUP, names.VERSION, names.USER_PLURAL, registry=registry, id="user")
         async def user_event(type: str | None, body: Any, **_: Any) -> None:
-            news.hear(body, gone=type == "DELETED")
+            user_events.handle_event(body, gone=type == "DELETED")
 
-    if heard is not None:
+    if backup_events is not None:
         for kind in (names.BACKUP_PLURAL, names.SCHEDULE_PLURAL):
 
-            @kopf.on.event(names.GROUP, names.VERSION, kind, registry=found, id=kind)
+            @kopf.on.event(names.GROUP, names.VERSION, kind, registry=registry, id=kind)
             async def backup_event(type: str | None, body: Any, **_: Any) -> None:
-                assert heard is not None
-                heard.hear(body, gone=type == "DELETED")
+                assert backup_events is not None
+                backup_events.handle_event(body, gone=type == "DELETED")
 
-    return found
+    return registry
 
 
 async def run_watches(
@@ -219,5 +219,5 @@ async def run_watches(
     """
     logging.getLogger("kopf.objects").setLevel(logging.WARNING)  # at INFO, kopf logs every successful handler call
     where: dict[str, Any] = {"namespaces": [namespace]} if namespace else {"clusterwide": True}
-    found = watch_registry(loops, on_exit, users=users, backups=backups, watches=watches, waiting=waiting)
-    await kopf.operator(registry=found, standalone=True, **where)
+    registry = build_watch_registry(loops, on_exit, users=users, backups=backups, watches=watches, waiting=waiting)
+    await kopf.operator(registry=registry, standalone=True, **where)

@@ -15,10 +15,10 @@ from ..state.users import AuthStep
 
 
 @dataclass(frozen=True, slots=True)
-class WriteLatch:
+class WriteBootstrap:
     """Write `status.bootstrap`, provided that the RaftCluster still has this resourceVersion."""
 
-    latch: BootstrapStatus
+    intent: BootstrapStatus
     resource_version: str
     why: str
 
@@ -28,11 +28,11 @@ class Bootstrap:
     """Ask the seed (the first member) to bootstrap the cluster. `status.bootstrap` is written and read back first."""
 
     pod: Pod
-    latch: BootstrapStatus
+    intent: BootstrapStatus
 
 
 @dataclass(frozen=True, slots=True)
-class Note:
+class RecordVolumeUid:
     """Send a member the UIDs of its Pod and its PVC, before it joins the cluster."""
 
     pod: Pod
@@ -62,12 +62,12 @@ class WriteRecovery:
 class Recover:
     """Freeze every member, and start a new cluster from the member that has the newest data."""
 
-    latch: RecoveryStatus
+    intent: RecoveryStatus
     why: str
 
 
 @dataclass(frozen=True, slots=True)
-class Wake:
+class Unfreeze:
     """Unfreeze the members that were frozen for a quorum recovery."""
 
     cluster_id: str
@@ -117,7 +117,7 @@ class DeleteVolume:
 
 
 @dataclass(frozen=True, slots=True)
-class TakeVolume:
+class AdoptVolume:
     """Label a PVC as belonging to this RaftCluster, provided that the PVC has not changed since it was read."""
 
     volume: Volume
@@ -176,11 +176,11 @@ class TakeSnapshot:
     node_id: str
     request: str  # the value of the annotation that requested the snapshot, or empty
     why: str
-    calm: Wait  # the `Wait` decision that the Progressing condition keeps reporting during this action
+    wait: Wait  # the `Wait` decision that the Progressing condition keeps reporting during this action
 
 
 @dataclass(frozen=True, slots=True)
-class KeepRights:
+class ReconcileAuth:
     """Make one authentication change that `spec.auth` or a RaftUser requires.
 
     This step runs only if the other planner rules have returned a `Wait` instead of an action. `calm` is that `Wait`.
@@ -189,7 +189,7 @@ class KeepRights:
 
     step: AuthStep
     why: str
-    calm: Wait
+    wait: Wait
 
 
 @dataclass(frozen=True, slots=True)
@@ -202,24 +202,24 @@ class Wait:
 
 
 Action: TypeAlias = (
-    WriteLatch
+    WriteBootstrap
     | Bootstrap
-    | Note
+    | RecordVolumeUid
     | Reset
     | Configure
     | StartDrain
     | EndDrain
     | Transfer
     | DeleteVolume
-    | TakeVolume
+    | AdoptVolume
     | RemovePod
     | WriteOperation
     | WriteRollout
     | WriteTokens
     | WriteRecovery
     | Recover
-    | Wake
+    | Unfreeze
 )
-Decision: TypeAlias = Action | TakeSnapshot | KeepRights | Wait
+Decision: TypeAlias = Action | TakeSnapshot | ReconcileAuth | Wait
 
 IDLE = Wait("Idle", "The cluster matches its spec.")

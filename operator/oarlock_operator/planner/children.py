@@ -24,17 +24,17 @@ from oarlock.wire.admin_models import State
 from .. import names
 from ..api.base import Manifest
 from ..diagnosis import copies
-from ..diagnosis.diagnose import ClusterHealth, Diagnosis, blocked_claims, everybody
-from ..diagnosis.hibernation import places, replicas_before, resumes
-from ..diagnosis.storage_class import differs
+from ..diagnosis.diagnose import ClusterHealth, Diagnosis, iter_members, list_blocked_claims
+from ..diagnosis.hibernation import is_resuming, list_ordinals, replicas_before
+from ..diagnosis.storage_class import has_different_class
 from ..resources import admin_secret, network_policy, pdb, pvc, recorded_defaults, services, statefulset
-from ..resources.certificates import published
-from ..resources.common import covers, orphaned, owned
+from ..resources.certificates import build_ca_config_map
+from ..resources.common import covers, is_orphaned, is_owned
 from ..state.observed import ObservedState, Pod, Volume
 from . import pod_templates, secret_lifecycle
-from .certificates import MakeCa, WriteCertificate, next_step
+from .certificates import MakeCa, WriteCertificate, plan_step
 from .restored_field_ownership import TakeFields, take_over
-from .rules.scale_up import joining
+from .rules.scale_up import find_joining_pods
 from .secret_lifecycle import ReplaceSecret, ReplaceToken
 
 
@@ -75,20 +75,20 @@ def is_optional(step: ChildStep) -> bool:
     return isinstance(step, ReplaceSecret) or (isinstance(step, Apply) and step.optional)
 
 
-def taken(world: ObservedState) -> list[str]:
+def list_name_conflicts(world: ObservedState) -> list[str]:
     """Returns "Kind/name" for each unrelated object that already uses a name that a child object needs."""
     copy = f"Secret/{names.admin_copy(world.cluster.name)}"  # The cluster works without this Secret.
     return [
         key
         for key, live in sorted(world.children.items())
         if key != copy
-        and not owned(live, world.cluster)
-        and not orphaned(live, world.cluster)
-        and not _put_back(world, key, live)
+        and not is_owned(live, world.cluster)
+        and not is_orphaned(live, world.cluster)
+        and not _was_recreated_by_user(world, key, live)
     ]
 
 
-def _put_back(world: ObservedState, key: str, live: Manifest) -> bool:
+def _was_recreated_by_user(world: ObservedState, key: str, live: Manifest) -> bool:
     """Returns True if `live` is an admin Secret that a user has recreated by hand while Pods are running.
 
     Such a Secret has a usable token but no owner.
@@ -103,66 +103,66 @@ def _put_back(world: ObservedState, key: str, live: Manifest) -> bool:
     )
 
 
-def ensure(world: ObservedState, diagnosis: Diagnosis) -> list[ChildStep]:
+def plan_children(world: ObservedState, diagnosis: Diagnosis) -> list[ChildStep]:
     """Returns the steps for the child objects in order. The list is empty while the cluster is paused or being deleted.
 
     An unrelated object may already have the name of a child object. For a new cluster, such a conflict also makes the
     list empty. For an existing cluster, the other children are still reconciled, mainly to keep the PodDisruptionBudget
     up to date.
     """
-    latch = world.cluster.status.bootstrap
-    new = not diagnosis.initialised and not (latch is not None and latch.cluster_id)
-    if world.cluster.deleting or world.cluster.paused or (new and taken(world)):
+    bootstrap = world.cluster.status.bootstrap
+    new = not diagnosis.initialised and not (bootstrap is not None and bootstrap.cluster_id)
+    if world.cluster.deleting or world.cluster.paused or (new and list_name_conflicts(world)):
         return []
-    return list(_steps(world, diagnosis))
+    return list(_plan_steps(world, diagnosis))
 
 
-def _steps(world: ObservedState, diagnosis: Diagnosis) -> Iterator[ChildStep]:
+def _plan_steps(world: ObservedState, diagnosis: Diagnosis) -> Iterator[ChildStep]:
     cluster = world.cluster
-    if replacements := secret_lifecycle.uninherited(world, diagnosis):
+    if replacements := secret_lifecycle.replace_inherited_secrets(world, diagnosis):
         yield from replacements  # No Pod is created until the cluster has its own credentials.
-        yield from _restarted(world, world.pods)
+        yield from _restart_copied_pods(world, world.pods)
         return
-    yield from list(_secrets(world)) or secret_lifecycle.amended(
+    yield from list(_plan_secrets(world)) or secret_lifecycle.update_secret_metadata(
         world, diagnosis, names.admin_secret(cluster.name), like_volumes=False
     )
-    yield from _certificates(world, diagnosis)
-    resuming = resumes(world) and diagnosis.verdict is not ClusterHealth.HEALTHY
-    noted = 0  # the number of replicas before hibernation
+    yield from _plan_certificates(world, diagnosis)
+    resuming = is_resuming(world) and diagnosis.verdict is not ClusterHealth.HEALTHY
+    hibernated_replicas = 0  # the number of replicas before hibernation
     if resuming or diagnosis.verdict is ClusterHealth.HIBERNATED:
-        noted = diagnosis.replicas if diagnosis.confirmed else replicas_before(world)
+        hibernated_replicas = diagnosis.replicas if diagnosis.confirmed else replicas_before(world)
     stages = {pod.tls_stage for pod in world.pods}
-    wanted = [
-        services.peers_service(cluster),
-        services.client_service(cluster, stages),
-        *services.pod_services(cluster, places(world), stages),
-        network_policy.policy(cluster, world.operator_namespace),
-        statefulset.statefulset(
+    desired = [
+        services.build_peers_service(cluster),
+        services.build_client_service(cluster, stages),
+        *services.build_pod_services(cluster, list_ordinals(world), stages),
+        network_policy.build_policy(cluster, world.operator_namespace),
+        statefulset.build_statefulset(
             cluster,
             diagnosis.replicas,
-            pod_templates.to_write(world),
+            pod_templates.choose_to_write(world),
             world.statefulset,
-            noted,
-            recorded_defaults.of(world),
+            hibernated_replicas,
+            recorded_defaults.read_defaults(world),
         ),
     ]
-    others = taken(world)
-    for manifest in wanted:
+    others = list_name_conflicts(world)
+    for manifest in desired:
         key = f"{manifest['kind']}/{manifest['metadata']['name']}"
         live = world.children.get(key)
         if key in others:
             continue
         if live is None or ("deletionTimestamp" not in live["metadata"] and not covers(live, manifest)):
-            yield from _applied(manifest, live)
-    yield from _restarted(world, copies.foreign_pods(world))
-    yield from _unwanted_services(world)
-    yield from _budget(world, diagnosis)
+            yield from _apply_if_changed(manifest, live)
+    yield from _restart_copied_pods(world, copies.list_foreign_pods(world))
+    yield from _delete_unused_services(world)
+    yield from _plan_budget(world, diagnosis)
     for volume in world.volumes:
-        yield from _claim(world, diagnosis, volume)
-    yield from _renewed(world, diagnosis)
+        yield from _plan_claim(world, diagnosis, volume)
+    yield from _recreate_statefulset(world, diagnosis)
 
 
-def _restarted(world: ObservedState, pods: Iterable[Pod]) -> Iterator[ChildStep]:
+def _restart_copied_pods(world: ObservedState, pods: Iterable[Pod]) -> Iterator[ChildStep]:
     """Yields steps that delete the Pods of a copied cluster.
 
     A Pod is skipped while its init container is still running, because that container may be restoring the volume.
@@ -173,37 +173,41 @@ def _restarted(world: ObservedState, pods: Iterable[Pod]) -> Iterator[ChildStep]
             yield DeleteChild({"apiVersion": "v1", "kind": "Pod", "metadata": meta})
 
 
-def _unwanted_services(world: ObservedState) -> Iterator[ChildStep]:
+def _delete_unused_services(world: ObservedState) -> Iterator[ChildStep]:
     """Yields steps that delete the per-Pod Services of removed Pods.
 
     If `spec.service.perPod` is unset, the steps delete all per-Pod Services.
     """
-    wanted = {one["metadata"]["name"] for one in services.pod_services(world.cluster, places(world))}
+    desired = {
+        service["metadata"]["name"] for service in services.build_pod_services(world.cluster, list_ordinals(world))
+    }
     for key, live in world.children.items():
         kind, _, name = key.partition("/")
         of_pod = kind == "Service" and names.ordinal_of_pod(world.cluster.name, name) is not None
-        if of_pod and name not in wanted and "deletionTimestamp" not in live["metadata"]:
+        if of_pod and name not in desired and "deletionTimestamp" not in live["metadata"]:
             yield DeleteChild(live)
 
 
-def _claim(world: ObservedState, diagnosis: Diagnosis, volume: Volume) -> Iterator[ChildStep]:
+def _plan_claim(world: ObservedState, diagnosis: Diagnosis, volume: Volume) -> Iterator[ChildStep]:
     """Yields steps that annotate a PVC with the node ID of its member, and that expand the PVC.
 
     The annotation is written before the member can store data. A PVC without the annotation has therefore never held
     data.
     """
-    coming = _coming(world, diagnosis, volume)
-    member = coming or _member_on(world, diagnosis, volume)
-    new = bool(coming) and _untouched(world, volume)
-    if (manifest := pvc.marked(world.cluster, volume, member, new=new)) is not None:
-        yield Apply(manifest, optional=not coming)
-    if differs(world, volume) and _has_room(world, diagnosis, volume):
+    joining_id = _find_joining_member(world, diagnosis, volume)
+    member = joining_id or _find_member_on(world, diagnosis, volume)
+    new = bool(joining_id) and _never_held_data(world, volume)
+    if (manifest := pvc.build_metadata_patch(world.cluster, volume, member, new=new)) is not None:
+        yield Apply(manifest, optional=not joining_id)
+    if has_different_class(world, volume) and _has_free_space(world, diagnosis, volume):
         return  # The PVC's class may not support expansion, and its replacement will have the requested size anyway.
-    if _needed(world, diagnosis, volume) and (manifest := pvc.grown(world.cluster, volume, member, new=new)):
+    if _needs_expansion(world, diagnosis, volume) and (
+        manifest := pvc.build_expansion_patch(world.cluster, volume, member, new=new)
+    ):
         yield Apply(manifest, optional=True)
 
 
-def _needed(world: ObservedState, diagnosis: Diagnosis, volume: Volume) -> bool:
+def _needs_expansion(world: ObservedState, diagnosis: Diagnosis, volume: Volume) -> bool:
     """Returns True if the volume should be expanded to the size in the spec.
 
     A volume that was retained after a scale-in is expanded only when it is used again.
@@ -211,36 +215,36 @@ def _needed(world: ObservedState, diagnosis: Diagnosis, volume: Volume) -> bool:
     The volume of a member that is about to be removed is normally not expanded. The exception is a volume that is low
     on space, because a full disk could block the scale-in.
     """
-    seen = world.at(volume.ordinal)
-    short = seen is not None and seen.status is not None and seen.status.storage.low_on_space
+    observation = world.member_at(volume.ordinal)
+    short = observation is not None and observation.status is not None and observation.status.storage.low_on_space
     return volume.ordinal < diagnosis.target or short
 
 
-def _untouched(world: ObservedState, volume: Volume) -> bool:
+def _never_held_data(world: ObservedState, volume: Volume) -> bool:
     """Returns True if this volume has never held data. The caller has checked that the volume's member is Idle."""
-    seen = world.at(volume.ordinal)
-    storage = seen.status.storage if seen is not None and seen.status is not None else None
+    observation = world.member_at(volume.ordinal)
+    storage = observation.status.storage if observation is not None and observation.status is not None else None
     return storage is not None and storage.quarantines_known and not (storage.quarantines or volume.member)
 
 
-def _has_room(world: ObservedState, diagnosis: Diagnosis, volume: Volume) -> bool:
-    seen = world.at(volume.ordinal)
-    if seen is None or seen.status is None or seen.status.node_id not in diagnosis.participating:
+def _has_free_space(world: ObservedState, diagnosis: Diagnosis, volume: Volume) -> bool:
+    observation = world.member_at(volume.ordinal)
+    if observation is None or observation.status is None or observation.status.node_id not in diagnosis.participating:
         return False
-    return not seen.status.storage.low_on_space
+    return not observation.status.storage.low_on_space
 
 
-def _coming(world: ObservedState, diagnosis: Diagnosis, volume: Volume) -> str:
+def _find_joining_member(world: ObservedState, diagnosis: Diagnosis, volume: Volume) -> str:
     """Returns the node ID of the member that is about to bootstrap or join on this volume, or an empty string."""
-    seen, latch = world.at(volume.ordinal), world.cluster.status.bootstrap
-    if seen is None or seen.status is None or seen.status.state is not State.IDLE:
+    observation, bootstrap = world.member_at(volume.ordinal), world.cluster.status.bootstrap
+    if observation is None or observation.status is None or observation.status.state is not State.IDLE:
         return ""
-    first = latch is not None and not latch.cluster_id and latch.node_id == seen.status.node_id
-    added = diagnosis.confirmed and seen in joining(world, diagnosis)[1]
-    return seen.status.node_id if first or added else ""
+    first = bootstrap is not None and not bootstrap.cluster_id and bootstrap.node_id == observation.status.node_id
+    added = diagnosis.confirmed and observation in find_joining_pods(world, diagnosis)[1]
+    return observation.status.node_id if first or added else ""
 
 
-def _secrets(world: ObservedState) -> Iterator[ChildStep]:
+def _plan_secrets(world: ObservedState) -> Iterator[ChildStep]:
     """Yields the steps for the admin Secret and its copy.
 
     A new token is never generated while Pods are running with the old token. Instead, the Secret is restored from its
@@ -248,48 +252,54 @@ def _secrets(world: ObservedState) -> Iterator[ChildStep]:
     """
     cluster = world.cluster
     live = world.children.get(f"Secret/{names.admin_secret(cluster.name)}")
-    there = world.children.get(f"Secret/{names.admin_copy(cluster.name)}")
-    kept = admin_secret.tokens_in(there) if admin_secret.is_copy(there) else {}
+    live_copy = world.children.get(f"Secret/{names.admin_copy(cluster.name)}")
+    spare_tokens = admin_secret.tokens_in(live_copy) if admin_secret.is_copy(live_copy) else {}
     if live is None:
-        if kept:
-            yield Apply(admin_secret.secret(cluster, kept, admin_secret.request_of(there)))
+        if spare_tokens:
+            yield Apply(admin_secret.build_secret(cluster, spare_tokens, admin_secret.request_of(live_copy)))
         elif not any(pod.started for pod in world.pods):
             yield MakeSecret()
         return
     tokens = admin_secret.tokens_in(live)
-    if f"Secret/{names.admin_secret(cluster.name)}" in taken(world):
+    if f"Secret/{names.admin_secret(cluster.name)}" in list_name_conflicts(world):
         return
-    if kept and tokens.get(admin_secret.TOKEN) != world.token == kept.get(admin_secret.TOKEN):
+    if spare_tokens and tokens.get(admin_secret.TOKEN) != world.token == spare_tokens.get(admin_secret.TOKEN):
         # The members accept the token in the copy, not the token in the admin Secret.
-        yield Apply(this(admin_secret.secret(cluster, kept, admin_secret.request_of(there)), live))
+        yield Apply(pin_uid(admin_secret.build_secret(cluster, spare_tokens, admin_secret.request_of(live_copy)), live))
         return
     if admin_secret.TOKEN not in tokens:
         return
-    if not owned(live, cluster):
-        yield Apply(this(admin_secret.secret(cluster, tokens, admin_secret.request_of(live)), live))
+    if not is_owned(live, cluster):
+        yield Apply(pin_uid(admin_secret.build_secret(cluster, tokens, admin_secret.request_of(live)), live))
     # The copy may hold the correct token, so it is overwritten only after every running member has responded.
-    proven = all(seen.status is not None for seen in world.seen if seen.pod.started)
-    if proven and (there is None or admin_secret.is_copy(there)) and not admin_secret.copied(world, live):
-        yield Apply(this(admin_secret.copy_of(cluster, live), there), optional=True)
+    proven = all(observation.status is not None for observation in world.observations if observation.pod.started)
+    if (
+        proven
+        and (live_copy is None or admin_secret.is_copy(live_copy))
+        and not admin_secret.is_copy_current(world, live)
+    ):
+        yield Apply(pin_uid(admin_secret.build_copy(cluster, live), live_copy), optional=True)
 
 
-def _certificates(world: ObservedState, diagnosis: Diagnosis) -> Iterator[ChildStep]:
-    others = taken(world)
+def _plan_certificates(world: ObservedState, diagnosis: Diagnosis) -> Iterator[ChildStep]:
+    others = list_name_conflicts(world)
     if any(f"Secret/{name(world.cluster.name)}" in others for name in (names.certificate_secret, names.ca_secret)):
         return
-    if (step := next_step(world)) is not None:
+    if (step := plan_step(world)) is not None:
         yield step
     else:
         for name in (names.certificate_secret, names.ca_secret):
-            yield from secret_lifecycle.amended(world, diagnosis, name(world.cluster.name), like_volumes=True)
+            yield from secret_lifecycle.update_secret_metadata(
+                world, diagnosis, name(world.cluster.name), like_volumes=True
+            )
     if world.certified and f"ConfigMap/{names.ca_config_map(world.cluster.name)}" not in others:
-        manifest = published(world.cluster, world.authorities)
+        manifest = build_ca_config_map(world.cluster, world.authorities)
         live = world.children.get(f"ConfigMap/{manifest['metadata']['name']}")
         if live is None or not covers(live, manifest):
-            yield Apply(this(manifest, live), optional=True)
+            yield Apply(pin_uid(manifest, live), optional=True)
 
 
-def _renewed(world: ObservedState, diagnosis: Diagnosis) -> Iterator[ChildStep]:
+def _recreate_statefulset(world: ObservedState, diagnosis: Diagnosis) -> Iterator[ChildStep]:
     """Yields a step that deletes the StatefulSet in order to replace its immutable PVC template. The Pods are kept.
 
     The new PVC template does not make the Pods outdated, because a StatefulSet revision covers only the Pod template.
@@ -297,7 +307,7 @@ def _renewed(world: ObservedState, diagnosis: Diagnosis) -> Iterator[ChildStep]:
     """
     live, cluster = world.statefulset, world.cluster
     # While a cluster awaits its final backup, the StatefulSet must stay. Without it, the cluster would not be managed.
-    if cluster.ending or taken(world):
+    if cluster.awaits_final_backup or list_name_conflicts(world):
         return
     if live is None or "deletionTimestamp" in live["metadata"] or diagnosis.verdict is not ClusterHealth.HEALTHY:
         return
@@ -308,17 +318,17 @@ def _renewed(world: ObservedState, diagnosis: Diagnosis) -> Iterator[ChildStep]:
     pods = [pod for pod in world.pods if not pod.terminating]
     if busy or len(world.pods) != len(pods) or len(pods) != diagnosis.replicas or len(pods) != world.live_replicas:
         return
-    if pod_templates.live_hash(world) != pod_templates.rendered(world).hash:
+    if pod_templates.read_live_hash(world) != pod_templates.render_spec(world).hash:
         return
-    needed = [one for one in world.volumes if _needed(world, diagnosis, one)]
-    growing = any(pvc.grows(cluster, one) and not differs(world, one) for one in needed)
-    if statefulset.claims_outlived(cluster, live) and not growing:
+    needed = [volume for volume in world.volumes if _needs_expansion(world, diagnosis, volume)]
+    growing = any(pvc.needs_expansion(cluster, volume) and not has_different_class(world, volume) for volume in needed)
+    if statefulset.is_claim_template_outdated(cluster, live) and not growing:
         yield DeleteChild(live, orphan=True)
 
 
-def _budget(world: ObservedState, diagnosis: Diagnosis) -> Iterator[ChildStep]:
+def _plan_budget(world: ObservedState, diagnosis: Diagnosis) -> Iterator[ChildStep]:
     live = world.children.get(f"PodDisruptionBudget/{world.cluster.name}")
-    if live is not None and f"PodDisruptionBudget/{world.cluster.name}" in taken(world):
+    if live is not None and f"PodDisruptionBudget/{world.cluster.name}" in list_name_conflicts(world):
         return
     if diagnosis.verdict is ClusterHealth.HIBERNATED:
         if live is not None:  # The budget would report missing Pods.
@@ -326,38 +336,38 @@ def _budget(world: ObservedState, diagnosis: Diagnosis) -> Iterator[ChildStep]:
         return
     if diagnosis.configuration is None or (diagnosis.leader is None and live is not None):
         return  # Without a leader, the membership is uncertain, so the existing budget is kept.
-    available = pdb.min_available(diagnosis.configuration, len(joining(world, diagnosis)[1]))
-    if available and blocked_claims(world, diagnosis):
+    available = pdb.compute_min_available(diagnosis.configuration, len(find_joining_pods(world, diagnosis)[1]))
+    if available and list_blocked_claims(world, diagnosis):
         # Allow no evictions, because a terminating PVC might keep an evicted Pod from being recreated.
         available = max(available, len(world.pods))
     if available == 0:
         if live is not None:
             yield DeleteChild(live)
         return
-    manifest = pdb.budget(world.cluster, available)
+    manifest = pdb.build_budget(world.cluster, available)
     if live is None or not covers(live, manifest):
-        yield from _applied(manifest, live)
+        yield from _apply_if_changed(manifest, live)
 
 
-def _applied(manifest: Manifest, live: Manifest | None) -> Iterator[ChildStep]:
+def _apply_if_changed(manifest: Manifest, live: Manifest | None) -> Iterator[ChildStep]:
     if live is not None and (fields := take_over(live)) is not None:
         yield fields
-    yield Apply(this(manifest, live))
+    yield Apply(pin_uid(manifest, live))
 
 
-def _member_on(world: ObservedState, diagnosis: Diagnosis, volume: Volume) -> str:
+def _find_member_on(world: ObservedState, diagnosis: Diagnosis, volume: Volume) -> str:
     """Returns the node ID of the member that runs on this exact PVC, or an empty string.
 
     The result is also empty if that member is not in the confirmed configuration (see `diagnosis/diagnose.py`).
     """
-    seen = world.at(volume.ordinal)
-    if not diagnosis.confirmed or diagnosis.configuration is None or seen is None or seen.status is None:
+    observation = world.member_at(volume.ordinal)
+    if not diagnosis.confirmed or diagnosis.configuration is None or observation is None or observation.status is None:
         return ""
-    member = any(one.id == seen.status.node_id for one in everybody(diagnosis.configuration))
-    return seen.status.node_id if member and seen.status.volume_uid == volume.uid else ""
+    member = any(member.id == observation.status.node_id for member in iter_members(diagnosis.configuration))
+    return observation.status.node_id if member and observation.status.volume_uid == volume.uid else ""
 
 
-def this(manifest: Manifest, live: Manifest | None) -> Manifest:
+def pin_uid(manifest: Manifest, live: Manifest | None) -> Manifest:
     """Adds the UID of the object `live` to the manifest, and returns the result.
 
     A write of that manifest fails if the object has been deleted and re-created since it was read.

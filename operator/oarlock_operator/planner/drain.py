@@ -13,13 +13,13 @@ from dataclasses import dataclass, replace
 
 from oarlock.wire.admin_models import Drain, State
 
-from ..diagnosis.diagnose import Diagnosis, answers
+from ..diagnosis.diagnose import Diagnosis, iter_statuses
 from ..state.observed import ObservedState, Pod, voters_of
-from .actions import Configure, Decision, EndDrain, KeepRights, StartDrain, Transfer, Wait
+from .actions import Configure, Decision, EndDrain, ReconcileAuth, StartDrain, Transfer, Wait
 
 DELAY_SECONDS = 8.0  # Two readiness probes must fail, which takes 4 s. The rest is for kube-proxy to remove the Pod.
 # A raised request timeout extends the next two limits by `Timing.extra_drain_seconds`.
-PATIENCE_SECONDS = 45.0  # A healthy member needs at most 10 s after the delay.
+MAX_WAIT_SECONDS = 45.0  # A healthy member needs at most 10 s after the delay.
 TTL_SECONDS = 60.0  # This exceeds the patience, so the operator does not need to renew a drain.
 MAX_STEP_SECONDS = 10.0
 
@@ -39,8 +39,8 @@ class DrainTimer:
     updated_at: float | None = None
 
     def after(self, decision: Decision, now: float) -> DrainTimer:
-        if isinstance(decision, KeepRights):
-            decision = decision.calm
+        if isinstance(decision, ReconcileAuth):
+            decision = decision.wait
         match decision:
             case StartDrain() | Wait(reason="DrainingMembers"):
                 step = 0.0 if self.updated_at is None else min(now - self.updated_at, MAX_STEP_SECONDS)
@@ -53,7 +53,7 @@ def with_drain(world: ObservedState, diagnosis: Diagnosis, decision: Decision) -
     """Returns `decision`, or the step of a drain that must come first."""
     if not diagnosis.confirmed or world.cluster.paused or world.cluster.deleting or isinstance(decision, Transfer):
         return decision
-    pods, drains = _serving(world, diagnosis)
+    pods, drains = _find_serving_voters(world, diagnosis)
     leaving: dict[str, Pod] = {}
     if isinstance(decision, Configure):
         staying = {member.id for member in decision.voters}
@@ -65,19 +65,23 @@ def with_drain(world: ObservedState, diagnosis: Diagnosis, decision: Decision) -
     operation = world.cluster.status.operation
     if operation is not None and operation.type in _REMOVALS:  # At other times, a drain is not the operator's.
         drained = {id_: pod for id_, pod in pods.items() if drains[id_] not in (None, Drain.NONE)}
-        if kept := {id_: pod for id_, pod in drained.items() if id_ not in leaving and not pod.terminating}:
-            return EndDrain(kept, f"the removal of {', '.join(kept)} is no longer the next step")
+        if needlessly_drained := {
+            id_: pod for id_, pod in drained.items() if id_ not in leaving and not pod.terminating
+        }:
+            return EndDrain(
+                needlessly_drained, f"the removal of {', '.join(needlessly_drained)} is no longer the next step"
+            )
     pending = {id_: pod for id_, pod in leaving.items() if drains[id_] not in (None, Drain.DRAINED)}
     if not pending or not isinstance(decision, Configure):
         return decision
-    if world.draining_seconds >= PATIENCE_SECONDS + world.timing.extra_drain_seconds:
+    if world.draining_seconds >= MAX_WAIT_SECONDS + world.timing.extra_drain_seconds:
         return replace(decision, why=f"{decision.why}; {', '.join(pending)} did not drain in time")
     if unasked := {id_: pod for id_, pod in pending.items() if drains[id_] is Drain.NONE}:
         return StartDrain(unasked, decision, decision.why)
     return Wait("DrainingMembers", f"Waiting for the clients of {', '.join(pending)} to move to other members.")
 
 
-def _serving(world: ObservedState, diagnosis: Diagnosis) -> tuple[dict[str, Pod], dict[str, Drain | None]]:
+def _find_serving_voters(world: ObservedState, diagnosis: Diagnosis) -> tuple[dict[str, Pod], dict[str, Drain | None]]:
     """Returns the Pods and the drain states of the voters that may have clients, by node ID.
 
     The drain state is None if the member's release cannot be drained. A member whose disk is proven lost is omitted,
@@ -85,5 +89,9 @@ def _serving(world: ObservedState, diagnosis: Diagnosis) -> tuple[dict[str, Pod]
     """
     assert diagnosis.configuration is not None
     voters = voters_of(diagnosis.configuration) - {id_ for id_, loss in diagnosis.losses.items() if not loss.given_up}
-    found = [(seen.pod, one) for seen, one in answers(world) if one.node_id in voters and one.state in _SERVING]
-    return {one.node_id: pod for pod, one in found}, {one.node_id: one.drain for _, one in found}
+    serving = [
+        (observation.pod, status)
+        for observation, status in iter_statuses(world)
+        if status.node_id in voters and status.state in _SERVING
+    ]
+    return {status.node_id: pod for pod, status in serving}, {status.node_id: status.drain for _, status in serving}

@@ -10,8 +10,8 @@ from __future__ import annotations
 
 from .. import names
 from ..api.status import OperationStatus, OperationType
-from ..diagnosis.diagnose import Diagnosis, everybody
-from ..diagnosis.storage_class import changing
+from ..diagnosis.diagnose import Diagnosis, iter_members
+from ..diagnosis.storage_class import is_changing_class
 from ..state.observed import ObservedState, Pod
 from . import action_descriptions
 from .actions import (
@@ -24,14 +24,14 @@ from .actions import (
     StartDrain,
     Transfer,
     Wait,
-    WriteLatch,
+    WriteBootstrap,
     WriteOperation,
 )
-from .rules.rolling_update import stamp
+from .rules.rolling_update import format_timestamp
 
 Goal = tuple[OperationType, str]
 
-OF_CLASS = ("ScaleOut", "ScaleIn", "ResetMember", "DeleteVolume")  # the steps of a storage class change
+CLASS_CHANGE_STEPS = ("ScaleOut", "ScaleIn", "ResetMember", "DeleteVolume")  # the steps of a storage class change
 DONE = ("Idle", "RolledBack", "TemplateRefused", "CertificateMissing")
 
 
@@ -42,45 +42,46 @@ def with_operation_record(world: ObservedState, diagnosis: Diagnosis, decision: 
     """
     current, version = world.cluster.status.operation, world.cluster.resource_version
     if isinstance(decision, Wait) and decision.reason in DONE:
-        if current is None or not _settled(world, diagnosis):
+        if current is None or not _is_settled(world, diagnosis):
             return decision
         return WriteOperation(None, current, version, f"operation {current.type} has finished")
-    goal = _goal(world, diagnosis, decision)
-    if goal is None or (current is not None and (isinstance(decision, Wait) or _part_of(current, goal))):
+    goal = _find_goal(world, diagnosis, decision)
+    if goal is None or (current is not None and (isinstance(decision, Wait) or _is_part_of(current, goal))):
         return decision
     why = decision.message if isinstance(decision, Wait) else getattr(decision, "why", "")
-    step = why.removesuffix(".") or action_descriptions.activity(decision).lower()  # a phrase, like an action's `why`
+    # a phrase, like an action's `why`
+    step = why.removesuffix(".") or action_descriptions.describe_activity(decision).lower()
     type_, target = goal
-    begun = OperationStatus(type=type_, target=target, step=step, started_time=stamp(world.now))
-    return WriteOperation(begun, current, version, step)
+    operation = OperationStatus(type=type_, target=target, step=step, started_time=format_timestamp(world.now))
+    return WriteOperation(operation, current, version, step)
 
 
-def _goal(world: ObservedState, diagnosis: Diagnosis, decision: Decision) -> Goal | None:
+def _find_goal(world: ObservedState, diagnosis: Diagnosis, decision: Decision) -> Goal | None:
     """Returns the operation that the decision belongs to.
 
     Returns None if the decision needs no record. Also returns None if the planner rule that made the decision records
     the operation itself.
     """
-    goal = _goal_alone(world, diagnosis, decision)
-    if goal is not None and goal[0] in OF_CLASS and changing(world):
+    goal = _find_direct_goal(world, diagnosis, decision)
+    if goal is not None and goal[0] in CLASS_CHANGE_STEPS and is_changing_class(world):
         return "ChangeStorageClass", str(world.cluster.spec.storage.storage_class_name)
     return goal
 
 
-def _goal_alone(world: ObservedState, diagnosis: Diagnosis, decision: Decision) -> Goal | None:
+def _find_direct_goal(world: ObservedState, diagnosis: Diagnosis, decision: Decision) -> Goal | None:
     voters = str(diagnosis.target)
     match decision:
         case Wait(reason="WaitingForPods"):
-            latch = world.cluster.status.bootstrap
-            return ("ScaleOut", voters) if latch is not None and latch.cluster_id else ("Bootstrap", voters)
+            bootstrap = world.cluster.status.bootstrap
+            return ("ScaleOut", voters) if bootstrap is not None and bootstrap.cluster_id else ("Bootstrap", voters)
         case Bootstrap():
             return "Bootstrap", voters
-        case WriteLatch(latch=latch) if not latch.adopted:
+        case WriteBootstrap(intent=bootstrap) if not bootstrap.adopted:
             return "Bootstrap", voters
         case (Configure() as change) | StartDrain(change=change):
-            return _of_change(diagnosis, change)
+            return _find_change_goal(diagnosis, change)
         case Transfer(leader=leader):
-            return _of_transfer(diagnosis, leader)
+            return _find_transfer_goal(diagnosis, leader)
         case Reset(node_id=node_id):
             return "ResetMember", node_id
         case DeleteVolume(volume=volume):
@@ -91,7 +92,7 @@ def _goal_alone(world: ObservedState, diagnosis: Diagnosis, decision: Decision) 
             return None
 
 
-def _of_transfer(diagnosis: Diagnosis, leader: Pod) -> Goal | None:
+def _find_transfer_goal(diagnosis: Diagnosis, leader: Pod) -> Goal | None:
     """Returns the operation that needs this leadership transfer: a scale-in or the replacement of the leader.
 
     A leadership transfer during a rolling update is not covered here, because the rolling update records its own
@@ -103,8 +104,8 @@ def _of_transfer(diagnosis: Diagnosis, leader: Pod) -> Goal | None:
     return ("Replace", lost[0]) if lost else None
 
 
-def _of_change(diagnosis: Diagnosis, change: Configure) -> Goal:
-    before = {member.id for member in everybody(diagnosis.configuration)} if diagnosis.configuration else set()
+def _find_change_goal(diagnosis: Diagnosis, change: Configure) -> Goal:
+    before = {member.id for member in iter_members(diagnosis.configuration)} if diagnosis.configuration else set()
     after = {member.id for member in (*change.voters, *change.learners)}
     gone = before - after
     if before == after:
@@ -114,14 +115,14 @@ def _of_change(diagnosis: Diagnosis, change: Configure) -> Goal:
     return ("ScaleIn" if gone else "ScaleOut"), str(diagnosis.target)
 
 
-def _part_of(current: OperationStatus, goal: Goal) -> bool:
+def _is_part_of(current: OperationStatus, goal: Goal) -> bool:
     """Returns True if an action for the operation `goal` may run while `status.operation` records `current`."""
     type_, target = goal
     if (current.type, current.target) == goal:
         return True
     match current.type:
         case "ChangeStorageClass":
-            return type_ in OF_CLASS  # The last steps of the change run after every volume has the new class.
+            return type_ in CLASS_CHANGE_STEPS  # The last steps of the change run after every volume has the new class.
         case "Bootstrap":
             return type_ in ("Bootstrap", "ScaleOut")
         case "ScaleOut":
@@ -136,7 +137,7 @@ def _part_of(current: OperationStatus, goal: Goal) -> bool:
             return False
 
 
-def _settled(world: ObservedState, diagnosis: Diagnosis) -> bool:
+def _is_settled(world: ObservedState, diagnosis: Diagnosis) -> bool:
     """Returns True if the desired number of Pods exists and none of them is terminating."""
     ending = any(pod.terminating for pod in world.pods)
     return not ending and world.live_replicas == diagnosis.replicas == len(world.pods)

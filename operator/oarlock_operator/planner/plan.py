@@ -37,27 +37,27 @@ from typing import TypeAlias
 
 from .. import names
 from ..diagnosis.diagnose import ClusterHealth, Diagnosis
-from ..diagnosis.hibernation import resumes
+from ..diagnosis.hibernation import is_resuming
 from ..state.observed import ObservedState
 from .actions import IDLE, Decision, Wait
 from .drain import with_drain
-from .rules.admin_token import rotate, tokenless
+from .rules.admin_token import rotate_token, wait_for_token
 from .rules.auth import reconcile_auth
 from .rules.bootstrap import bootstrap_cluster
 from .rules.divergence import wait_while_diverged
-from .rules.quorum_recovery import recover
+from .rules.quorum_recovery import recover_quorum
 from .rules.remove_lost_members import remove_lost, reset_leftover
-from .rules.rolling_update import refused, repair_pods, roll_pods, rolled_back
+from .rules.rolling_update import repair_pods, report_refusal, report_rollback, roll_pods
 from .rules.scale_down import remove_members
-from .rules.scale_up import add_members, catching_up
-from .rules.snapshots import snapshot
+from .rules.scale_up import add_members, wait_for_learners
+from .rules.snapshots import plan_snapshot
 from .rules.storage_class import change_storage_class
-from .rules.tls import readdress, uncertified
-from .rules.volume_replacement import drop_volumes, renew_disks
+from .rules.tls import update_member_urls, wait_for_certificate
+from .rules.volume_replacement import drop_volumes, replace_volumes
 from .rules.wait_for_detach import await_request
 
 # If a `Wait` has one of these reasons, no member is being changed, so snapshots may be taken.
-CALM = (
+STEADY_REASONS = (
     "Idle",
     "RolledBack",
     "TemplateRefused",
@@ -79,17 +79,17 @@ def plan(world: ObservedState, diagnosis: Diagnosis) -> Decision:
     decision = with_drain(world, diagnosis, decision)
     if not isinstance(decision, Wait):
         return decision
-    kept = reconcile_auth(world, diagnosis, decision) or decision
-    if isinstance(kept, Wait) and decision.reason in CALM:
-        return snapshot(world, diagnosis, kept) or kept
-    return kept
+    auth_decision = reconcile_auth(world, diagnosis, decision) or decision
+    if isinstance(auth_decision, Wait) and decision.reason in STEADY_REASONS:
+        return plan_snapshot(world, diagnosis, auth_decision) or auth_decision
+    return auth_decision
 
 
-def _deleting(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
+def _wait_while_deleting(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     return Wait("Deleting", "The RaftCluster is being deleted.") if world.cluster.deleting else None
 
 
-def _paused(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
+def _wait_while_paused(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     if not world.cluster.paused:
         return None
     return Wait(
@@ -99,7 +99,7 @@ def _paused(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     )
 
 
-def _hibernated(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
+def _wait_while_hibernated(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     if diagnosis.verdict is not ClusterHealth.HIBERNATED:
         return None
     if world.pods or world.live_replicas != 0:
@@ -112,7 +112,7 @@ def _hibernated(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     )
 
 
-def _split(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
+def _wait_while_split(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     if diagnosis.verdict is not ClusterHealth.SPLIT_IDENTITY:
         return None
     return Wait(
@@ -122,45 +122,45 @@ def _split(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     )
 
 
-def _leaderless(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
+def _wait_while_leaderless(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     if diagnosis.leader is not None:
         return None
-    if resumes(world):
+    if is_resuming(world):
         return Wait("Resuming", "The members are starting. The membership cannot change until they elect a leader.")
     return Wait("WaitingForLeader", "The cluster has no leader with a quorum, so the membership cannot change.")
 
 
-def _uncommitted(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
+def _wait_while_uncommitted(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     if diagnosis.confirmed:
         return None
     return Wait("ChangeInProgress", "Waiting for a membership change to be committed.")
 
 
 RULES: tuple[Rule, ...] = (
-    _deleting,
-    _paused,
-    _hibernated,
-    tokenless,
-    recover,
-    _split,
+    _wait_while_deleting,
+    _wait_while_paused,
+    _wait_while_hibernated,
+    wait_for_token,
+    recover_quorum,
+    _wait_while_split,
     repair_pods,
     await_request,
     bootstrap_cluster,
-    _leaderless,
-    _uncommitted,
+    _wait_while_leaderless,
+    _wait_while_uncommitted,
     remove_lost,
     reset_leftover,
     wait_while_diverged,
-    renew_disks,
+    replace_volumes,
     add_members,
     remove_members,
-    catching_up,
+    wait_for_learners,
     drop_volumes,
     change_storage_class,
-    readdress,
+    update_member_urls,
     roll_pods,
-    rotate,
-    rolled_back,
-    refused,
-    uncertified,
+    rotate_token,
+    report_rollback,
+    report_refusal,
+    wait_for_certificate,
 )

@@ -18,75 +18,81 @@ from .. import names
 from ..api.base import Manifest
 from ..diagnosis import client_ca
 from ..diagnosis.copies import has_foreign_template
-from ..diagnosis.hibernation import START_SECONDS, resumes
-from ..diagnosis.tls_migration import follows, stage
+from ..diagnosis.hibernation import START_SECONDS, is_resuming
+from ..diagnosis.tls_migration import can_reach_peers, choose_stage
 from ..resources import recorded_defaults
-from ..resources.statefulset import Template, template
+from ..resources.statefulset import Template, build_template
 from ..state.observed import ObservedState, Pod
 from ..state.timing import describe_conflict, timing_of_pod, timing_of_spec
-from ..state.tls_stage import of_template
+from ..state.tls_stage import stage_of_template
 
 
-def rendered(world: ObservedState) -> Template:
+def render_spec(world: ObservedState) -> Template:
     """Returns the template that the spec requests."""
-    return template(world.cluster, world.default_image, stage(world), recorded_defaults.of(world))
+    return build_template(
+        world.cluster, world.default_image, choose_stage(world), recorded_defaults.read_defaults(world)
+    )
 
 
-def failed(world: ObservedState) -> bool:
+def has_failed(world: ObservedState) -> bool:
     """Returns True if the spec's Pod template has failed in a rolling update, and a rollback is possible."""
     rollout = world.cluster.status.rollout
-    return rollout is not None and bool(rollout.good_hash) and rollout.failed_hash == rendered(world).hash
+    return rollout is not None and bool(rollout.good_hash) and rollout.failed_hash == render_spec(world).hash
 
 
-def wanted(world: ObservedState) -> Template:
+def choose_desired(world: ObservedState) -> Template:
     """Returns the template that the spec requests, or the last good template if the requested template has failed."""
-    if not failed(world):
-        return rendered(world)
+    if not has_failed(world):
+        return render_spec(world)
     rollout = world.cluster.status.rollout
     assert rollout is not None
-    return Template(rollout.good_hash, _good(world))
+    return Template(rollout.good_hash, _find_last_good(world))
 
 
-def to_write(world: ObservedState) -> Template:
+def choose_to_write(world: ObservedState) -> Template:
     """Returns the Pod template to write to the StatefulSet.
 
     An existing StatefulSet keeps its current template until `status.operation` records the rolling update to the
     desired template. A new StatefulSet gets the desired template immediately.
     """
-    want, live = wanted(world), world.statefulset
+    desired, live = choose_desired(world), world.statefulset
     if has_foreign_template(world):  # The template was copied from another namespace, and no Pod can run with it.
-        return rendered(world)
-    if live is None or live_hash(world) == want.hash or (is_recorded(world) and not _rests(world)):
-        return want
-    return Template(live_hash(world), _as_applied(live["spec"]["template"]))
+        return render_spec(world)
+    if (
+        live is None
+        or read_live_hash(world) == desired.hash
+        or (is_recorded(world) and not _is_update_postponed(world))
+    ):
+        return desired
+    return Template(read_live_hash(world), _strip_creation_time(live["spec"]["template"]))
 
 
-def starting(world: ObservedState) -> bool:
+def is_starting(world: ObservedState) -> bool:
     """Returns True while the operator waits for the Pods to start after hibernation.
 
     That is the case while no Pod exists, or while a Pod with an outdated template is at most `START_SECONDS` old.
     """
-    young = any(world.now - pod.created <= START_SECONDS for pod in outdated(world))
-    return resumes(world) and (young or not world.pods)
+    young = any(world.now - pod.created <= START_SECONDS for pod in list_outdated(world))
+    return is_resuming(world) and (young or not world.pods)
 
 
-def _rests(world: ObservedState) -> bool:
-    return world.cluster.spec.hibernated or starting(world)
+def _is_update_postponed(world: ObservedState) -> bool:
+    return world.cluster.spec.hibernated or is_starting(world)
 
 
 def is_recorded(world: ObservedState) -> bool:
     """Returns True if `status.operation` records a rolling update to the desired template."""
     operation = world.cluster.status.operation
-    return operation is not None and (operation.type, operation.target) == ("RollingUpdate", wanted(world).hash)
+    return operation is not None and (operation.type, operation.target) == ("RollingUpdate", choose_desired(world).hash)
 
 
-def live_hash(world: ObservedState) -> str:
+def read_live_hash(world: ObservedState) -> str:
     """Returns the template hash in the StatefulSet's annotations, or an empty string if there is none."""
     meta: Manifest = (world.statefulset or {}).get("metadata", {})
     return str(meta.get("annotations", {}).get(names.TEMPLATE_ANNOTATION, ""))
 
 
-def revision(world: ObservedState) -> str:
+def read_revision(world: ObservedState) -> str:
     """Returns the revision of the StatefulSet's template.
 
     The result is empty until the StatefulSet controller has processed the latest change.
@@ -98,16 +104,16 @@ def revision(world: ObservedState) -> str:
     return str(status.get("updateRevision", ""))
 
 
-def updated(world: ObservedState, pod: Pod) -> bool | None:
+def is_updated(world: ObservedState, pod: Pod) -> bool | None:
     """Returns whether the Pod was created from the desired template, or None if that is not known yet."""
-    if live_hash(world) != wanted(world).hash:
+    if read_live_hash(world) != choose_desired(world).hash:
         return False
-    now = revision(world)
+    now = read_revision(world)
     return pod.revision == now if now else None
 
 
-def outdated(world: ObservedState) -> list[Pod]:
-    return [pod for pod in world.pods if updated(world, pod) is False]
+def list_outdated(world: ObservedState) -> list[Pod]:
+    return [pod for pod in world.pods if is_updated(world, pod) is False]
 
 
 def find_obstacle(world: ObservedState) -> str:
@@ -115,10 +121,10 @@ def find_obstacle(world: ObservedState) -> str:
     running = [pod.timing for pod in world.pods]
     if world.statefulset is not None:  # A missing Pod may return with this template.
         running.append(timing_of_pod(world.statefulset["spec"]["template"]))
-    return client_ca.obstacle(world) or describe_conflict(timing_of_spec(world.cluster.spec), running)
+    return client_ca.find_obstacle(world) or describe_conflict(timing_of_spec(world.cluster.spec), running)
 
 
-def refusal(world: ObservedState) -> str:
+def explain_refusal(world: ObservedState) -> str:
     """Returns a message that explains why Kubernetes rejects the desired template, or an empty string."""
     if not world.refused:
         return ""
@@ -130,39 +136,42 @@ def refusal(world: ObservedState) -> str:
     )
 
 
-def given_up(world: ObservedState, pod: Pod) -> bool:
+def uses_failed_template(world: ObservedState, pod: Pod) -> bool:
     """Returns True if a rolling update has failed and this outdated Pod still uses the failed template.
 
     A Pod is assumed to use the failed template unless it has the StatefulSet's last good revision.
     """
-    latch = world.cluster.status.rollout
-    return latch is not None and failed(world) and pod.revision != latch.revision
+    rollout = world.cluster.status.rollout
+    return rollout is not None and has_failed(world) and pod.revision != rollout.revision
 
 
-def _good(world: ObservedState) -> Manifest:
+def _find_last_good(world: ObservedState) -> Manifest:
     """Returns the last good template, from the StatefulSet or its ControllerRevision.
 
     If neither has a usable template, the function builds a new template with the last good image and resources.
     """
     rollout, live = world.cluster.status.rollout, world.statefulset
     assert rollout is not None
-    if live is not None and live_hash(world) == rollout.good_hash:
-        return _as_applied(live["spec"]["template"])
-    if world.good_template is not None and follows(world, of_template(world.good_template)):
+    if live is not None and read_live_hash(world) == rollout.good_hash:
+        return _strip_creation_time(live["spec"]["template"])
+    if world.good_template is not None and can_reach_peers(world, stage_of_template(world.good_template)):
         return world.good_template
     changes = {"image": rollout.good_image, "resources": rollout.good_resources}
-    return template(
-        world.cluster.with_spec(**changes), world.default_image, stage(world), recorded_defaults.of(world)
+    return build_template(
+        world.cluster.with_spec(**changes),
+        world.default_image,
+        choose_stage(world),
+        recorded_defaults.read_defaults(world),
     ).body
 
 
-def of_revision(revision: Manifest) -> Manifest:
+def parse_revision(revision: Manifest) -> Manifest:
     """Returns the Pod template in a ControllerRevision, which stores it as a patch of the StatefulSet."""
     body = {key: value for key, value in revision["data"]["spec"]["template"].items() if key != "$patch"}
-    return _as_applied(body)
+    return _strip_creation_time(body)
 
 
-def _as_applied(body: Manifest) -> Manifest:
+def _strip_creation_time(body: Manifest) -> Manifest:
     """Returns the template without `creationTimestamp`.
 
     Older API servers add this field, but do not allow a client to set it with server-side apply.

@@ -29,15 +29,20 @@ def take_over(live: Manifest) -> TakeFields | None:
     """
     meta = live["metadata"]
     entries = meta.get("managedFields") or []
-    creators = [one for one in entries if SPEC in one.get("fieldsV1", {}) and not one.get("subresource")]
-    if not creators or any((one["manager"], one["operation"]) == (names.MANAGER, "Apply") for one in entries):
+    creators = [entry for entry in entries if SPEC in entry.get("fieldsV1", {}) and not entry.get("subresource")]
+    if not creators or any((entry["manager"], entry["operation"]) == (names.MANAGER, "Apply") for entry in entries):
         return None
-    creator = min(creators, key=lambda one: str(one.get("time", "")))
+    creator = min(creators, key=lambda entry: str(entry.get("time", "")))
     rest = {key: fields for key, fields in creator["fieldsV1"].items() if key != SPEC}
-    ours = {**creator, "manager": names.MANAGER, "operation": "Apply", "fieldsV1": {SPEC: creator["fieldsV1"][SPEC]}}
+    operator_entry = {
+        **creator,
+        "manager": names.MANAGER,
+        "operation": "Apply",
+        "fieldsV1": {SPEC: creator["fieldsV1"][SPEC]},
+    }
     changed = [
-        ours,
-        *(one for one in entries if one is not creator),
+        operator_entry,
+        *(entry for entry in entries if entry is not creator),
         *([{**creator, "fieldsV1": rest}] if rest else []),
     ]
     patch = {key: meta[key] for key in ("name", "namespace", "resourceVersion")} | {"managedFields": changed}

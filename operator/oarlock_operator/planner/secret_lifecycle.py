@@ -12,9 +12,9 @@ from .. import names
 from ..api.base import Manifest
 from ..diagnosis import copies
 from ..diagnosis.diagnose import Diagnosis
-from ..resources.common import deletes_volumes, owned
+from ..resources.common import deletes_volumes, is_owned
 from ..state.observed import ObservedState
-from .certificates import MakeCa, WriteCertificate, next_step
+from .certificates import MakeCa, WriteCertificate, plan_step
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,7 +32,9 @@ class ReplaceSecret:
     manifest: Manifest = field(repr=False)
 
 
-def uninherited(world: ObservedState, diagnosis: Diagnosis) -> list[ReplaceToken | MakeCa | WriteCertificate]:
+def replace_inherited_secrets(
+    world: ObservedState, diagnosis: Diagnosis
+) -> list[ReplaceToken | MakeCa | WriteCertificate]:
     """Returns the next steps to replace credentials that were copied from another cluster.
 
     A cluster that has a leader is not treated as a copy. If such a cluster has Secrets from another cluster, a user
@@ -45,18 +47,20 @@ def uninherited(world: ObservedState, diagnosis: Diagnosis) -> list[ReplaceToken
     if copies.inherits_token(world, is_copy=is_copy):
         steps.append(ReplaceToken())
     if copies.inherits_ca(world, is_copy=is_copy):
-        live = copies.our_secret(world, names.ca_secret(world.cluster.name))
+        live = copies.find_operator_secret(world, names.ca_secret(world.cluster.name))
         steps.append(MakeCa(live, world.cluster.annotations.get(names.ROTATE_CA_ANNOTATION, "")))
     elif copies.inherits_certificate(world, is_copy=is_copy):
         key = f"Secret/{names.certificate_secret(world.cluster.name)}"
-        step = next_step(replace(world, children={k: one for k, one in world.children.items() if k != key}))
+        step = plan_step(replace(world, children={k: manifest for k, manifest in world.children.items() if k != key}))
         # The step is planned as if there were no certificate yet, so the original cluster's CA does not stay trusted.
         if step is not None:
             steps.append(replace(step, live=world.certificate) if isinstance(step, WriteCertificate) else step)
     return steps
 
 
-def amended(world: ObservedState, diagnosis: Diagnosis, name: str, *, like_volumes: bool) -> Iterator[ReplaceSecret]:
+def update_secret_metadata(
+    world: ObservedState, diagnosis: Diagnosis, name: str, *, like_volumes: bool
+) -> Iterator[ReplaceSecret]:
     """Yields a step that updates the metadata of the Secret `name`, if the metadata is out of date.
 
     Once the leader has confirmed the configuration, the Secret is annotated with the cluster's `NAMESPACE/NAME`. If
@@ -64,7 +68,7 @@ def amended(world: ObservedState, diagnosis: Diagnosis, name: str, *, like_volum
     to the RaftCluster only if the volumes are deleted with the RaftCluster. The step adds or removes that reference as
     needed.
     """
-    live, cluster = copies.our_secret(world, name), world.cluster
+    live, cluster = copies.find_operator_secret(world, name), world.cluster
     if live is None:
         return
     meta = dict(live["metadata"])
@@ -72,8 +76,8 @@ def amended(world: ObservedState, diagnosis: Diagnosis, name: str, *, like_volum
         meta["annotations"] = meta.get("annotations", {}) | {names.ORIGIN_ANNOTATION: cluster.scope}
     if like_volumes:
         meta["annotations"] = names.UNPRUNED | meta.get("annotations", {})
-    if like_volumes and owned(live, cluster) != deletes_volumes(cluster):
-        others = [one for one in meta.get("ownerReferences", []) if one["uid"] != cluster.uid]
-        meta["ownerReferences"] = others if owned(live, cluster) else [names.owner(cluster.name, cluster.uid)]
+    if like_volumes and is_owned(live, cluster) != deletes_volumes(cluster):
+        others = [owner for owner in meta.get("ownerReferences", []) if owner["uid"] != cluster.uid]
+        meta["ownerReferences"] = others if is_owned(live, cluster) else [names.owner(cluster.name, cluster.uid)]
     if meta != live["metadata"]:
         yield ReplaceSecret({**live, "metadata": meta})

@@ -16,27 +16,31 @@ from oarlock.wire.token import decode_token
 from .. import names
 from ..api.base import Manifest
 from ..state.observed import Cluster, ObservedState
-from .common import child, covers
+from .common import build_child, covers
 
 TOKEN, NEXT, PREVIOUS = "token", "next", "previous"
 
 
-def secret(cluster: Cluster, tokens: Mapping[str, str], request: str = "") -> Manifest:
+def build_secret(cluster: Cluster, tokens: Mapping[str, str], request: str = "") -> Manifest:
     """Returns the admin Secret. `request` is the value of the rotate-token annotation that was last handled."""
-    made = child(cluster, "v1", "Secret", names.admin_secret(cluster.name), type="Opaque", data=_data(tokens))
-    made["metadata"]["annotations"][names.ORIGIN_ANNOTATION] = cluster.scope
+    manifest = build_child(
+        cluster, "v1", "Secret", names.admin_secret(cluster.name), type="Opaque", data=_encode_tokens(tokens)
+    )
+    manifest["metadata"]["annotations"][names.ORIGIN_ANNOTATION] = cluster.scope
     if request:
-        made["metadata"]["annotations"][names.ROTATE_ANNOTATION] = request
-    return made
+        manifest["metadata"]["annotations"][names.ROTATE_ANNOTATION] = request
+    return manifest
 
 
-def copy_of(cluster: Cluster, live: Manifest) -> Manifest:
-    made = child(cluster, "v1", "Secret", names.admin_copy(cluster.name), type="Opaque", data=_data(tokens_in(live)))
-    del made["metadata"]["labels"]
-    made["metadata"]["annotations"][names.ORIGIN_ANNOTATION] = cluster.scope
+def build_copy(cluster: Cluster, live: Manifest) -> Manifest:
+    manifest = build_child(
+        cluster, "v1", "Secret", names.admin_copy(cluster.name), type="Opaque", data=_encode_tokens(tokens_in(live))
+    )
+    del manifest["metadata"]["labels"]
+    manifest["metadata"]["annotations"][names.ORIGIN_ANNOTATION] = cluster.scope
     if request := request_of(live):
-        made["metadata"]["annotations"][names.ROTATE_ANNOTATION] = request
-    return made
+        manifest["metadata"]["annotations"][names.ROTATE_ANNOTATION] = request
+    return manifest
 
 
 def is_copy(live: Manifest | None) -> bool:
@@ -44,10 +48,10 @@ def is_copy(live: Manifest | None) -> bool:
     return live is not None and names.DESIRED_ANNOTATION in live["metadata"].get("annotations", {})
 
 
-def copied(world: ObservedState, live: Manifest) -> bool:
+def is_copy_current(world: ObservedState, live: Manifest) -> bool:
     """Returns True if the copy is up to date with the admin Secret `live`."""
-    there = world.children.get(f"Secret/{names.admin_copy(world.cluster.name)}")
-    return there is not None and covers(there, copy_of(world.cluster, live))
+    live_copy = world.children.get(f"Secret/{names.admin_copy(world.cluster.name)}")
+    return live_copy is not None and covers(live_copy, build_copy(world.cluster, live))
 
 
 def with_tokens(live: Manifest, tokens: Mapping[str, str], request: str) -> Manifest:
@@ -57,7 +61,7 @@ def with_tokens(live: Manifest, tokens: Mapping[str, str], request: str) -> Mani
     """
     meta = live["metadata"]
     annotations = {**meta.get("annotations", {}), **({names.ROTATE_ANNOTATION: request} if request else {})}
-    return {**live, "metadata": {**meta, "annotations": annotations}, "data": _data(tokens)}
+    return {**live, "metadata": {**meta, "annotations": annotations}, "data": _encode_tokens(tokens)}
 
 
 def tokens_in(live: Manifest | None) -> dict[str, str]:
@@ -66,18 +70,18 @@ def tokens_in(live: Manifest | None) -> dict[str, str]:
     This function decodes the tokens with the same code that a member uses. A token that a member would reject is
     omitted.
     """
-    found = {}
+    tokens = {}
     for key in (TOKEN, NEXT, PREVIOUS):
         try:
-            found[key] = decode_token(base64.b64decode((live or {}).get("data", {}).get(key, "")))
+            tokens[key] = decode_token(base64.b64decode((live or {}).get("data", {}).get(key, "")))
         except ValueError:
             continue
-    return found
+    return tokens
 
 
 def request_of(live: Manifest | None) -> str:
     return str((live or {"metadata": {}})["metadata"].get("annotations", {}).get(names.ROTATE_ANNOTATION, ""))
 
 
-def _data(tokens: Mapping[str, str]) -> dict[str, str]:
+def _encode_tokens(tokens: Mapping[str, str]) -> dict[str, str]:
     return {key: base64.b64encode(token.encode("ascii")).decode() for key, token in tokens.items()}

@@ -19,29 +19,31 @@ from oarlock.tls.ca import KeyPair
 from .. import names
 from ..api.base import Manifest
 from ..state.observed import Cluster
-from .common import child, deletes_volumes
+from .common import build_child, deletes_volumes
 
 
-def certificate(cluster: Cluster, pair: KeyPair, authorities: bytes, annotations: Mapping[str, str]) -> Manifest:
-    return _secret(cluster, names.certificate_secret(cluster.name), pair, annotations, {"ca.crt": authorities})
+def build_certificate_secret(
+    cluster: Cluster, pair: KeyPair, authorities: bytes, annotations: Mapping[str, str]
+) -> Manifest:
+    return _build_secret(cluster, names.certificate_secret(cluster.name), pair, annotations, {"ca.crt": authorities})
 
 
-def authority(cluster: Cluster, pair: KeyPair, annotations: Mapping[str, str]) -> Manifest:
-    return _secret(cluster, names.ca_secret(cluster.name), pair, annotations, {})
+def build_ca_secret(cluster: Cluster, pair: KeyPair, annotations: Mapping[str, str]) -> Manifest:
+    return _build_secret(cluster, names.ca_secret(cluster.name), pair, annotations, {})
 
 
-def published(cluster: Cluster, authorities: str) -> Manifest:
-    return child(cluster, "v1", "ConfigMap", names.ca_config_map(cluster.name), data={"ca.crt": authorities})
+def build_ca_config_map(cluster: Cluster, authorities: str) -> Manifest:
+    return build_child(cluster, "v1", "ConfigMap", names.ca_config_map(cluster.name), data={"ca.crt": authorities})
 
 
-def _secret(
+def _build_secret(
     cluster: Cluster, name: str, pair: KeyPair, annotations: Mapping[str, str], more: Mapping[str, bytes]
 ) -> Manifest:
-    found = {"tls.crt": pair.certificate, "tls.key": pair.key, **more}
-    data = {key: base64.b64encode(value).decode() for key, value in found.items()}
-    made = child(cluster, "v1", "Secret", name, type="kubernetes.io/tls", data=data)
-    made["metadata"]["annotations"] |= {key: value for key, value in annotations.items() if value}
-    made["metadata"]["annotations"] |= {names.ORIGIN_ANNOTATION: cluster.scope, **names.UNPRUNED}
+    files = {"tls.crt": pair.certificate, "tls.key": pair.key, **more}
+    data = {key: base64.b64encode(value).decode() for key, value in files.items()}
+    manifest = build_child(cluster, "v1", "Secret", name, type="kubernetes.io/tls", data=data)
+    manifest["metadata"]["annotations"] |= {key: value for key, value in annotations.items() if value}
+    manifest["metadata"]["annotations"] |= {names.ORIGIN_ANNOTATION: cluster.scope, **names.UNPRUNED}
     if not deletes_volumes(cluster):
-        del made["metadata"]["ownerReferences"]
-    return made
+        del manifest["metadata"]["ownerReferences"]
+    return manifest

@@ -22,32 +22,33 @@ from oarlock.wire.token import decode_token
 from .. import names
 from ..api.base import Manifest
 from ..state.observed import Cluster, ObservedState
-from ..state.tls_stage import TlsStage, of_spec
+from ..state.tls_stage import TlsStage, stage_of_spec
 from ..state.users import Key, User
-from .common import child, covers, marked
+from .common import annotate_hash, build_child, covers
 
 TOKEN, ENDPOINT, AUTHORITY = "token", "endpoint", "ca.crt"
 SHORTEST_SECRET = 32  # characters
 
 
-def login(world: ObservedState, token: str) -> dict[str, str]:
+def build_connection_data(world: ObservedState, token: str) -> dict[str, str]:
     """Returns the Secret's data, which is everything that a client needs.
 
     The endpoint's scheme stays http until every Pod serves TLS. This keeps the endpoint working during a TLS migration.
     """
     cluster, stages = world.cluster, {pod.tls_stage for pod in world.pods}
-    comes, goes = of_spec(cluster.spec.tls) is not TlsStage.PLAIN, TlsStage.REQUIRED in stages
-    scheme = "https" if (comes or goes) and stages and TlsStage.PLAIN not in stages else "http"
-    found = {ENDPOINT: names.endpoint(cluster.name, cluster.namespace, scheme), TOKEN: token}
-    return found | ({AUTHORITY: world.authorities} if world.certified else {})
+    tls_requested = stage_of_spec(cluster.spec.tls) is not TlsStage.PLAIN
+    tls_still_required = TlsStage.REQUIRED in stages
+    scheme = "https" if (tls_requested or tls_still_required) and stages and TlsStage.PLAIN not in stages else "http"
+    data = {ENDPOINT: names.endpoint(cluster.name, cluster.namespace, scheme), TOKEN: token}
+    return data | ({AUTHORITY: world.authorities} if world.certified else {})
 
 
-def secret(world: ObservedState, user: User | None, token: str) -> Manifest:
+def build_secret(world: ObservedState, user: User | None, token: str) -> Manifest:
     """Returns the Secret of a RaftUser, or the administrator's Secret if `user` is None."""
     cluster = world.cluster
-    data = {key: base64.b64encode(text.encode()).decode() for key, text in login(world, token).items()}
+    data = {key: base64.b64encode(text.encode()).decode() for key, text in build_connection_data(world, token).items()}
     if user is None:
-        return child(cluster, "v1", "Secret", names.client_admin(cluster.name), type="Opaque", data=data)
+        return build_child(cluster, "v1", "Secret", names.client_admin(cluster.name), type="Opaque", data=data)
     owner = names.owner(user.name, user.uid) | {"kind": names.USER_KIND}
     meta = {
         "name": user.name,
@@ -55,7 +56,7 @@ def secret(world: ObservedState, user: User | None, token: str) -> Manifest:
         "labels": {"app.kubernetes.io/managed-by": names.MANAGER},
         "ownerReferences": [owner],
     }
-    return marked({"apiVersion": "v1", "kind": "Secret", "metadata": meta, "type": "Opaque", "data": data})
+    return annotate_hash({"apiVersion": "v1", "kind": "Secret", "metadata": meta, "type": "Opaque", "data": data})
 
 
 def token_name(user: User | None) -> str:
@@ -82,53 +83,53 @@ def is_copy(live: Manifest | None, user: User | None) -> bool:
     if live is None or meta.get("ownerReferences") or names.DESIRED_ANNOTATION not in (meta.get("annotations") or {}):
         return False
     if user is None:  # the administrator's token has the same name in every cluster, so compare the endpoint
-        found = re.fullmatch(r"https?://[^.]+\.([^.]+)\.svc:\d+", _text(live, ENDPOINT))
-        return found is not None and found[1] != meta["namespace"] and bool(token_in(live, None))
-    found = re.match(rf"{re.escape(names.USER_TOKENS)}([^.]+)\.{re.escape(user.name)}\.", _text(live, TOKEN))
-    return found is not None and found[1] != user.namespace
+        match = re.fullmatch(r"https?://[^.]+\.([^.]+)\.svc:\d+", _read_text(live, ENDPOINT))
+        return match is not None and match[1] != meta["namespace"] and bool(token_in(live, None))
+    match = re.match(rf"{re.escape(names.USER_TOKENS)}([^.]+)\.{re.escape(user.name)}\.", _read_text(live, TOKEN))
+    return match is not None and match[1] != user.namespace
 
 
-def detached(live: Manifest, cluster: Key, token: str) -> Manifest:
+def build_detach_patch(live: Manifest, cluster: Key, token: str) -> Manifest:
     """Returns a merge patch that points a copied Secret at `cluster`, with a new token."""
-    scheme = "https" if _text(live, ENDPOINT).startswith("https:") else "http"
+    scheme = "https" if _read_text(live, ENDPOINT).startswith("https:") else "http"
     texts = {ENDPOINT: names.endpoint(cluster[1], cluster[0], scheme), TOKEN: token}
     meta = {key: live["metadata"][key] for key in ("name", "namespace", "resourceVersion")}
     data = {key: base64.b64encode(text.encode()).decode() for key, text in texts.items()}
     return {"apiVersion": "v1", "kind": "Secret", "metadata": meta, "data": data}
 
 
-def kept_token(live: Manifest | None, user: User | None) -> str:
+def find_reusable_token(live: Manifest | None, user: User | None) -> str:
     """Returns the token to keep when the Secret is rewritten, or an empty string if a new token is needed."""
     return "" if is_copy(live, user) else token_in(live, user)
 
 
-def _text(live: Manifest, key: str) -> str:
+def _read_text(live: Manifest, key: str) -> str:
     return base64.b64decode((live.get("data") or {}).get(key) or "").decode("ascii", "replace")
 
 
-def taken(cluster: Cluster, user: User | None, live: Manifest | None) -> bool:
+def is_name_taken(cluster: Cluster, user: User | None, live: Manifest | None) -> bool:
     """Returns True if the Secret's name is taken by a Secret that the operator does not manage."""
     if live is None:
         return False
-    nobodys = not live["metadata"].get("ownerReferences")
-    return not (_owned(cluster, user, live) or (nobodys and token_in(live, user)) or is_copy(live, user))
+    is_orphan = not live["metadata"].get("ownerReferences")
+    return not (_is_owned(cluster, user, live) or (is_orphan and token_in(live, user)) or is_copy(live, user))
 
 
-def is_right(world: ObservedState, user: User | None, live: Manifest | None) -> bool:
+def is_up_to_date(world: ObservedState, user: User | None, live: Manifest | None) -> bool:
     """Returns True if the Secret is up to date. Its token may still have to be registered with the members."""
     token = token_in(live, user)
-    if live is None or not token or not _owned(world.cluster, user, live):
+    if live is None or not token or not _is_owned(world.cluster, user, live):
         return False
-    wanted = secret(world, user, token)
-    del wanted["metadata"]["ownerReferences"]  # the Secret may have additional owners
-    return covers(live, wanted)
+    desired = build_secret(world, user, token)
+    del desired["metadata"]["ownerReferences"]  # the Secret may have additional owners
+    return covers(live, desired)
 
 
-def _owned(cluster: Cluster, user: User | None, live: Manifest) -> bool:
+def _is_owned(cluster: Cluster, user: User | None, live: Manifest) -> bool:
     uid = cluster.uid if user is None else user.uid
     return any(owner["uid"] == uid for owner in live["metadata"].get("ownerReferences") or [])
 
 
-def digest(token: str) -> str:
+def hash_token(token: str) -> str:
     """Returns the SHA-256 digest by which the members identify a token."""
     return hashlib.sha256(token.encode()).hexdigest()

@@ -14,11 +14,11 @@ from typing import Any
 
 from .. import names
 from ..api.base import Manifest
-from ..quantities import quantity
+from ..quantities import evaluate_quantity
 from ..state.observed import Cluster
 
 
-def child(
+def build_child(
     cluster: Cluster, api: str, kind: str, name: str, annotations: Mapping[str, str] | None = None, **body: Any
 ) -> Manifest:
     """Returns the manifest of a child object, with the cluster's labels, an owner reference and the hash annotation."""
@@ -34,10 +34,10 @@ def child(
         },
         **body,
     }
-    return marked(manifest)
+    return annotate_hash(manifest)
 
 
-def marked(manifest: Manifest) -> Manifest:
+def annotate_hash(manifest: Manifest) -> Manifest:
     """Adds the manifest's hash as an annotation, in place, and returns the manifest."""
     text = json.dumps(manifest, sort_keys=True, separators=(",", ":"))
     mark = {names.DESIRED_ANNOTATION: hashlib.sha256(text.encode()).hexdigest()[:16]}
@@ -45,13 +45,13 @@ def marked(manifest: Manifest) -> Manifest:
     return manifest
 
 
-def orphaned(manifest: Manifest, cluster: Cluster) -> bool:
+def is_orphaned(manifest: Manifest, cluster: Cluster) -> bool:
     """Returns True if this object was created by an operator and has no owner, as after `--cascade=orphan`."""
     meta = manifest["metadata"]
     return not meta.get("ownerReferences") and names.DESIRED_ANNOTATION in meta.get("annotations", {})
 
 
-def owned(manifest: Manifest, cluster: Cluster) -> bool:
+def is_owned(manifest: Manifest, cluster: Cluster) -> bool:
     """Returns True if this RaftCluster owns the object. An earlier RaftCluster with the same name does not count."""
     return any(reference["uid"] == cluster.uid for reference in manifest["metadata"].get("ownerReferences", []))
 
@@ -61,29 +61,29 @@ def deletes_volumes(cluster: Cluster) -> bool:
 
     Returns False if the spec requests a final backup, because the volumes must be kept until that backup exists.
     """
-    return cluster.spec.storage.retention.when_deleted == "Delete" and cluster.spec.last_backup_to is None
+    return cluster.spec.storage.retention.when_deleted == "Delete" and cluster.spec.required_final_destination is None
 
 
-def covers(live: Any, wanted: Any) -> bool:
-    """Returns True if the live object contains everything in `wanted`.
+def covers(live: Any, desired: Any) -> bool:
+    """Returns True if the live object contains everything in `desired`.
 
     Extra keys are ignored, because the API server adds defaults. If a wanted value is empty, 0 or false, its key may be
     missing, because the API server omits many such values. Lists must match item by item.
     """
-    if isinstance(wanted, dict):
+    if isinstance(desired, dict):
         return isinstance(live, dict) and all(
-            covers(live.get(key), value) or (not value and key not in live) for key, value in wanted.items()
+            covers(live.get(key), value) or (not value and key not in live) for key, value in desired.items()
         )
-    if isinstance(wanted, list):
-        return isinstance(live, list) and len(live) == len(wanted) and all(map(covers, live, wanted))
-    return bool(live == wanted) or _same_quantity(live, wanted)
+    if isinstance(desired, list):
+        return isinstance(live, list) and len(live) == len(desired) and all(map(covers, live, desired))
+    return bool(live == desired) or _same_quantity(live, desired)
 
 
-def _same_quantity(live: Any, wanted: Any) -> bool:
+def _same_quantity(live: Any, desired: Any) -> bool:
     """Compares two values as quantities, because the API server normalizes them, for example `0.5` to `500m`."""
-    if not isinstance(live, str | int) or not isinstance(wanted, str | int) or isinstance(live, bool):
+    if not isinstance(live, str | int) or not isinstance(desired, str | int) or isinstance(live, bool):
         return False
     try:
-        return quantity(live) == quantity(wanted)
+        return evaluate_quantity(live) == evaluate_quantity(desired)
     except ValueError:
         return False

@@ -19,33 +19,33 @@ from typing import Any
 from .. import names
 from ..api.base import Manifest
 from ..state.observed import Cluster
-from .common import child
+from .common import build_child
 
 NAMESPACE_LABEL = "kubernetes.io/metadata.name"  # set by Kubernetes and immutable
 OPERATOR_LABELS = {"app.kubernetes.io/name": "oarlock-operator"}  # as the chart sets them on the operator's Pod
 
 
-def policy(cluster: Cluster, operator_namespace: str) -> Manifest:
+def build_policy(cluster: Cluster, operator_namespace: str) -> Manifest:
     """Returns the NetworkPolicy.
 
     `operator_namespace` is empty if the operator runs outside a Pod. The policy then admits a Pod from any namespace,
     provided that the Pod has the operator's label.
     """
     members = {"podSelector": {"matchLabels": names.selector(cluster.name)}}
-    home = {"matchLabels": {NAMESPACE_LABEL: operator_namespace}} if operator_namespace else {}
-    operator = {"namespaceSelector": home, "podSelector": {"matchLabels": OPERATOR_LABELS}}
+    namespace_selector = {"matchLabels": {NAMESPACE_LABEL: operator_namespace}} if operator_namespace else {}
+    operator = {"namespaceSelector": namespace_selector, "podSelector": {"matchLabels": OPERATOR_LABELS}}
     backups = {"podSelector": {"matchLabels": {names.BACKUP_OF_LABEL: cluster.name}}}
     spec = {
         **members,
         "policyTypes": ["Ingress"],
         "ingress": [
-            {"ports": [_port(names.CLIENT_PORT)]},
-            {"ports": [_port(names.PEER_PORT)], "from": [members, operator, backups]},
-            {"ports": [_port(names.OPS_PORT)], "from": [{"namespaceSelector": {}}]},
+            {"ports": [_build_port(names.CLIENT_PORT)]},
+            {"ports": [_build_port(names.PEER_PORT)], "from": [members, operator, backups]},
+            {"ports": [_build_port(names.OPS_PORT)], "from": [{"namespaceSelector": {}}]},
         ],
     }
-    return child(cluster, "networking.k8s.io/v1", "NetworkPolicy", names.network_policy(cluster.name), spec=spec)
+    return build_child(cluster, "networking.k8s.io/v1", "NetworkPolicy", names.network_policy(cluster.name), spec=spec)
 
 
-def _port(number: int) -> dict[str, Any]:
+def _build_port(number: int) -> dict[str, Any]:
     return {"port": number, "protocol": "TCP"}

@@ -15,10 +15,10 @@ from oarlock.wire.admin_models import ConfigurationModel
 from .. import names
 from ..api.base import Manifest
 from ..state.observed import Cluster, quorum
-from .common import child
+from .common import build_child
 
 
-def min_available(configuration: ConfigurationModel, joining: int = 0) -> int:
+def compute_min_available(configuration: ConfigurationModel, joining: int = 0) -> int:
     """Returns the budget's `minAvailable`, or 0 if the cluster should have no budget.
 
     `joining` is the number of members that the next change adds. These members already count as voters here, because
@@ -33,7 +33,7 @@ def min_available(configuration: ConfigurationModel, joining: int = 0) -> int:
     return 1 if voters == 2 else quorum(voters)
 
 
-def budget(cluster: Cluster, available: int) -> Manifest:
+def build_budget(cluster: Cluster, available: int) -> Manifest:
     spec = {
         "minAvailable": available,
         "selector": {"matchLabels": names.selector(cluster.name)},
@@ -41,4 +41,4 @@ def budget(cluster: Cluster, available: int) -> Manifest:
         # too, and they must not be evicted.
         "unhealthyPodEvictionPolicy": "IfHealthyBudget",
     }
-    return child(cluster, "policy/v1", "PodDisruptionBudget", cluster.name, spec=spec)
+    return build_child(cluster, "policy/v1", "PodDisruptionBudget", cluster.name, spec=spec)

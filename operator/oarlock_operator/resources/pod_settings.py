@@ -9,42 +9,47 @@ from __future__ import annotations
 from ..api.base import Manifest
 from ..api.pod import PodSettings
 
-AS_IN_A_POD = (
+POD_SPEC_FIELDS = (
     *("nodeSelector", "tolerations", "affinity", "priorityClassName", "serviceAccountName", "imagePullSecrets"),
 )
 """The fields that are copied unchanged from `spec.pod` to the Pod spec."""
 IDS = ("runAsUser", "runAsGroup", "fsGroup")
 
 
-def settle(body: Manifest, settings: PodSettings) -> None:
+def apply_pod_settings(body: Manifest, settings: PodSettings) -> None:
     """Applies the settings to the Pod template `body`, in place."""
-    asked = settings.model_dump(mode="json", by_alias=True, exclude_none=True)
+    overrides = settings.model_dump(mode="json", by_alias=True, exclude_none=True)
     meta, spec = body["metadata"], body["spec"]
     (container,) = spec["containers"]
-    meta["labels"] = {**asked.get("labels", {}), **meta["labels"]}
-    meta["annotations"] = {**meta["annotations"], **asked.get("annotations", {})}
-    spec |= {field: asked[field] for field in AS_IN_A_POD if asked.get(field)}
+    meta["labels"] = {**overrides.get("labels", {}), **meta["labels"]}
+    meta["annotations"] = {**meta["annotations"], **overrides.get("annotations", {})}
+    spec |= {field: overrides[field] for field in POD_SPEC_FIELDS if overrides.get(field)}
     if "serviceAccountName" in spec:
         # The API server copies `serviceAccountName` to the deprecated field `serviceAccount`. If only
         # `serviceAccountName` is removed, the API server copies the value back. The operator must own both fields, or
         # the ServiceAccount could never be unset.
         spec["serviceAccount"] = spec["serviceAccountName"]
-    if "topologySpreadConstraints" in asked:
+    if "topologySpreadConstraints" in overrides:
         (own,) = spec["topologySpreadConstraints"]
-        constraints = [{"labelSelector": own["labelSelector"], **one} for one in asked["topologySpreadConstraints"]]
+        constraints = [
+            {"labelSelector": own["labelSelector"], **constraint}
+            for constraint in overrides["topologySpreadConstraints"]
+        ]
         spec["topologySpreadConstraints"] = constraints
-    if "securityContext" in asked:
-        spec["securityContext"] = asked["securityContext"]
-    if "containerSecurityContext" in asked:
-        container["securityContext"] = asked["containerSecurityContext"]
-    container["env"] += asked.get("env", [])
-    mounts = asked.get("volumeMounts", [])
+    if "securityContext" in overrides:
+        spec["securityContext"] = overrides["securityContext"]
+    if "containerSecurityContext" in overrides:
+        container["securityContext"] = overrides["containerSecurityContext"]
+    container["env"] += overrides.get("env", [])
+    mounts = overrides.get("volumeMounts", [])
     replaced = {mount["mountPath"] for mount in mounts} & {"/tmp"}  # Kubernetes rejects two mounts at one path.
-    container["volumeMounts"] = [one for one in container["volumeMounts"] if one["mountPath"] not in replaced] + mounts
-    spec["volumes"] += asked.get("volumes", [])
+    container["volumeMounts"] = [
+        mount for mount in container["volumeMounts"] if mount["mountPath"] not in replaced
+    ] + mounts
+    spec["volumes"] += overrides.get("volumes", [])
 
 
 def without_ids(spec: Manifest) -> Manifest:
     """Returns a Pod spec without its user and group IDs, so that the platform can assign them."""
-    kept = {key: value for key, value in spec.get("securityContext", {}).items() if key not in IDS}
-    return {**spec, "securityContext": kept}
+    context = {key: value for key, value in spec.get("securityContext", {}).items() if key not in IDS}
+    return {**spec, "securityContext": context}

@@ -13,16 +13,16 @@ from __future__ import annotations
 
 from .. import names
 from ..api.base import Manifest
-from ..quantities import quantity, readable
+from ..quantities import evaluate_quantity, format_size
 from ..state.observed import Cluster, Volume
-from .common import deletes_volumes, owned
+from .common import deletes_volumes, is_owned
 
-LEAST = "128Mi"
+MIN_SIZE = "128Mi"
 """The minimum volume size. A volume of this size holds a new member's log, state file and ballast file (reserved
 space), and still has 64 MiB free. A member rejects put requests if less than 64 MiB is free."""
 
 
-def marked(cluster: Cluster, volume: Volume, member: str = "", *, new: bool = False) -> Manifest | None:
+def build_metadata_patch(cluster: Cluster, volume: Volume, member: str = "", *, new: bool = False) -> Manifest | None:
     """Returns a manifest that sets the PVC's owner and annotations.
 
     Returns None if the owner and annotations are already correct, or if the operator does not manage the PVC.
@@ -34,29 +34,36 @@ def marked(cluster: Cluster, volume: Volume, member: str = "", *, new: bool = Fa
     omitted. The PVC is expanded in a separate request (`grown`). If the expansion were part of this manifest, its
     rejection would also block the change of the owner reference, which decides whether the data outlives the cluster.
     """
-    if not ours(cluster, volume) or volume.terminating or not volume.manifest:
+    if not is_managed(cluster, volume) or volume.terminating or not volume.manifest:
         return None
-    noted = member or volume.member
-    temporary = _temporary(cluster, volume, new=new)
-    live = owned(volume.manifest, cluster), volume.member, volume.temporary
-    if (deletes_volumes(cluster), noted, temporary) == live and names.UNPRUNED.keys() <= _annotations(volume).keys():
+    node_id = member or volume.member
+    temporary = _is_temporary(cluster, volume, new=new)
+    live = is_owned(volume.manifest, cluster), volume.member, volume.temporary
+    if (deletes_volumes(cluster), node_id, temporary) == live and names.UNPRUNED.keys() <= _read_annotations(
+        volume
+    ).keys():
         return None
-    return _claim(cluster, volume, noted, requested(volume), temporary=temporary)
+    return _build_claim(cluster, volume, node_id, read_requested_size(volume), temporary=temporary)
 
 
-def grown(cluster: Cluster, volume: Volume, member: str = "", *, new: bool = False) -> Manifest | None:
+def build_expansion_patch(cluster: Cluster, volume: Volume, member: str = "", *, new: bool = False) -> Manifest | None:
     """Returns a manifest that expands the PVC to `spec.storage.size`, or None if that is impossible or unneeded."""
-    if not ours(cluster, volume) or volume.terminating or not volume.manifest or not grows(cluster, volume):
+    if (
+        not is_managed(cluster, volume)
+        or volume.terminating
+        or not volume.manifest
+        or not needs_expansion(cluster, volume)
+    ):
         return None
-    temporary = _temporary(cluster, volume, new=new)
-    return _claim(cluster, volume, member or volume.member, cluster.spec.storage.size, temporary=temporary)
+    temporary = _is_temporary(cluster, volume, new=new)
+    return _build_claim(cluster, volume, member or volume.member, cluster.spec.storage.size, temporary=temporary)
 
 
-def _annotations(volume: Volume) -> dict[str, str]:
+def _read_annotations(volume: Volume) -> dict[str, str]:
     return dict(volume.manifest.get("metadata", {}).get("annotations", {}))
 
 
-def _temporary(cluster: Cluster, volume: Volume, *, new: bool) -> bool:
+def _is_temporary(cluster: Cluster, volume: Volume, *, new: bool) -> bool:
     """Returns True if the volume exists only for the extra member during a change of storage class.
 
     The volume stops being temporary if a user raises `spec.replicas` above the volume's ordinal. A volume that was
@@ -65,10 +72,10 @@ def _temporary(cluster: Cluster, volume: Volume, *, new: bool) -> bool:
     return volume.ordinal >= cluster.spec.replicas and (volume.temporary or new)
 
 
-def _claim(cluster: Cluster, volume: Volume, noted: str, size: str, *, temporary: bool) -> Manifest:
+def _build_claim(cluster: Cluster, volume: Volume, node_id: str, size: str, *, temporary: bool) -> Manifest:
     # The claim template of an older StatefulSet lacks the annotations for Argo CD. A user's own values are kept.
-    annotations = {key: _annotations(volume).get(key, value) for key, value in names.UNPRUNED.items()}
-    annotations |= {names.MEMBER_ANNOTATION: noted} if noted else {}
+    annotations = {key: _read_annotations(volume).get(key, value) for key, value in names.UNPRUNED.items()}
+    annotations |= {names.MEMBER_ANNOTATION: node_id} if node_id else {}
     if temporary or volume.temporary:  # "false" is explicit, because another field manager could keep an omitted key
         annotations[names.TEMPORARY_ANNOTATION] = "true" if temporary else "false"
     owners = [names.owner(cluster.name, cluster.uid, controller=False)] if deletes_volumes(cluster) else []
@@ -87,49 +94,53 @@ def _claim(cluster: Cluster, volume: Volume, noted: str, size: str, *, temporary
     }
 
 
-def ours(cluster: Cluster, volume: Volume) -> bool:
+def is_managed(cluster: Cluster, volume: Volume) -> bool:
     """Returns True if the operator may manage the PVC for this RaftCluster.
 
     That is the case if the PVC was created for this RaftCluster. If the RaftCluster adopted a cluster from existing
     volumes, the result is True for all of its PVCs.
     """
-    latch = cluster.status.bootstrap
-    return volume.cluster_uid == cluster.uid or (latch is not None and latch.adopted)
+    bootstrap = cluster.status.bootstrap
+    return volume.cluster_uid == cluster.uid or (bootstrap is not None and bootstrap.adopted)
 
 
-def requested(volume: Volume) -> str:
+def read_requested_size(volume: Volume) -> str:
     return str(volume.manifest.get("spec", {}).get("resources", {}).get("requests", {}).get("storage", "0"))
 
 
-def grows(cluster: Cluster, volume: Volume) -> bool:
+def needs_expansion(cluster: Cluster, volume: Volume) -> bool:
     """Returns True if the PVC is bound and its requested size is below the spec. An unbound PVC cannot be expanded."""
     bound = volume.manifest.get("status", {}).get("phase") == "Bound"
-    return bound and quantity(cluster.spec.storage.size) > quantity(requested(volume))
+    return bound and evaluate_quantity(cluster.spec.storage.size) > evaluate_quantity(read_requested_size(volume))
 
 
-def too_small(cluster: Cluster) -> str:
+def explain_too_small(cluster: Cluster) -> str:
     """Returns a condition message if `spec.storage.size` is too small to accept writes, or else an empty string."""
     size = cluster.spec.storage.size
-    if quantity(size) >= quantity(LEAST):
+    if evaluate_quantity(size) >= evaluate_quantity(MIN_SIZE):
         return ""
     unit = f'means {size} bytes; did you mean "{size}Gi"?' if size.isdigit() else "is too small."
-    return f'storage.size "{size}" {unit} A member needs at least {LEAST}.'
+    return f'storage.size "{size}" {unit} A member needs at least {MIN_SIZE}.'
 
 
-def shrinks(cluster: Cluster, volume: Volume) -> bool:
+def is_shrink_requested(cluster: Cluster, volume: Volume) -> bool:
     """Returns True if the spec asks for a smaller size than the PVC has requested.
 
     A volume cannot shrink, so the operator only reports the difference in a condition.
     """
-    return quantity(cluster.spec.storage.size) < quantity(requested(volume))
+    return evaluate_quantity(cluster.spec.storage.size) < evaluate_quantity(read_requested_size(volume))
 
 
-def growing(volume: Volume) -> str:
+def describe_expansion(volume: Volume) -> str:
     """Returns a condition message if the volume has not reached the PVC's requested size, or else an empty string."""
-    status, wanted = volume.manifest.get("status", {}), requested(volume)
+    status, desired = volume.manifest.get("status", {}), read_requested_size(volume)
     capacity = status.get("capacity", {}).get("storage")
-    if capacity is None or quantity(capacity) >= quantity(wanted):
+    if capacity is None or evaluate_quantity(capacity) >= evaluate_quantity(desired):
         return ""
-    said = [str(one["message"]).rstrip(". ") for one in status.get("conditions") or [] if one.get("message")]
-    detail = f": {said[-1]}" if said else ""
-    return f"PVC {volume.name} is being expanded from {readable(capacity)} to {readable(wanted)}{detail}."
+    messages = [
+        str(condition["message"]).rstrip(". ")
+        for condition in status.get("conditions") or []
+        if condition.get("message")
+    ]
+    detail = f": {messages[-1]}" if messages else ""
+    return f"PVC {volume.name} is being expanded from {format_size(capacity)} to {format_size(desired)}{detail}."

@@ -35,10 +35,10 @@ class Defaults(BaseModel):
 
     def annotations(self) -> dict[str, str]:
         """Returns the PVC annotation that records these Pod defaults, or an empty dict if there are no defaults."""
-        return {names.DEFAULTS_ANNOTATION: self.model_dump_json()} if self != NONE else {}
+        return {names.DEFAULTS_ANNOTATION: self.model_dump_json()} if self != NO_DEFAULTS else {}
 
 
-NONE = Defaults()
+NO_DEFAULTS = Defaults()
 
 
 def is_new(world: ObservedState) -> bool:
@@ -46,7 +46,7 @@ def is_new(world: ObservedState) -> bool:
     return world.statefulset is None and all(volume.terminating for volume in world.volumes)
 
 
-def of(world: ObservedState) -> Defaults:
+def read_defaults(world: ObservedState) -> Defaults:
     """Returns the recorded defaults. For a new cluster, returns the defaults from `namespace_limits.new_defaults`."""
     if is_new(world):
         return Defaults.model_validate_json(world.new_defaults or "{}")
@@ -60,4 +60,4 @@ def of(world: ObservedState) -> Defaults:
                 return Defaults.model_validate_json(text)
             except ValidationError:
                 continue  # Someone edited the annotation by hand. This must not stop the reconcile.
-    return NONE
+    return NO_DEFAULTS

@@ -20,18 +20,18 @@ from .. import names
 from ..api.base import Manifest
 from ..api.pod import ServiceSettings, ServiceShape
 from ..state.observed import Cluster
-from ..state.tls_stage import TlsStage, of_spec
-from .common import child
+from ..state.tls_stage import TlsStage, stage_of_spec
+from .common import build_child
 
 POD_NAME = "statefulset.kubernetes.io/pod-name"
 """The label that Kubernetes adds to each Pod of a StatefulSet."""
 
 
-def _port(name: str, number: int, protocol: str = "tcp") -> dict[str, Any]:
+def _build_port(name: str, number: int, protocol: str = "tcp") -> dict[str, Any]:
     return {"name": name, "port": number, "targetPort": name, "protocol": "TCP", "appProtocol": protocol}
 
 
-def client_protocol(cluster: Cluster, stages: Iterable[TlsStage]) -> str:
+def choose_client_protocol(cluster: Cluster, stages: Iterable[TlsStage]) -> str:
     """Returns the client port's default `appProtocol`, which is `https` if TLS is required and `tcp` otherwise.
 
     Without TLS, the port carries both HTTP/1.1 and gRPC, and no `appProtocol` value stands for both. With `http`, a
@@ -41,45 +41,49 @@ def client_protocol(cluster: Cluster, stages: Iterable[TlsStage]) -> str:
 
     `stages` are the TLS stages of the existing Pods. During a migration, these stages differ from the spec.
     """
-    found = {of_spec(cluster.spec.tls), *stages}
-    return "https" if found == {TlsStage.REQUIRED} else "tcp"
+    all_stages = {stage_of_spec(cluster.spec.tls), *stages}
+    return "https" if all_stages == {TlsStage.REQUIRED} else "tcp"
 
 
-def client_service(cluster: Cluster, stages: Iterable[TlsStage] = ()) -> Manifest:
+def build_client_service(cluster: Cluster, stages: Iterable[TlsStage] = ()) -> Manifest:
     shape = cluster.spec.service or ServiceSettings()
-    return _for_clients(cluster, cluster.name, shape, names.selector(cluster.name), client_protocol(cluster, stages))
+    return _build_service(
+        cluster, cluster.name, shape, names.selector(cluster.name), choose_client_protocol(cluster, stages)
+    )
 
 
-def pod_services(cluster: Cluster, pods: Iterable[int], stages: Iterable[TlsStage] = ()) -> list[Manifest]:
+def build_pod_services(cluster: Cluster, pods: Iterable[int], stages: Iterable[TlsStage] = ()) -> list[Manifest]:
     """Returns a Service for each ordinal in `pods` if `spec.service.perPod` is set."""
     shape = cluster.spec.service.per_pod if cluster.spec.service is not None else None
     if shape is None:
         return []
-    called = [names.pod(cluster.name, ordinal) for ordinal in pods]
-    selector, protocol = names.selector(cluster.name), client_protocol(cluster, stages)
-    return [_for_clients(cluster, pod, shape, selector | {POD_NAME: pod}, protocol) for pod in called]
+    pod_names = [names.pod(cluster.name, ordinal) for ordinal in pods]
+    selector, protocol = names.selector(cluster.name), choose_client_protocol(cluster, stages)
+    return [_build_service(cluster, pod, shape, selector | {POD_NAME: pod}, protocol) for pod in pod_names]
 
 
-def _for_clients(cluster: Cluster, name: str, shape: ServiceShape, selector: dict[str, str], protocol: str) -> Manifest:
-    port = _port("client", names.CLIENT_PORT, shape.app_protocol or protocol)
+def _build_service(
+    cluster: Cluster, name: str, shape: ServiceShape, selector: dict[str, str], protocol: str
+) -> Manifest:
+    port = _build_port("client", names.CLIENT_PORT, shape.app_protocol or protocol)
     spec = {"type": shape.type, "selector": selector, "ports": [port]}
-    return child(cluster, "v1", "Service", name, shape.annotations, spec=spec | _families(shape))
+    return build_child(cluster, "v1", "Service", name, shape.annotations, spec=spec | _build_ip_families(shape))
 
 
-def _families(shape: ServiceShape | None) -> dict[str, str]:
+def _build_ip_families(shape: ServiceShape | None) -> dict[str, str]:
     return {"ipFamilyPolicy": shape.ip_family_policy} if shape is not None and shape.ip_family_policy else {}
 
 
-def peers_service(cluster: Cluster) -> Manifest:
+def build_peers_service(cluster: Cluster) -> Manifest:
     spec = {
         "clusterIP": "None",
         "publishNotReadyAddresses": True,
-        **_families(cluster.spec.service),
+        **_build_ip_families(cluster.spec.service),
         "selector": names.selector(cluster.name),
         "ports": [
-            _port("client", names.CLIENT_PORT),
-            _port("peer", names.PEER_PORT),
-            _port("ops", names.OPS_PORT),
+            _build_port("client", names.CLIENT_PORT),
+            _build_port("peer", names.PEER_PORT),
+            _build_port("ops", names.OPS_PORT),
         ],
     }
-    return child(cluster, "v1", "Service", names.peers_service(cluster.name), spec=spec)
+    return build_child(cluster, "v1", "Service", names.peers_service(cluster.name), spec=spec)

@@ -25,19 +25,19 @@ from .. import names
 from ..api.base import Manifest
 from ..api.pod import PodSettings
 from ..api.spec import USAGE, ClientCa
-from ..quantities import quantity
+from ..quantities import evaluate_quantity
 from ..state.observed import Cluster
 from ..state.timing import DEFAULT_DRAIN_SECONDS, timing_of_pod
 from ..state.tls_stage import TlsStage
-from .common import child
-from .pod_settings import settle, without_ids
-from .recorded_defaults import NONE, Defaults
+from .common import build_child
+from .pod_settings import apply_pod_settings, without_ids
+from .recorded_defaults import NO_DEFAULTS, Defaults
 
 USER = 65532
 CONTAINER = "oarlock"
 GRACE_SECONDS = 30
 # These annotations are for a Prometheus that discovers Pods by annotation. The chart has a PodMonitor for other setups.
-SCRAPED = {
+SCRAPE_ANNOTATIONS = {
     "prometheus.io/scrape": "true",
     "prometheus.io/port": str(names.OPS_PORT),
     "prometheus.io/path": "/metrics",
@@ -67,26 +67,26 @@ class Template:
     body: Manifest
 
 
-def template(
-    cluster: Cluster, default_image: str, stage: TlsStage = TlsStage.PLAIN, defaults: Defaults = NONE
+def build_template(
+    cluster: Cluster, default_image: str, stage: TlsStage = TlsStage.PLAIN, defaults: Defaults = NO_DEFAULTS
 ) -> Template:
     """Returns the Pod template for the cluster's spec. The result is cached and shared, so do not modify it."""
     resources = cluster.spec.resources
-    asked = resources.model_dump_json(by_alias=True, exclude_none=True) if resources is not None else ""
+    resources_json = resources.model_dump_json(by_alias=True, exclude_none=True) if resources is not None else ""
     if resources is None and defaults.requests:
-        asked = json.dumps({"requests": dict(defaults.requests)})
+        resources_json = json.dumps({"requests": dict(defaults.requests)})
     ops = stage is not TlsStage.PLAIN and cluster.spec.tls is not None and cluster.spec.tls.ops_port
     settings = cluster.spec.pod.model_dump_json(exclude_none=True) if cluster.spec.pod is not None else ""
     image = cluster.spec.image or default_image
     variables = tuple(cluster.spec.member_variables().items())
     assigned_ids, client_ca = defaults.assigned_ids, cluster.spec.client_ca
-    return _template(
-        cluster.name, cluster.namespace, image, asked, stage, ops, settings, assigned_ids, variables, client_ca
+    return _build_template(
+        cluster.name, cluster.namespace, image, resources_json, stage, ops, settings, assigned_ids, variables, client_ca
     )
 
 
 @lru_cache(maxsize=1024)
-def _template(
+def _build_template(
     name: str,
     namespace: str,
     image: str,
@@ -98,25 +98,25 @@ def _template(
     variables: tuple[tuple[str, str], ...],
     client_ca: ClientCa | None,
 ) -> Template:
-    metadata = {"labels": names.labels(name), "annotations": SCRAPED | names.UNPRUNED}
+    metadata = {"labels": names.labels(name), "annotations": SCRAPE_ANNOTATIONS | names.UNPRUNED}
     if USAGE["etcd_metrics"].variable in dict(variables):
         metadata["annotations"][names.ETCD_METRICS_ANNOTATION] = "true"
-    body = {"metadata": metadata, "spec": _pod(name, namespace, image, resources, stage.scheme)}
+    body = {"metadata": metadata, "spec": _build_pod(name, namespace, image, resources, stage.scheme)}
     if assigned_ids:
         body["spec"] = without_ids(body["spec"])
     if stage is not TlsStage.PLAIN:
-        _encrypt(body, name, names.client_url(name, namespace, "$(POD_NAME)", stage.scheme), stage, ops)
+        _add_tls(body, name, names.client_url(name, namespace, "$(POD_NAME)", stage.scheme), stage, ops)
         if client_ca is not None:
-            _verify_clients(body, client_ca)
+            _add_client_ca(body, client_ca)
     body["spec"]["containers"][0]["env"] += [{"name": variable, "value": value} for variable, value in variables]
     _extend_shutdown(body)
     if settings:
-        settle(body, PodSettings.model_validate_json(settings))
+        apply_pod_settings(body, PodSettings.model_validate_json(settings))
     text = json.dumps(body, sort_keys=True, separators=(",", ":"))
     return Template(hashlib.sha256(text.encode()).hexdigest()[:16], body)
 
 
-def sample_pod(name: str, namespace: str, template: Template) -> Manifest:
+def build_sample_pod(name: str, namespace: str, template: Template) -> Manifest:
     """Returns a pod as the StatefulSet would create it, but with a generated name. It is meant for dry runs."""
     claim = {"name": "data", "persistentVolumeClaim": {"claimName": names.claim(name, 0)}}
     return {
@@ -127,13 +127,13 @@ def sample_pod(name: str, namespace: str, template: Template) -> Manifest:
     }
 
 
-def statefulset(
+def build_statefulset(
     cluster: Cluster,
     replicas: int,
     template: Template,
     live: Manifest | None,
     hibernated: int = 0,
-    defaults: Defaults = NONE,
+    defaults: Defaults = NO_DEFAULTS,
 ) -> Manifest:
     """Returns the manifest of the StatefulSet.
 
@@ -152,11 +152,11 @@ def statefulset(
         "updateStrategy": {"type": "OnDelete"},
         # The StatefulSet never deletes a volume. Only the operator does, once the member's removal is committed.
         "persistentVolumeClaimRetentionPolicy": {"whenDeleted": "Retain", "whenScaled": "Retain"},
-        "volumeClaimTemplates": _claims(fixed.get("volumeClaimTemplates"), cluster, defaults),
+        "volumeClaimTemplates": _build_claims(fixed.get("volumeClaimTemplates"), cluster, defaults),
         "template": template.hash,
         **({"hibernated": hibernated} if hibernated else {}),
     }
-    manifest = child(cluster, "apps/v1", "StatefulSet", cluster.name, spec=spec)
+    manifest = build_child(cluster, "apps/v1", "StatefulSet", cluster.name, spec=spec)
     manifest["spec"]["template"] = template.body
     if manifest["spec"].pop("hibernated", 0):
         manifest["metadata"]["annotations"][names.HIBERNATED_ANNOTATION] = str(hibernated)
@@ -164,22 +164,26 @@ def statefulset(
     return manifest
 
 
-def claims_outlived(cluster: Cluster, live: Manifest) -> bool:
+def is_claim_template_outdated(cluster: Cluster, live: Manifest) -> bool:
     """Returns True if the StatefulSet's volume claim template is out of date.
 
     That is the case if new PVCs would be too small, have the wrong storage class or carry another RaftCluster's UID.
     """
-    wanted = cluster.spec.storage.storage_class_name
+    desired = cluster.spec.storage.storage_class_name
     for claim in live["spec"].get("volumeClaimTemplates", []):
         size = claim["spec"]["resources"]["requests"]["storage"]
         made_for = claim["metadata"].get("labels", {}).get(names.CLUSTER_UID_LABEL)
-        another = claim["spec"].get("storageClassName") != wanted
-        if another or quantity(size) < quantity(cluster.spec.storage.size) or made_for != cluster.uid:
+        class_differs = claim["spec"].get("storageClassName") != desired
+        if (
+            class_differs
+            or evaluate_quantity(size) < evaluate_quantity(cluster.spec.storage.size)
+            or made_for != cluster.uid
+        ):
             return True
     return False
 
 
-def _claims(live: list[Manifest] | None, cluster: Cluster, defaults: Defaults) -> list[Manifest]:
+def _build_claims(live: list[Manifest] | None, cluster: Cluster, defaults: Defaults) -> list[Manifest]:
     if live is not None:
         return [{key: value for key, value in claim.items() if key != "status"} for claim in live]
     spec: dict[str, Any] = {
@@ -207,7 +211,7 @@ def _extend_shutdown(body: Manifest) -> None:
         body["spec"]["terminationGracePeriodSeconds"] += seconds
 
 
-def _encrypt(body: Manifest, name: str, client_url: str, stage: TlsStage, ops: bool) -> None:
+def _add_tls(body: Manifest, name: str, client_url: str, stage: TlsStage, ops: bool) -> None:
     """Adds the TLS arguments, variables, annotations and certificate volume to a Pod template, in place."""
     client, peer = {
         TlsStage.BOTH: ("permissive", "permissive"),
@@ -238,7 +242,7 @@ def _encrypt(body: Manifest, name: str, client_url: str, stage: TlsStage, ops: b
     body["metadata"]["annotations"] = annotations
 
 
-def _verify_clients(body: Manifest, source: ClientCa) -> None:
+def _add_client_ca(body: Manifest, source: ClientCa) -> None:
     """Adds the client CA to a Pod template, in place.
 
     Only the entry with the CA certificates is mounted, because the same Secret may also hold the CA's private key.
@@ -252,7 +256,7 @@ def _verify_clients(body: Manifest, source: ClientCa) -> None:
     body["spec"]["volumes"].append({"name": "oarlock-client-ca", **volume})
 
 
-def _pod(name: str, namespace: str, image: str, resources: str, scheme: str) -> dict[str, Any]:
+def _build_pod(name: str, namespace: str, image: str, resources: str, scheme: str) -> dict[str, Any]:
     return {
         "automountServiceAccountToken": False,
         "enableServiceLinks": False,
@@ -275,7 +279,7 @@ def _pod(name: str, namespace: str, image: str, resources: str, scheme: str) -> 
                 "labelSelector": {"matchLabels": names.selector(name)},
             }
         ],
-        "containers": [_container(name, namespace, image, resources, scheme)],
+        "containers": [_build_container(name, namespace, image, resources, scheme)],
         "volumes": [
             {"name": "token", "secret": {"secretName": names.admin_secret(name), "defaultMode": 0o440}},
             {"name": "tmp", "emptyDir": {}},
@@ -283,7 +287,7 @@ def _pod(name: str, namespace: str, image: str, resources: str, scheme: str) -> 
     }
 
 
-def _container(name: str, namespace: str, image: str, resources: str, scheme: str) -> dict[str, Any]:
+def _build_container(name: str, namespace: str, image: str, resources: str, scheme: str) -> dict[str, Any]:
     container: dict[str, Any] = {
         "name": CONTAINER,
         "image": image,
@@ -302,10 +306,10 @@ def _container(name: str, namespace: str, image: str, resources: str, scheme: st
             f"--cluster-token-file={NAMESPACE_DIRECTORY}/$({NAMESPACE_VARIABLE})/token",
         ],
         "env": [
-            _field("POD_NAME", "metadata.name"),
-            _field("POD_UID", "metadata.uid"),
-            _field("POD_IP", "status.podIP"),
-            _field(NAMESPACE_VARIABLE, "metadata.namespace"),
+            _build_field_variable("POD_NAME", "metadata.name"),
+            _build_field_variable("POD_UID", "metadata.uid"),
+            _build_field_variable("POD_IP", "status.podIP"),
+            _build_field_variable(NAMESPACE_VARIABLE, "metadata.namespace"),
             # These keys of the admin Secret exist only during a token rotation. Older images ignore the variable.
             {"name": "OARLOCK_ACCEPT_TOKEN_FILE", "value": "/etc/oarlock/token/next:/etc/oarlock/token/previous"},
         ],
@@ -314,9 +318,9 @@ def _container(name: str, namespace: str, image: str, resources: str, scheme: st
             {"name": "peer", "containerPort": names.PEER_PORT, "protocol": "TCP"},
             {"name": "ops", "containerPort": names.OPS_PORT, "protocol": "TCP"},
         ],
-        "startupProbe": _probe("startup", period=2, timeout=2, failures=150),
-        "readinessProbe": _probe("ready", period=2, timeout=2, failures=2),
-        "livenessProbe": _probe("live", period=10, timeout=5, failures=6),
+        "startupProbe": _build_probe("startup", period=2, timeout=2, failures=150),
+        "readinessProbe": _build_probe("ready", period=2, timeout=2, failures=2),
+        "livenessProbe": _build_probe("live", period=10, timeout=5, failures=6),
         "lifecycle": {"preStop": {"sleep": {"seconds": DRAIN_SECONDS}}},
         "securityContext": {
             "allowPrivilegeEscalation": False,
@@ -335,11 +339,11 @@ def _container(name: str, namespace: str, image: str, resources: str, scheme: st
     return container
 
 
-def _field(name: str, path: str) -> dict[str, Any]:
+def _build_field_variable(name: str, path: str) -> dict[str, Any]:
     return {"name": name, "valueFrom": {"fieldRef": {"apiVersion": "v1", "fieldPath": path}}}
 
 
-def _probe(which: str, *, period: int, timeout: int, failures: int) -> dict[str, Any]:
+def _build_probe(which: str, *, period: int, timeout: int, failures: int) -> dict[str, Any]:
     return {
         "httpGet": {"path": f"/healthz/{which}", "port": "ops", "scheme": "HTTP"},
         "periodSeconds": period,

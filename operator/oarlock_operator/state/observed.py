@@ -35,7 +35,7 @@ class Cluster:
     spec: Spec
     status: Status
     deleting: bool = False  # It is being deleted, and the operator has stopped managing it.
-    ending: bool = False  # It is being deleted, but is managed as usual until its final backup exists.
+    awaits_final_backup: bool = False  # It is being deleted, but is managed as usual until its final backup exists.
     finalizers: tuple[str, ...] = ()
     raw_status: Manifest = field(default_factory=dict)
     annotations: Mapping[str, str] = field(default_factory=dict)
@@ -57,7 +57,7 @@ class Cluster:
         return names.is_paused(self.annotations)
 
 
-def pair_of(secret: Manifest | None) -> KeyPair | None:
+def read_key_pair(secret: Manifest | None) -> KeyPair | None:
     """Returns the certificate and key in a Secret, or None if either is missing or they do not match."""
     try:
         pair = KeyPair(
@@ -234,14 +234,14 @@ class ObservedState:
     children: Mapping[str, Manifest] = field(default_factory=dict, repr=False)  # by "Kind/name"; includes Secrets
     pods: tuple[Pod, ...] = ()
     volumes: tuple[Volume, ...] = ()
-    seen: tuple[MemberObservation, ...] = ()
+    observations: tuple[MemberObservation, ...] = ()
     barrier: Barrier | None = None
     given_certificate: Manifest | None = field(default=None, repr=False)  # the Secret that `spec.tls.secretName` names
     client_ca: Manifest | None = field(default=None, repr=False)  # the object that `spec.tls.clientCA` names
     token: str = field(default="", repr=False)
     spare_token: str = field(default="", repr=False)  # the token in the copy of the admin Secret
-    around: Surroundings | None = None  # None if there was no reason to read these objects
-    tried: SnapshotAttempt | None = None  # the snapshot that this reconcile requested
+    surroundings: Surroundings | None = None  # None if there was no reason to read these objects
+    snapshot_attempt: SnapshotAttempt | None = None  # the snapshot that this reconcile requested
     good_template: Manifest | None = None  # the last good Pod template; read only for a rollback
     default_image: str = ""  # the member image to use if the spec has none
     new_defaults: str = ""  # JSON of the defaults that a new cluster gets; empty for an existing cluster
@@ -252,8 +252,8 @@ class ObservedState:
     refused: str = ""  # why Kubernetes rejected the desired Pod template in a dry run
     access: ObservedAuth | None = None  # None if `spec.auth` is absent or the tokens cannot be read from a leader
 
-    def with_members(self, seen: tuple[MemberObservation, ...], barrier: Barrier | None) -> ObservedState:
-        return replace(self, seen=seen, barrier=barrier)
+    def with_members(self, observations: tuple[MemberObservation, ...], barrier: Barrier | None) -> ObservedState:
+        return replace(self, observations=observations, barrier=barrier)
 
     def endpoint(self, pod: Pod) -> Endpoint:
         """Returns the endpoint of the member in this Pod."""
@@ -275,7 +275,7 @@ class ObservedState:
     @property
     def authority(self) -> KeyPair | None:
         """The CA that the operator created for this cluster."""
-        pair = pair_of(self.children.get(f"Secret/{names.ca_secret(self.cluster.name)}"))
+        pair = read_key_pair(self.children.get(f"Secret/{names.ca_secret(self.cluster.name)}"))
         return pair if pair is not None and can_issue(pair) else None
 
     @property
@@ -304,8 +304,8 @@ class ObservedState:
         """Whether a certificate exists for the Pods to mount."""
         return bool(((self.certificate or {}).get("data") or {}).get("ca.crt"))
 
-    def at(self, ordinal: int) -> MemberObservation | None:
-        return next((seen for seen in self.seen if seen.pod.ordinal == ordinal), None)
+    def member_at(self, ordinal: int) -> MemberObservation | None:
+        return next((observation for observation in self.observations if observation.pod.ordinal == ordinal), None)
 
     def volume(self, ordinal: int) -> Volume | None:
         return next((volume for volume in self.volumes if volume.ordinal == ordinal), None)

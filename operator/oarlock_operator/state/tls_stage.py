@@ -24,12 +24,12 @@ class TlsStage(StrEnum):
         return "https" if self in (TlsStage.PERMISSIVE, TlsStage.REQUIRED) else "http"
 
 
-def of_template(template: dict[str, Any]) -> TlsStage:
+def stage_of_template(template: dict[str, Any]) -> TlsStage:
     """Returns the stage of a Pod or a Pod template."""
     annotations = template.get("metadata", {}).get("annotations") or {}
     return TlsStage(annotations.get(names.TLS_ANNOTATION, ""))
 
 
-def of_spec(tls: Tls | None) -> TlsStage:
+def stage_of_spec(tls: Tls | None) -> TlsStage:
     """Returns the TLS stage that the Pods will have once the migration to `spec.tls` is complete."""
     return TlsStage.PLAIN if tls is None or tls.mode == "Off" else TlsStage(tls.mode)

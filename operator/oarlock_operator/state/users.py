@@ -75,7 +75,7 @@ class WriteSecret:
 
 
 @dataclass(frozen=True, slots=True)
-class Switch:
+class SetAuth:
     """Enable or disable authentication. Enabling it requires the digest of the administrator's token."""
 
     on: bool
@@ -83,7 +83,7 @@ class Switch:
 
 
 @dataclass(frozen=True, slots=True)
-class Issue:
+class IssueToken:
     """Register a user's token with the members, or update the permissions of that token."""
 
     user: User
@@ -91,14 +91,14 @@ class Issue:
 
 
 @dataclass(frozen=True, slots=True)
-class Revoke:
+class RevokeToken:
     name: str
 
 
-AuthStep: TypeAlias = WriteSecret | Switch | Issue | Revoke
+AuthStep: TypeAlias = WriteSecret | SetAuth | IssueToken | RevokeToken
 
 
-def user(raw: Manifest) -> User:
+def parse_user(raw: Manifest) -> User:
     meta = raw["metadata"]
     return User(
         namespace=meta["namespace"],

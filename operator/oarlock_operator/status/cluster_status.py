@@ -3,9 +3,9 @@
 This module is pure.
 
 The status is written only when it changes. One server-side apply request, with a dedicated field manager, writes all
-fields except those in `LATCHES`, such as `status.operation`. Most fields in `LATCHES` record what the operator is about
-to do, so they are called recorded intents. The operator writes the fields in `LATCHES` in separate requests, with
-different field managers.
+fields except those in `INTENT_FIELDS`, such as `status.operation`. Most fields in `INTENT_FIELDS` record what the
+operator is about to do, so they are called recorded intents. The operator writes the fields in `INTENT_FIELDS` in
+separate requests, with different field managers.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from .. import names
 from ..api.status import CatchUp, Condition, MemberStatus, Status, TlsStatus
 from ..diagnosis import snapshots
 from ..diagnosis.diagnose import ClusterHealth, Diagnosis
-from ..diagnosis.known_revision import known_revision
+from ..diagnosis.known_revision import compute_known_revision
 from ..planner import certificates, pod_templates
 from ..planner.actions import Decision
 from ..resources.admin_secret import request_of
@@ -29,11 +29,11 @@ from ..state.tls_stage import TlsStage
 from . import conditions, stall_detection
 from .conditions import ConditionValue
 
-LATCHES = ("bootstrap", "operation", "rollout", "restore", "recovery", "final_backup", "last_backup")
+INTENT_FIELDS = ("bootstrap", "operation", "rollout", "restore", "recovery", "final_backup", "last_backup")
 BEHIND_ENTRIES = 10_000  # the same threshold as for the member state Lagging
 
 
-def status(
+def build_status(
     world: ObservedState,
     diagnosis: Diagnosis,
     decision: Decision,
@@ -46,20 +46,20 @@ def status(
     configuration, leader = diagnosis.configuration, diagnosis.leader
     before_members = cluster.status.members
     members = (
-        tuple(_members(world, diagnosis))
+        tuple(_build_members(world, diagnosis))
         if configuration is not None
-        else tuple(_silent(one, diagnosis) for one in before_members)
+        else tuple(_mark_unreachable(member, diagnosis) for member in before_members)
     )
     versions = [member.version for member in members if member.suffrage == "Voter" and member.version]
-    judgements = (
-        conditions.available(world, diagnosis, decision),
-        stall_detection.judged(
-            conditions.progressing(world, diagnosis, decision, error),
+    condition_values = (
+        conditions.report_available(world, diagnosis, decision),
+        stall_detection.mark_if_stalled(
+            conditions.report_progressing(world, diagnosis, decision, error),
             world,
             diagnosis,
             stall or stall_detection.Stall(),
         ),
-        conditions.degraded(world, diagnosis),
+        conditions.report_degraded(world, diagnosis),
     )
     before = {condition.type: condition for condition in cluster.status.conditions}
     leading = leader.status if leader is not None else None
@@ -73,105 +73,110 @@ def status(
         cluster_id=diagnosis.cluster_id,
         leader=leader.pod.name if leader is not None else "",
         term=leading.term if leading is not None else cluster.status.term,
-        known_revision=known_revision(world),
-        snapshot_now=snapshots.carried_out(world, diagnosis),
+        known_revision=compute_known_revision(world),
+        snapshot_now=snapshots.find_completed_request(world, diagnosis),
         rotate_token=request_of(world.children.get(f"Secret/{names.admin_secret(cluster.name)}")),
-        tls=_tls(world),
+        tls=_build_tls(world),
         members=members,
-        conditions=tuple(condition(one, before.get(one.type), cluster.generation, now) for one in judgements),
+        conditions=tuple(
+            build_condition(condition_value, before.get(condition_value.type), cluster.generation, now)
+            for condition_value in condition_values
+        ),
     )
 
 
-def served(wanted: Status, cluster: Cluster) -> bool | None:
+def is_serving(desired: Status, cluster: Cluster) -> bool | None:
     """Returns whether the cluster serves clients, according to the condition Available.
 
     Returns None if the availability is unknown. Also returns None if the cluster is not expected to be available,
     because it has not yet reached its initial number of voters, or is hibernated, paused or being deleted.
     """
-    available = next(one for one in wanted.conditions if one.type == "Available")
+    available = next(condition for condition in desired.conditions if condition.type == "Available")
     silent = available.reason in ("AwaitingBootstrap", "WaitingForVoters", "Hibernated")
     if cluster.status.bootstrap is None or silent or cluster.paused or cluster.deleting:
         return None
     return {"True": True, "False": False}.get(available.status)
 
 
-def _tls(world: ObservedState) -> TlsStatus | None:
-    shown = certificates.current(world)
-    if shown is None:
+def _build_tls(world: ObservedState) -> TlsStatus | None:
+    certificate_info = certificates.read_current(world)
+    if certificate_info is None:
         return None
     modes = {pod.tls_stage for pod in world.pods}
     mode = modes.pop() if len(modes) == 1 else TlsStage.BOTH
     return TlsStatus(
         mode={TlsStage.PLAIN: "Off", TlsStage.BOTH: "Changing"}.get(mode, mode.value),
-        expires_time=shown.until.strftime("%Y-%m-%dT%H:%M:%SZ"),
-        authority=certificates.signed_by(world),
-        next_authority=certificates.next_ca(world),
+        expires_time=certificate_info.until.strftime("%Y-%m-%dT%H:%M:%SZ"),
+        authority=certificates.read_signer_id(world),
+        next_authority=certificates.find_next_ca(world),
     )
 
 
-def manifest(world: ObservedState, wanted: Status) -> dict[str, object]:
+def build_manifest(world: ObservedState, desired: Status) -> dict[str, object]:
     """Returns the manifest to apply to the status subresource."""
-    body = wanted.model_dump(mode="json", by_alias=True, exclude=set(LATCHES), exclude_none=True)
+    body = desired.model_dump(mode="json", by_alias=True, exclude=set(INTENT_FIELDS), exclude_none=True)
     meta = {"name": world.cluster.name, "namespace": world.cluster.namespace, "uid": world.cluster.uid}
     return {"apiVersion": names.API_VERSION, "kind": names.KIND, "metadata": meta, "status": body}
 
 
-def seen_part(whole: Status) -> Status:
-    """Returns the status without the fields that are written separately, such as `operation` (see `LATCHES`)."""
-    return whole.model_copy(update=dict.fromkeys(LATCHES))
+def without_recorded_intents(status: Status) -> Status:
+    """Returns the status without the fields that are written separately, such as `operation` (see `INTENT_FIELDS`)."""
+    return status.model_copy(update=dict.fromkeys(INTENT_FIELDS))
 
 
-def with_recorded_intents(wanted: Status, live: Status) -> Status:
-    """Returns the status that the RaftCluster will have once `wanted` has been written.
+def with_recorded_intents(desired: Status, live: Status) -> Status:
+    """Returns the status that the RaftCluster will have once `desired` has been written.
 
-    That write does not touch the fields in `LATCHES`, such as `operation`, so they are copied from `live`.
+    That write does not touch the fields in `INTENT_FIELDS`, such as `operation`, so they are copied from `live`.
     """
-    return wanted.model_copy(update={latch: getattr(live, latch) for latch in LATCHES})
+    return desired.model_copy(update={field: getattr(live, field) for field in INTENT_FIELDS})
 
 
-def _members(world: ObservedState, diagnosis: Diagnosis) -> Iterator[MemberStatus]:
+def _build_members(world: ObservedState, diagnosis: Diagnosis) -> Iterator[MemberStatus]:
     configuration = diagnosis.configuration
     assert configuration is not None
-    last_snapshots = snapshots.records(world)
+    last_snapshots = snapshots.collect_records(world)
     before = {member.node_id: member.updated for member in world.cluster.status.members}
-    for node_id, suffrage in _suffrages(configuration):
+    for node_id, suffrage in _list_suffrages(configuration):
         ordinal = world.ordinal(node_id)
-        seen = world.at(ordinal) if ordinal is not None else None
-        answer = (
-            seen.status if seen is not None and seen.status is not None and seen.status.node_id == node_id else None
+        observation = world.member_at(ordinal) if ordinal is not None else None
+        status = (
+            observation.status
+            if observation is not None and observation.status is not None and observation.status.node_id == node_id
+            else None
         )
-        pod = seen.pod if seen is not None else None
+        pod = observation.pod if observation is not None else None
         yield MemberStatus(
             node_id=node_id,
             pod=names.member_name(node_id),
             suffrage=suffrage,
-            role=str(answer.role) if answer is not None else "",
-            state=_state(node_id, seen, diagnosis),
-            catch_up=_catch_up(node_id, diagnosis),
-            version=answer.version if answer is not None else "",
-            updated=_updated(world, seen, before.get(node_id, False)),
+            role=str(status.role) if status is not None else "",
+            state=_describe_state(node_id, observation, diagnosis),
+            catch_up=_describe_catch_up(node_id, diagnosis),
+            version=status.version if status is not None else "",
+            updated=_is_updated(world, observation, before.get(node_id, False)),
             last_snapshot=last_snapshots.get(node_id),
             restarts=pod.crash.restarts if pod is not None and pod.crash is not None else 0,
-            last_restart=conditions.restart(pod) if pod is not None else "",
+            last_restart=conditions.describe_restart(pod) if pod is not None else "",
         )
 
 
-def _silent(before: MemberStatus, diagnosis: Diagnosis) -> MemberStatus:
+def _mark_unreachable(before: MemberStatus, diagnosis: Diagnosis) -> MemberStatus:
     state = "Hibernated" if diagnosis.verdict is ClusterHealth.HIBERNATED else "Unreachable"
     return before.model_copy(update={"role": "", "state": state, "catch_up": CatchUp.UNKNOWN})
 
 
-def _updated(world: ObservedState, seen: MemberObservation | None, before: bool) -> bool:
+def _is_updated(world: ObservedState, observation: MemberObservation | None, before: bool) -> bool:
     """Returns whether the Pod has the desired template.
 
     The operator cannot tell until the StatefulSet controller has processed the latest change to the StatefulSet. In the
     meantime, the function returns the previous value, `before`.
     """
-    known = pod_templates.updated(world, seen.pod) if seen is not None else False
-    return before if known is None else known
+    is_updated = pod_templates.is_updated(world, observation.pod) if observation is not None else False
+    return before if is_updated is None else is_updated
 
 
-def _suffrages(configuration: ConfigurationModel) -> list[tuple[str, str]]:
+def _list_suffrages(configuration: ConfigurationModel) -> list[tuple[str, str]]:
     """Returns each node ID with its voting status (Voter, Learner or Outgoing), sorted by node ID."""
     suffrages: dict[str, str] = {member.id: "Outgoing" for member in configuration.outgoing}
     suffrages |= {member.id: "Learner" for member in configuration.learners}
@@ -179,19 +184,20 @@ def _suffrages(configuration: ConfigurationModel) -> list[tuple[str, str]]:
     return sorted(suffrages.items())
 
 
-def _state(node_id: str, seen: MemberObservation | None, diagnosis: Diagnosis) -> str:
+def _describe_state(node_id: str, observation: MemberObservation | None, diagnosis: Diagnosis) -> str:
     if diagnosis.verdict is ClusterHealth.HIBERNATED:
         return "Hibernated"
-    answers = seen is not None and seen.status is not None and seen.status.node_id == node_id
-    kept = answers and (bool(diagnosis.copied_from) or node_id in diagnosis.restored)  # A recovery can use its data.
-    if node_id in diagnosis.losses and not diagnosis.losses[node_id].given_up and not kept:
+    responds = observation is not None and observation.status is not None and observation.status.node_id == node_id
+    # A recovery can use its data.
+    is_recoverable = responds and (bool(diagnosis.copied_from) or node_id in diagnosis.restored)
+    if node_id in diagnosis.losses and not diagnosis.losses[node_id].given_up and not is_recoverable:
         return "Lost"
-    if seen is None or seen.status is None or seen.status.node_id != node_id:
+    if observation is None or observation.status is None or observation.status.node_id != node_id:
         return "Unreachable"
-    return str(seen.status.state)
+    return str(observation.status.state)
 
 
-def _catch_up(node_id: str, diagnosis: Diagnosis) -> CatchUp:
+def _describe_catch_up(node_id: str, diagnosis: Diagnosis) -> CatchUp:
     """Returns the member's replication state as the leader sees it, because a member cannot know its own lag."""
     leading = diagnosis.leader.status if diagnosis.leader is not None else None
     if leading is None:
@@ -206,18 +212,18 @@ def _catch_up(node_id: str, diagnosis: Diagnosis) -> CatchUp:
     return CatchUp.BEHIND if leading.commit_index - peer.match_index > BEHIND_ENTRIES else CatchUp.CAUGHT_UP
 
 
-def condition(judgement: ConditionValue, before: Condition | None, generation: int, now: datetime) -> Condition:
+def build_condition(condition: ConditionValue, before: Condition | None, generation: int, now: datetime) -> Condition:
     """Returns the condition. `lastTransitionTime` changes only when the condition's `status` changes."""
-    value = {True: "True", False: "False", None: "Unknown"}[judgement.status]
-    kept = before.last_transition_time if before is not None and before.status == value else None
+    value = {True: "True", False: "False", None: "Unknown"}[condition.status]
+    transition_time = before.last_transition_time if before is not None and before.status == value else None
     return Condition.model_validate(
         {
-            "type": judgement.type,
+            "type": condition.type,
             "status": value,
-            "reason": judgement.reason,
-            "message": judgement.message[:32768],
+            "reason": condition.reason,
+            "message": condition.message[:32768],
             "observed_generation": generation,
-            "last_transition_time": kept or now.strftime("%Y-%m-%dT%H:%M:%SZ"),
+            "last_transition_time": transition_time or now.strftime("%Y-%m-%dT%H:%M:%SZ"),
         }
     )
 
@@ -226,13 +232,18 @@ def _version_key(version: str) -> tuple[int, ...]:
     return tuple(int(part) for part in version.split(".") if part.isdigit())
 
 
-def _hibernates(status: Status) -> bool:
-    return any(one.type == "Available" and one.reason == "Hibernated" for one in status.conditions)
+def _is_hibernated(status: Status) -> bool:
+    return any(condition.type == "Available" and condition.reason == "Hibernated" for condition in status.conditions)
 
 
-def _stuck(status: Status) -> Condition | None:
+def _find_stuck_condition(status: Status) -> Condition | None:
     return next(
-        (one for one in status.conditions if one.reason in (stall_detection.STUCK, stall_detection.PODS_REFUSED)), None
+        (
+            condition
+            for condition in status.conditions
+            if condition.reason in (stall_detection.STUCK, stall_detection.PODS_REFUSED)
+        ),
+        None,
     )
 
 
@@ -250,42 +261,44 @@ class StatusChange:
     type: str = "Normal"
 
 
-def status_changes(before: Status, after: Status) -> list[StatusChange]:
+def list_status_changes(before: Status, after: Status) -> list[StatusChange]:
     """Returns the events for the differences between two statuses, whether or not the operator caused them."""
     old = {member.node_id: member for member in before.members}
     new = {member.node_id: member for member in after.members}
-    found = []
+    changes = []
     if new:  # An empty list means that the membership is unknown.
         for node_id in sorted(new.keys() - old.keys()):
             suffrage = new[node_id].suffrage.lower()
-            found.append(StatusChange("MemberAdded", f"{node_id} was added as a {suffrage}.", "added"))
+            changes.append(StatusChange("MemberAdded", f"{node_id} was added as a {suffrage}.", "added"))
         for node_id in sorted(old.keys() & new.keys()):
             if (old[node_id].suffrage, new[node_id].suffrage) == ("Learner", "Voter"):
-                found.append(StatusChange("MemberPromoted", f"{node_id} became a voter.", "promoted"))
+                changes.append(StatusChange("MemberPromoted", f"{node_id} became a voter.", "promoted"))
             if (old[node_id].suffrage, new[node_id].suffrage) == ("Voter", "Learner"):
-                found.append(StatusChange("MemberDemoted", f"{node_id} became a learner.", "demoted"))
+                changes.append(StatusChange("MemberDemoted", f"{node_id} became a learner.", "demoted"))
         for node_id in sorted(old.keys() - new.keys()):
-            found.append(StatusChange("MemberRemoved", f"{node_id} was removed.", "removed"))
+            changes.append(StatusChange("MemberRemoved", f"{node_id} was removed.", "removed"))
     for node_id in sorted(new):
         if new[node_id].restarts > (old[node_id].restarts if node_id in old else 0):
             message = f"{new[node_id].pod} was restarted after {new[node_id].last_restart}."
-            found.append(StatusChange("MemberRestarted", message, type="Warning"))
+            changes.append(StatusChange("MemberRestarted", message, type="Warning"))
         then = old[node_id].last_snapshot if node_id in old else None
         if (last := new[node_id].last_snapshot) is not None and last.failure and (then is None or not then.failure):
-            found.append(
+            changes.append(
                 StatusChange("SnapshotFailed", f"{node_id} could not take a snapshot: {last.failure}.", type="Warning")
             )
     if after.snapshot_now != before.snapshot_now:
         message = f"Every participating member has taken the requested snapshot ({after.snapshot_now})."
-        found.append(StatusChange("SnapshotsTaken", message))
+        changes.append(StatusChange("SnapshotsTaken", message))
     if after.rotate_token and after.rotate_token != before.rotate_token:
-        found.append(StatusChange("TokenReplaced", f"The admin token was rotated as requested ({after.rotate_token})."))
-    if (blocked := _stuck(after)) is not None and _stuck(before) is None:
-        found.append(StatusChange(blocked.reason, blocked.message, type="Warning"))
-    if _hibernates(after) and not _hibernates(before):
-        found.append(StatusChange("Hibernated", "All members are stopping. Their volumes are kept."))
+        changes.append(
+            StatusChange("TokenReplaced", f"The admin token was rotated as requested ({after.rotate_token}).")
+        )
+    if (blocked := _find_stuck_condition(after)) is not None and _find_stuck_condition(before) is None:
+        changes.append(StatusChange(blocked.reason, blocked.message, type="Warning"))
+    if _is_hibernated(after) and not _is_hibernated(before):
+        changes.append(StatusChange("Hibernated", "All members are stopping. Their volumes are kept."))
     if after.leader and after.leader != before.leader:
-        found.append(StatusChange("LeaderChanged", f"{after.leader} is the leader in term {after.term}."))
+        changes.append(StatusChange("LeaderChanged", f"{after.leader} is the leader in term {after.term}."))
     if after.cluster_id and before.cluster_id and after.cluster_id != before.cluster_id:
-        found.append(StatusChange("ClusterChanged", f"The cluster ID changed to {after.cluster_id}.", type="Warning"))
-    return found
+        changes.append(StatusChange("ClusterChanged", f"The cluster ID changed to {after.cluster_id}.", type="Warning"))
+    return changes

@@ -10,15 +10,15 @@ from oarlock.wire.admin_models import State
 
 from .. import names
 from ..diagnosis import client_ca, snapshots
-from ..diagnosis.diagnose import ClusterHealth, Diagnosis, answers, blocked_claims, differing, holds_data
-from ..diagnosis.pod_diagnostics import why_unreachable
-from ..diagnosis.storage_class import differs, progress
+from ..diagnosis.diagnose import ClusterHealth, Diagnosis, holds_data, iter_statuses, list_blocked_claims, list_diverged
+from ..diagnosis.pod_diagnostics import explain_unreachable
+from ..diagnosis.storage_class import describe_progress, has_different_class
 from ..planner import action_descriptions, certificates, pod_templates
-from ..planner.actions import Decision, KeepRights, TakeSnapshot, Wait
-from ..planner.children import taken
+from ..planner.actions import Decision, ReconcileAuth, TakeSnapshot, Wait
+from ..planner.children import list_name_conflicts
 from ..planner.rules import divergence, wait_for_detach
-from ..planner.rules.volume_replacement import obstacle
-from ..resources.pvc import growing, shrinks, too_small
+from ..planner.rules.volume_replacement import find_obstacle
+from ..resources.pvc import describe_expansion, explain_too_small, is_shrink_requested
 from ..state.observed import ObservedState, Pod, Volume, quorum, voters_of
 
 RECENT_SECONDS = 600.0
@@ -41,26 +41,26 @@ class ConditionValue:
     message: str
 
 
-def available(world: ObservedState, diagnosis: Diagnosis, decision: Decision) -> ConditionValue:
+def report_available(world: ObservedState, diagnosis: Diagnosis, decision: Decision) -> ConditionValue:
     """Returns the condition Available.
 
     The condition is True if the leader has proven its quorum with a barrier (a linearizable read), the cluster accepts
     writes, and a Pod is Ready.
     """
-    say = partial(ConditionValue, "Available")
-    if others := taken(world):
-        return say(
+    make_condition = partial(ConditionValue, "Available")
+    if others := list_name_conflicts(world):
+        return make_condition(
             False,
             "NameTaken",
             f"{', '.join(others)} already exists and belongs to something else. Delete it, or rename the cluster.",
         )
     if diagnosis.verdict is ClusterHealth.HIBERNATED:
-        return say(False, "Hibernated", HIBERNATED)
+        return make_condition(False, "Hibernated", HIBERNATED)
     if diagnosis.copied_from:
-        return say(False, wait_for_detach.COPIED, wait_for_detach.copied_message(world, diagnosis))
+        return make_condition(False, wait_for_detach.COPIED, wait_for_detach.copied_message(world, diagnosis))
     recovery = world.cluster.status.recovery
     if diagnosis.restored and recovery is not None and not recovery.outcome:
-        return say(
+        return make_condition(
             False,
             wait_for_detach.RESTORED,
             "The members are being frozen, so that the volume with the newest data can be chosen.",
@@ -68,189 +68,216 @@ def available(world: ObservedState, diagnosis: Diagnosis, decision: Decision) ->
     configuration = diagnosis.configuration
     if diagnosis.leader is not None and configuration is not None:
         if configuration.min_voters:
-            return say(
+            return make_condition(
                 False,
                 "WaitingForVoters",
                 f"Writes are rejected until the cluster first reaches {configuration.min_voters} voters. "
                 f"It currently has {len(configuration.voters)}.",
             )
         if not any(pod.ready for pod in world.pods):
-            return say(
+            return make_condition(
                 False, "NoReadyPods", f"{diagnosis.leader.pod.name} is the leader, but no Pod is Ready for clients yet."
             )
-        return say(True, "QuorumHealthy", f"{diagnosis.leader.pod.name} is the leader and has a quorum.")
+        return make_condition(True, "QuorumHealthy", f"{diagnosis.leader.pod.name} is the leader and has a quorum.")
     if isinstance(decision, Wait) and decision.reason in ("ForeignVolumes", "SplitIdentity", "WaitingForPods"):
         new = decision.reason == "WaitingForPods" and not holds_data(world)
         reason = "AwaitingBootstrap" if new else decision.reason
-        return say(False, "QuorumUncertain" if reason == "WaitingForPods" else reason, decision.message)
+        return make_condition(False, "QuorumUncertain" if reason == "WaitingForPods" else reason, decision.message)
     if isinstance(decision, Wait) and decision.reason == "AdminTokenMissing":
-        return say(
+        return make_condition(
             None,
             decision.reason,
             f"The cluster may be serving clients, but the operator cannot query the members. {decision.message}",
         )
     match diagnosis.verdict:
         case ClusterHealth.UNINITIALISED:
-            return say(False, "AwaitingBootstrap", "The cluster is being bootstrapped.")
+            return make_condition(False, "AwaitingBootstrap", "The cluster is being bootstrapped.")
         case ClusterHealth.DATA_LOST:
-            return say(
+            return make_condition(
                 False,
                 "DataLost",
                 "The cluster had data, but every member's disk is empty. To restore it from a backup, run: "
                 f"kubectl raft restore {world.cluster.name} -n {world.cluster.namespace} --from BACKUP",
             )
         case ClusterHealth.QUORUM_LOST:
-            return say(False, "QuorumLost", f"{_fates(world, diagnosis)} {_remedy(world)}")
+            return make_condition(
+                False, "QuorumLost", f"{_describe_voters(world, diagnosis)} {_suggest_recovery(world)}"
+            )
         case _:
-            return say(False, "QuorumUncertain", f"The cluster has no leader with a quorum. {_silent(world)}".strip())
+            return make_condition(
+                False,
+                "QuorumUncertain",
+                f"The cluster has no leader with a quorum. {_describe_unreachable(world)}".strip(),
+            )
 
 
-def progressing(world: ObservedState, diagnosis: Diagnosis, decision: Decision, error: str) -> ConditionValue:
+def report_progressing(world: ObservedState, diagnosis: Diagnosis, decision: Decision, error: str) -> ConditionValue:
     """Returns the condition Progressing, which is True while the operator makes a change or waits for its effect."""
-    say = partial(ConditionValue, "Progressing")
+    make_condition = partial(ConditionValue, "Progressing")
     if error:
-        return say(False, "ReconcileError", error)
-    if world.cluster.ending:
+        return make_condition(False, "ReconcileError", error)
+    if world.cluster.awaits_final_backup:
         last = world.cluster.status.final_backup
         if last is None:
-            return say(True, "FinalBackup", "The final backup is about to start.")
+            return make_condition(True, "FinalBackup", "The final backup is about to start.")
         if last.reason == "JobStalled":
-            return say(False, "JobStalled", last.message)
-        return say(last.reason not in ("Failed", "Hibernated"), "FinalBackup", last.message)
-    if isinstance(decision, TakeSnapshot | KeepRights):
-        decision = decision.calm  # These are background actions, and must not make the condition flap.
+            return make_condition(False, "JobStalled", last.message)
+        return make_condition(last.reason not in ("Failed", "Hibernated"), "FinalBackup", last.message)
+    if isinstance(decision, TakeSnapshot | ReconcileAuth):
+        decision = decision.wait  # These are background actions, and must not make the condition flap.
     if not isinstance(decision, Wait):
-        latch = world.cluster.status.operation
-        return say(
+        operation = world.cluster.status.operation
+        return make_condition(
             True,
-            latch.type if latch is not None else action_descriptions.reason(decision),
-            action_descriptions.sentence(decision),
+            operation.type if operation is not None else action_descriptions.choose_reason(decision),
+            action_descriptions.describe_action(decision),
         )
     if decision.reason != "Idle":
-        refused = "" if decision.reason == "TemplateRefused" else pod_templates.refusal(world)
-        return say(not decision.blocked, decision.reason, f"{decision.message} {refused}".strip())
+        refused = "" if decision.reason == "TemplateRefused" else pod_templates.explain_refusal(world)
+        return make_condition(not decision.blocked, decision.reason, f"{decision.message} {refused}".strip())
     live = world.live_replicas
     if live != diagnosis.replicas or len(world.pods) != diagnosis.replicas:
-        there = {pod.ordinal for pod in world.pods}
-        missing = [ordinal for ordinal in range(diagnosis.replicas) if ordinal not in there]
-        why = f" {names.pod(world.cluster.name, missing[0])}: {why_unreachable(world, missing[0])}." if missing else ""
-        return say(True, "ScalingPods", f"The cluster has {len(world.pods)} Pods and needs {diagnosis.replicas}.{why}")
-    return say(False, "Idle", decision.message)
+        pod_ordinals = {pod.ordinal for pod in world.pods}
+        missing = [ordinal for ordinal in range(diagnosis.replicas) if ordinal not in pod_ordinals]
+        why = (
+            f" {names.pod(world.cluster.name, missing[0])}: {explain_unreachable(world, missing[0])}."
+            if missing
+            else ""
+        )
+        return make_condition(
+            True, "ScalingPods", f"The cluster has {len(world.pods)} Pods and needs {diagnosis.replicas}.{why}"
+        )
+    return make_condition(False, "Idle", decision.message)
 
 
-def degraded(world: ObservedState, diagnosis: Diagnosis) -> ConditionValue:
+def report_degraded(world: ObservedState, diagnosis: Diagnosis) -> ConditionValue:
     """Returns the condition Degraded. It is True if fault tolerance is reduced, or if a part of the spec is not met."""
-    say = partial(ConditionValue, "Degraded")
+    make_condition = partial(ConditionValue, "Degraded")
     if diagnosis.verdict is ClusterHealth.HIBERNATED:
-        return say(False, "Hibernated", HIBERNATED)
-    if blocked := blocked_claims(world, diagnosis):
-        return say(
+        return make_condition(False, "Hibernated", HIBERNATED)
+    if blocked := list_blocked_claims(world, diagnosis):
+        return make_condition(
             True,
             "PodCreationBlocked",
-            " ".join(_ending(world, diagnosis, name) for name in blocked)
+            " ".join(_explain_terminating_claims(world, diagnosis, name) for name in blocked)
             + " Until the deletion finishes, Kubernetes creates no Pod with the same or a higher ordinal. In the "
             "meantime, the operator restarts no other Pod.",
         )
     configuration = diagnosis.configuration
     if diagnosis.copied_from:
-        return say(True, wait_for_detach.COPIED, wait_for_detach.copied_message(world, diagnosis))
+        return make_condition(True, wait_for_detach.COPIED, wait_for_detach.copied_message(world, diagnosis))
     if diagnosis.restored:
-        return say(True, wait_for_detach.RESTORED, wait_for_detach.restored_message(world, diagnosis))
-    if duplicates := sorted({id_ for _, status in answers(world) for id_ in status.duplicates}):
-        return say(True, "DuplicateMember", DUPLICATES.format(", ".join(duplicates)))
-    if configuration is None and (found := certificates.trouble(world) or client_ca.trouble(world)):
-        return say(True, *found)
+        return make_condition(True, wait_for_detach.RESTORED, wait_for_detach.restored_message(world, diagnosis))
+    if duplicates := sorted({id_ for _, status in iter_statuses(world) for id_ in status.duplicates}):
+        return make_condition(True, "DuplicateMember", DUPLICATES.format(", ".join(duplicates)))
+    if configuration is None and (problem := certificates.find_problem(world) or client_ca.find_problem(world)):
+        return make_condition(True, *problem)
     if configuration is None and holds_data(world):
-        return say(True, "NoLeader", f"No member that has the cluster's data is responding. {_silent(world)}".strip())
-    if small := too_small(world.cluster):
-        return say(True, "VolumesTooSmall", small)
-    if configuration is None and (storage := _class_ignored(world)):
-        return say(True, "StorageClassIgnored", storage)
+        return make_condition(
+            True,
+            "NoLeader",
+            f"No member that has the cluster's data is responding. {_describe_unreachable(world)}".strip(),
+        )
+    if small := explain_too_small(world.cluster):
+        return make_condition(True, "VolumesTooSmall", small)
+    if configuration is None and (storage := _explain_class_ignored(world)):
+        return make_condition(True, "StorageClassIgnored", storage)
     if configuration is None:
-        return say(None, "NotFounded", "The cluster is not bootstrapped yet.")
+        return make_condition(None, "NotFounded", "The cluster is not bootstrapped yet.")
     voters = voters_of(configuration)
-    if away := sorted(voters - diagnosis.participating):
+    if absent := sorted(voters - diagnosis.participating):
         spare = len(diagnosis.participating) - quorum(len(voters))
         rest = f"{spare} more failure{'s' if spare > 1 else ''}" if spare > 0 else "no further failure"
         if diagnosis.leader is None:
-            return say(True, "NoLeader", f"The cluster has no leader with a quorum. {_silent(world)}".strip())
-        verb = "is" if len(away) == 1 else "are"
-        hidden = world.around.hidden if world.around is not None else ""
-        text = f"{', '.join(away)} {verb} not participating. The cluster can tolerate {rest}."
-        return say(
+            return make_condition(
+                True, "NoLeader", f"The cluster has no leader with a quorum. {_describe_unreachable(world)}".strip()
+            )
+        verb = "is" if len(absent) == 1 else "are"
+        hidden = world.surroundings.hidden if world.surroundings is not None else ""
+        text = f"{', '.join(absent)} {verb} not participating. The cluster can tolerate {rest}."
+        return make_condition(
             True,
             "MembersUnhealthy",
-            " ".join(filter(None, (text, _restarted(world), _growing(world, diagnosis), hidden))),
+            " ".join(filter(None, (text, _describe_restarts(world), _describe_expansions(world, diagnosis), hidden))),
         )
-    if found := certificates.trouble(world) or client_ca.trouble(world):
-        return say(True, *found)
-    if differing(diagnosis):
-        return say(True, "StatesDiffer", divergence.sentence(diagnosis))
-    if restarted := _restarted(world):
-        return say(True, "MembersRestarted", restarted)
-    if grows := _growing(world, diagnosis):
-        return say(True, "VolumesGrowing", grows)
-    if shared := _shared_node(world, voters):
-        return say(True, "SharedNode", shared)
+    if problem := certificates.find_problem(world) or client_ca.find_problem(world):
+        return make_condition(True, *problem)
+    if list_diverged(diagnosis):
+        return make_condition(True, "StatesDiffer", divergence.describe_divergence(diagnosis))
+    if restarted := _describe_restarts(world):
+        return make_condition(True, "MembersRestarted", restarted)
+    if grows := _describe_expansions(world, diagnosis):
+        return make_condition(True, "VolumesGrowing", grows)
+    if shared := _explain_shared_node(world, voters):
+        return make_condition(True, "SharedNode", shared)
     smaller = [
         volume.name
-        for volume in _used(world, diagnosis)
-        if volume.cluster_uid == world.cluster.uid and shrinks(world.cluster, volume)
+        for volume in _list_used_volumes(world, diagnosis)
+        if volume.cluster_uid == world.cluster.uid and is_shrink_requested(world.cluster, volume)
     ]
     if smaller:
-        return say(
+        return make_condition(
             True,
             "CannotShrinkVolumes",
             f"Volumes cannot shrink, so these PVCs remain larger than spec.storage.size: {', '.join(smaller)}.",
         )
-    if any(differs(world, volume) for volume in world.volumes if volume.ordinal < world.cluster.spec.replicas):
-        return say(True, "StorageClassDiffers", f"{progress(world)}. The other volumes are replaced one at a time.")
-    if failed := " ".join(snapshots.failures(world)):
-        return say(True, "SnapshotFailed", f"{failed} The operator retries every minute while a snapshot is due.")
+    if any(
+        has_different_class(world, volume) for volume in world.volumes if volume.ordinal < world.cluster.spec.replicas
+    ):
+        return make_condition(
+            True, "StorageClassDiffers", f"{describe_progress(world)}. The other volumes are replaced one at a time."
+        )
+    if failed := " ".join(snapshots.describe_failures(world)):
+        return make_condition(
+            True, "SnapshotFailed", f"{failed} The operator retries every minute while a snapshot is due."
+        )
     if len(voters) % 2 == 0:
-        return say(False, "EvenSize", f"All {len(voters)} voters participate. {_even(len(voters))}")
-    return say(False, "AllHealthy", f"All {len(voters)} voters participate.")
+        return make_condition(
+            False, "EvenSize", f"All {len(voters)} voters participate. {_explain_even_voters(len(voters))}"
+        )
+    return make_condition(False, "AllHealthy", f"All {len(voters)} voters participate.")
 
 
-def _fates(world: ObservedState, diagnosis: Diagnosis) -> str:
+def _describe_voters(world: ObservedState, diagnosis: Diagnosis) -> str:
     """Describes the state of each voter, to explain why the quorum is lost."""
-    said = {status.node_id: status for _, status in answers(world)}
+    statuses = {status.node_id: status for _, status in iter_statuses(world)}
     voters = voters_of(diagnosis.configuration) if diagnosis.configuration is not None else frozenset()
-    fates = []
+    sentences = []
     for id_ in sorted(voters):
         ordinal = world.ordinal(id_)
         if id_ in diagnosis.losses and not diagnosis.losses[id_].given_up:
-            fates.append(f"The disk of {id_} is lost: {diagnosis.losses[id_].why}.")
-        elif id_ in said:
-            frozen = said[id_].state is State.FROZEN
-            fates.append(f"{id_} still has its data{' and is frozen' if frozen else ''}.")
+            sentences.append(f"The disk of {id_} is lost: {diagnosis.losses[id_].why}.")
+        elif id_ in statuses:
+            frozen = statuses[id_].state is State.FROZEN
+            sentences.append(f"{id_} still has its data{' and is frozen' if frozen else ''}.")
         else:
-            fates.append(
-                f"{id_} is unreachable: {why_unreachable(world, ordinal) if ordinal is not None else 'it has no Pod'}."
+            sentences.append(
+                f"{id_} is unreachable: "
+                f"{explain_unreachable(world, ordinal) if ordinal is not None else 'it has no Pod'}."
             )
-    return " ".join((*fates, "The remaining members cannot form a quorum."))
+    return " ".join((*sentences, "The remaining members cannot form a quorum."))
 
 
-def _remedy(world: ObservedState) -> str:
-    name, latch = world.cluster.name, world.cluster.status.recovery
-    if latch is not None and not latch.outcome:
+def _suggest_recovery(world: ObservedState) -> str:
+    name, recovery = world.cluster.name, world.cluster.status.recovery
+    if recovery is not None and not recovery.outcome:
         return "The cluster is being recovered."
     return (
         f"To continue with the remaining members' data, run: kubectl raft recover {name} -n {world.cluster.namespace}"
     )
 
 
-def _used(world: ObservedState, diagnosis: Diagnosis) -> list[Volume]:
+def _list_used_volumes(world: ObservedState, diagnosis: Diagnosis) -> list[Volume]:
     """Returns the volumes in use. A volume is omitted if it was retained after a scale-in and no Pod mounts it."""
     mounted = {pod.ordinal for pod in world.pods}
-    return [one for one in world.volumes if one.ordinal < diagnosis.target or one.ordinal in mounted]
+    return [volume for volume in world.volumes if volume.ordinal < diagnosis.target or volume.ordinal in mounted]
 
 
-def _growing(world: ObservedState, diagnosis: Diagnosis) -> str:
-    return " ".join(filter(None, map(growing, _used(world, diagnosis))))
+def _describe_expansions(world: ObservedState, diagnosis: Diagnosis) -> str:
+    return " ".join(filter(None, map(describe_expansion, _list_used_volumes(world, diagnosis))))
 
 
-def _even(voters: int) -> str:
+def _explain_even_voters(voters: int) -> str:
     """Explains that an even number of voters is allowed, but raises the quorum without adding fault tolerance."""
     tolerated = voters - quorum(voters)
     more = {0: "no failures", 1: "one failure"}.get(tolerated, f"{tolerated} failures")
@@ -260,23 +287,25 @@ def _even(voters: int) -> str:
     )
 
 
-def _ending(world: ObservedState, diagnosis: Diagnosis, name: str) -> str:
+def _explain_terminating_claims(world: ObservedState, diagnosis: Diagnosis, name: str) -> str:
     """Explains what a terminating PVC is waiting for."""
-    volume = next(one for one in world.volumes if one.name == name)
+    volume = next(volume for volume in world.volumes if volume.name == name)
     member = names.pod(world.cluster.name, volume.ordinal)
-    why = obstacle(world, diagnosis, volume, next((id_ for id_ in diagnosis.lost if id_.startswith(f"{member}-")), ""))
+    why = find_obstacle(
+        world, diagnosis, volume, next((id_ for id_ in diagnosis.lost if id_.startswith(f"{member}-")), "")
+    )
     return f"PVC {name} is being deleted. {why or f'{member} gets a new volume afterward.'}"
 
 
-def _shared_node(world: ObservedState, voters: frozenset[str]) -> str:
+def _explain_shared_node(world: ObservedState, voters: frozenset[str]) -> str:
     """Returns a message if the failure of a single Node would take away the quorum, or else an empty string.
 
     A Node that runs only one voter is never reported.
     """
     at: dict[str, list[str]] = {}
-    places = {world.ordinal(id_) for id_ in voters}
+    member_ordinals = {world.ordinal(id_) for id_ in voters}
     for pod in world.pods:
-        if pod.node and pod.ordinal in places:
+        if pod.node and pod.ordinal in member_ordinals:
             at.setdefault(pod.node, []).append(pod.name)
     for node, pods in sorted(at.items()):
         if len(pods) > 1 and len(voters) - len(pods) < quorum(len(voters)):
@@ -288,13 +317,13 @@ def _shared_node(world: ObservedState, voters: frozenset[str]) -> str:
     return ""
 
 
-def _restarted(world: ObservedState) -> str:
+def _describe_restarts(world: ObservedState) -> str:
     """Returns a sentence for each member that crashed recently."""
     recent = [pod for pod in world.pods if pod.crash is not None and world.now - pod.crash.at < RECENT_SECONDS]
-    return " ".join(f"{pod.name} was restarted after {restart(pod)}." for pod in recent)
+    return " ".join(f"{pod.name} was restarted after {describe_restart(pod)}." for pod in recent)
 
 
-def restart(pod: Pod) -> str:
+def describe_restart(pod: Pod) -> str:
     """Returns how and when the member last crashed, or an empty string if it never did."""
     if pod.crash is None:
         return ""
@@ -302,28 +331,29 @@ def restart(pod: Pod) -> str:
     return f"{pod.crash.why}, at {at}"
 
 
-def _silent(world: ObservedState) -> str:
-    silent = [seen.pod.ordinal for seen in world.seen if seen.status is None]
+def _describe_unreachable(world: ObservedState) -> str:
+    silent = [observation.pod.ordinal for observation in world.observations if observation.status is None]
     return " ".join(
-        f"{names.pod(world.cluster.name, one)} is unreachable: {why_unreachable(world, one)}." for one in silent
+        f"{names.pod(world.cluster.name, ordinal)} is unreachable: {explain_unreachable(world, ordinal)}."
+        for ordinal in silent
     )
 
 
-def _class_ignored(world: ObservedState) -> str:
+def _explain_class_ignored(world: ObservedState) -> str:
     """Returns a message if the spec has a new storage class that the existing PVCs do not have.
 
     This function is only for a cluster that has not been bootstrapped yet. Such a cluster ignores the new class.
     """
-    wanted = world.cluster.spec.storage.storage_class_name
+    desired = world.cluster.spec.storage.storage_class_name
     templates = (world.statefulset or {}).get("spec", {}).get("volumeClaimTemplates", [])
-    have = templates[0]["spec"].get("storageClassName") if templates else None
-    if wanted is None or not templates or have == wanted:
+    current_class = templates[0]["spec"].get("storageClassName") if templates else None
+    if desired is None or not templates or current_class == desired:
         return ""
-    said = f"The volumes have storage class {have or '(default)'}; storageClassName {wanted} is ignored."
+    message = f"The volumes have storage class {current_class or '(default)'}; storageClassName {desired} is ignored."
     name, where = world.cluster.name, f"-n {world.cluster.namespace}"
     if world.volumes and all(volume.pending for volume in world.volumes):
-        said += (
+        message += (
             " No PVC is bound yet, so you can delete the RaftCluster and its PVCs and then apply it again "
             f"(kubectl delete {where} raft/{name}; kubectl delete {where} pvc -l {names.CLUSTER_LABEL}={name})."
         )
-    return said
+    return message

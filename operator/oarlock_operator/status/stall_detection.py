@@ -17,14 +17,14 @@ from oarlock.wire.admin_models import State
 from .. import names
 from ..api.status import NO_LASTING_EFFECT
 from ..backoff import LONGEST_SECONDS
-from ..diagnosis.diagnose import Diagnosis, answers
+from ..diagnosis.diagnose import Diagnosis, iter_statuses
 from ..planner import action_descriptions
 from ..planner.actions import Decision, Wait
 from ..state.observed import ObservedState
-from .conditions import ConditionValue, progressing
+from .conditions import ConditionValue, report_progressing
 
 STUCK, PODS_REFUSED = "Stuck", "PodsRefused"
-PATIENCE_SECONDS = 300.0
+STUCK_SECONDS = 300.0
 COPYING_SECONDS = 3600.0  # the limit while a member copies or replays data; the operator cannot see that progress
 # How long to wait before reporting that a Pod was rejected. A Pod is briefly missing during every restart, and the
 # StatefulSet's warning event may be old.
@@ -55,16 +55,16 @@ class ProgressTracker:
 
     def observe(self, world: ObservedState, diagnosis: Diagnosis, decision: Decision, now: float) -> None:
         """Records the cluster's state in this reconcile. A state that has not been seen before counts as progress."""
-        found = progressing(world, diagnosis, decision, "")
+        condition = report_progressing(world, diagnosis, decision, "")
         if world.cluster.generation != self._generation:
             self._generation, self._known, self._repeats = world.cluster.generation, {}, 0
         restarted = self._since is None
-        if self._is_new(_state(world, diagnosis, found.reason)):
+        if self._is_new(_fingerprint_state(world, diagnosis, condition.reason)):
             self._since, self._repeats = now, 0
-        elif not _busy(world, found):
+        elif not _is_busy(world, condition):
             self._since = now
         if restarted:
-            self._since = now - _inherited_seconds(world, diagnosis, found)
+            self._since = now - _inherited_seconds(world, diagnosis, condition)
 
     def wrote(self, what: str, identity: Hashable, now: float) -> None:
         """Records what one reconcile wrote. The writes count as progress unless they repeat earlier writes.
@@ -101,91 +101,93 @@ class ProgressTracker:
         return new
 
 
-def judged(found: ConditionValue, world: ObservedState, diagnosis: Diagnosis, stall: Stall) -> ConditionValue:
-    """Returns the Progressing condition `found`.
+def mark_if_stalled(
+    condition: ConditionValue, world: ObservedState, diagnosis: Diagnosis, stall: Stall
+) -> ConditionValue:
+    """Returns the Progressing condition `condition`.
 
     If the cluster is stuck, the result has the status False, and a reason and message that describe the stall.
     """
-    if found.reason == "ReconcileError":
-        return found
+    if condition.reason == "ReconcileError":
+        return condition
     if stall.repeated:
         message = (
             f"The operator keeps repeating a step that has {NO_LASTING_EFFECT}: {stall.repeated}. Check whether an "
             "admission webhook or another controller undoes it, and check the members' logs."
         )
-        return replace(found, status=False, reason=STUCK, message=message)
-    if not _busy(world, found):
-        return found
-    if stall.seconds >= REFUSED_SECONDS and (refused := _refused(world)):
-        return replace(found, status=False, reason=PODS_REFUSED, message=refused)
-    patience = _patience_seconds(world, diagnosis, found)
+        return replace(condition, status=False, reason=STUCK, message=message)
+    if not _is_busy(world, condition):
+        return condition
+    if stall.seconds >= REFUSED_SECONDS and (refused := _explain_pod_rejection(world)):
+        return replace(condition, status=False, reason=PODS_REFUSED, message=refused)
+    patience = _choose_deadline_seconds(world, diagnosis, condition)
     if stall.seconds < patience:
-        return found
+        return condition
     ending = [f"Pod {pod.name} is still terminating." for pod in world.pods if pod.terminating]
-    cause = [f"{found.reason}: {found.message}"] if found.status else []
-    since = f"{_subject(world)} has made no progress for more than {patience // 60:.0f} minutes."
-    return replace(found, status=False, reason=STUCK, message=" ".join((since, *cause, *ending)))
+    cause = [f"{condition.reason}: {condition.message}"] if condition.status else []
+    since = f"{_describe_subject(world)} has made no progress for more than {patience // 60:.0f} minutes."
+    return replace(condition, status=False, reason=STUCK, message=" ".join((since, *cause, *ending)))
 
 
 def is_idle(world: ObservedState, diagnosis: Diagnosis, decision: Decision) -> bool:
     """Returns True if the operator has nothing to do for the cluster and is not waiting for anything."""
-    return isinstance(decision, Wait) and not _busy(world, progressing(world, diagnosis, decision, ""))
+    return isinstance(decision, Wait) and not _is_busy(world, report_progressing(world, diagnosis, decision, ""))
 
 
-def _busy(world: ObservedState, found: ConditionValue) -> bool:
-    unfinished = found.reason == "Idle" and world.cluster.status.operation is not None
-    return (bool(found.status) or unfinished) and found.reason not in SELF_EXPLANATORY
+def _is_busy(world: ObservedState, condition: ConditionValue) -> bool:
+    unfinished = condition.reason == "Idle" and world.cluster.status.operation is not None
+    return (bool(condition.status) or unfinished) and condition.reason not in SELF_EXPLANATORY
 
 
-def _state(world: ObservedState, diagnosis: Diagnosis, reason: str) -> Hashable:
+def _fingerprint_state(world: ObservedState, diagnosis: Diagnosis, reason: str) -> Hashable:
     configuration, leader = diagnosis.configuration, diagnosis.leader
     peers = leader.status.peers if leader is not None and leader.status is not None else {}
-    learners = [one.id for one in configuration.learners] if configuration is not None else []
-    copied = tuple(peers[one].match_index for one in learners if one in peers and reason == "CatchingUp")
-    answering = frozenset(status.node_id for _, status in answers(world))
+    learners = [member.id for member in configuration.learners] if configuration is not None else []
+    copied = tuple(peers[learner].match_index for learner in learners if learner in peers and reason == "CatchingUp")
+    answering = frozenset(status.node_id for _, status in iter_statuses(world))
     return reason, configuration.id if configuration else "", diagnosis.participating, answering, copied
 
 
-def _patience_seconds(world: ObservedState, diagnosis: Diagnosis, found: ConditionValue) -> float:
+def _choose_deadline_seconds(world: ObservedState, diagnosis: Diagnosis, condition: ConditionValue) -> float:
     leader = diagnosis.leader
     peers = leader.status.peers if leader is not None and leader.status is not None else {}
     copying = any(
         status.state is State.REPLAYING or (status.node_id in peers and peers[status.node_id].progress == "snapshot")
-        for _, status in answers(world)
+        for _, status in iter_statuses(world)
     )
-    if copying or found.reason == "Restoring":
+    if copying or condition.reason == "Restoring":
         return COPYING_SECONDS
-    return PATIENCE_SECONDS + (world.cluster.spec.min_ready_seconds if found.reason == "RollingUpdate" else 0)
+    return STUCK_SECONDS + (world.cluster.spec.min_ready_seconds if condition.reason == "RollingUpdate" else 0)
 
 
-def _inherited_seconds(world: ObservedState, diagnosis: Diagnosis, found: ConditionValue) -> float:
+def _inherited_seconds(world: ObservedState, diagnosis: Diagnosis, condition: ConditionValue) -> float:
     """Returns the initial value of the no-progress timer after an operator restart, based on the cluster's status.
 
     If the timer started at zero, every operator restart would clear the reason `Stuck` although its cause remains.
     """
-    for told in world.cluster.status.conditions:
-        if told.type != "Progressing" or told.observed_generation != world.cluster.generation:
+    for previous in world.cluster.status.conditions:
+        if previous.type != "Progressing" or previous.observed_generation != world.cluster.generation:
             continue
-        if told.reason == PODS_REFUSED:
+        if previous.reason == PODS_REFUSED:
             return REFUSED_SECONDS
-        if told.reason == STUCK and (not found.status or f" {found.reason}: " in told.message):
-            return _patience_seconds(world, diagnosis, found)
+        if previous.reason == STUCK and (not condition.status or f" {condition.reason}: " in previous.message):
+            return _choose_deadline_seconds(world, diagnosis, condition)
     return 0.0
 
 
-def _subject(world: ObservedState) -> str:
+def _describe_subject(world: ObservedState) -> str:
     status = world.cluster.status
     if status.recovery is not None and not status.recovery.outcome:
         return "Recovering the quorum"
-    return action_descriptions.operation(status.operation) if status.operation is not None else "The cluster"
+    return action_descriptions.describe_operation(status.operation) if status.operation is not None else "The cluster"
 
 
-def _refused(world: ObservedState) -> str:
+def _explain_pod_rejection(world: ObservedState) -> str:
     """Returns why Kubernetes does not create a missing Pod, according to the StatefulSet's last warning."""
-    name, there = world.cluster.name, {pod.ordinal for pod in world.pods}
-    warning = world.around.warnings.get(name, "") if world.around is not None else ""
-    missing = [names.pod(name, one) for one in range(world.live_replicas or 0) if one not in there]
-    if not rejects(warning, missing):
+    name, pod_ordinals = world.cluster.name, {pod.ordinal for pod in world.pods}
+    warning = world.surroundings.warnings.get(name, "") if world.surroundings is not None else ""
+    missing = [names.pod(name, ordinal) for ordinal in range(world.live_replicas or 0) if ordinal not in pod_ordinals]
+    if not reports_pod_rejection(warning, missing):
         return ""
     return (
         f"Kubernetes rejects the creation of {', '.join(missing)}: {warning.rstrip('.')}. Change the quota, LimitRange "
@@ -193,6 +195,6 @@ def _refused(world: ObservedState) -> str:
     )
 
 
-def rejects(warning: str, pods: Sequence[str]) -> bool:
+def reports_pod_rejection(warning: str, pods: Sequence[str]) -> bool:
     """Returns True if this StatefulSet warning reports the rejection of one of these Pods or of its PVC."""
     return _REJECTION.search(warning) is not None and any(f"Pod {pod} " in warning for pod in pods)

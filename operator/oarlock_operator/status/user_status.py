@@ -8,72 +8,76 @@ from functools import partial
 from .. import names
 from ..api.base import Manifest
 from ..api.user import UserCondition, UserStatus
-from ..planner.rules.auth import accepted, registered
-from ..resources.client_secrets import is_right, taken
+from ..planner.rules.auth import is_accepted, is_registered
+from ..resources.client_secrets import is_name_taken, is_up_to_date
 from ..state.observed import ObservedState
 from ..state.users import ObservedAuth, User
-from .cluster_status import condition
+from .cluster_status import build_condition
 from .conditions import ConditionValue
 
 
-def status(world: ObservedState, access: ObservedAuth, user: User, now: datetime) -> UserStatus:
+def build_status(world: ObservedState, access: ObservedAuth, user: User, now: datetime) -> UserStatus:
     """Returns the user's new status, or its current status if this reconcile has no new information."""
-    found = ready(world, access, user)
-    return user.status if found is None else of(user, found, now)
+    condition = report_ready(world, access, user)
+    return user.status if condition is None else build_from_condition(user, condition, now)
 
 
-def of(user: User, found: ConditionValue, now: datetime) -> UserStatus:
-    """Returns a RaftUser status whose only condition is `found`."""
-    before = next((one for one in user.status.conditions if one.type == found.type), None)
-    made = UserCondition.model_validate(condition(found, before, user.generation, now).model_dump())
-    return UserStatus(observed_generation=user.generation, conditions=(made,))
+def build_from_condition(user: User, condition_value: ConditionValue, now: datetime) -> UserStatus:
+    """Returns a RaftUser status whose only condition is `condition_value`."""
+    before = next((condition for condition in user.status.conditions if condition.type == condition_value.type), None)
+    user_condition = UserCondition.model_validate(
+        build_condition(condition_value, before, user.generation, now).model_dump()
+    )
+    return UserStatus(observed_generation=user.generation, conditions=(user_condition,))
 
 
-def manifest(user: User, wanted: UserStatus) -> Manifest:
+def build_manifest(user: User, desired: UserStatus) -> Manifest:
     """Returns the manifest to apply to the status subresource."""
     meta = {"name": user.name, "namespace": user.namespace, "uid": user.uid}
-    body = wanted.model_dump(mode="json", by_alias=True)
+    body = desired.model_dump(mode="json", by_alias=True)
     return {"apiVersion": names.API_VERSION, "kind": names.USER_KIND, "metadata": meta, "status": body}
 
 
-def ready(world: ObservedState, access: ObservedAuth, user: User) -> ConditionValue | None:
+def report_ready(world: ObservedState, access: ObservedAuth, user: User) -> ConditionValue | None:
     """Returns the condition Ready, which is True if the user's Secret is correct and its token is registered.
 
     Returns None if this reconcile did not read the user's Secret.
     """
     cluster = world.cluster
-    say, where = partial(ConditionValue, "Ready"), f"{cluster.namespace}/{cluster.name}"
-    if not accepted(cluster, user):
-        return say(
+    make_condition, where = partial(ConditionValue, "Ready"), f"{cluster.namespace}/{cluster.name}"
+    if not is_accepted(cluster, user):
+        return make_condition(
             False,
             "NotAccepted",
             f"RaftCluster {where} does not accept RaftUsers from namespace {user.namespace}. Ask its administrator to "
             "add the namespace to spec.auth.userNamespaces.",
         )
     if why := access.failures.get(user.key):
-        return failed(why)
+        return report_failure(why)
     if user.key not in access.secrets:
         return None
     live = access.secrets[user.key]
-    if taken(cluster, user, live):
-        return say(False, "SecretTaken", _taken(user, live or {}))
-    if is_right(world, user, live) and registered(user, live, access):
+    if is_name_taken(cluster, user, live):
+        return make_condition(False, "SecretTaken", _explain_name_taken(user, live or {}))
+    if is_up_to_date(world, user, live) and is_registered(user, live, access):
         off = cluster.spec.auth is not None and not cluster.spec.auth.enabled
         rest = f" RaftCluster {where} does not require tokens yet, because spec.auth.enabled is false." if off else ""
-        return say(
+        return make_condition(
             True,
             "TokenIssued",
             f"Secret {user.name} holds the endpoint and a token with the requested permissions.{rest}",
         )
-    return say(False, "TokenPending", "The new or changed token has not been registered with the members yet.")
+    return make_condition(
+        False, "TokenPending", "The new or changed token has not been registered with the members yet."
+    )
 
 
-def failed(why: str) -> ConditionValue:
-    say = partial(ConditionValue, "Ready")
-    return say(False, "TokenNotIssued", f"{why} The operator retries every minute.")
+def report_failure(why: str) -> ConditionValue:
+    make_condition = partial(ConditionValue, "Ready")
+    return make_condition(False, "TokenNotIssued", f"{why} The operator retries every minute.")
 
 
-def _taken(user: User, live: Manifest) -> str:
+def _explain_name_taken(user: User, live: Manifest) -> str:
     owners = live["metadata"].get("ownerReferences") or []
     if any((owner["kind"], owner["name"]) == (names.USER_KIND, user.name) for owner in owners):
         return f"Secret {user.name} belongs to an earlier RaftUser of this name, and is being deleted with it."

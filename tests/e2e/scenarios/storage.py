@@ -13,7 +13,7 @@ from tests.e2e.load_trial import trial
 from tests.e2e.logs import LogKeeper
 from tests.e2e.raftcluster import Found, RaftCluster
 
-from oarlock_operator.quantities import quantity
+from oarlock_operator.quantities import evaluate_quantity
 
 OTHER = {
     "apiVersion": "storage.k8s.io/v1",
@@ -114,7 +114,7 @@ def grow(cluster: RaftCluster) -> None:
     die(cluster)
 
     def done() -> bool:
-        sizes = [quantity(claim["status"]["capacity"]["storage"]) for claim in cluster.claims().values()]
-        return min(sizes) >= quantity(GROWN) and low(cluster) == [False] * 3
+        sizes = [evaluate_quantity(claim["status"]["capacity"]["storage"]) for claim in cluster.claims().values()]
+        return min(sizes) >= evaluate_quantity(GROWN) and low(cluster) == [False] * 3
 
     until("the disks have grown", done, 180)

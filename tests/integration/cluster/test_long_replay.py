@@ -17,7 +17,7 @@ import pytest
 from tests.operator.builders import world
 from tests.support.process_cluster import MemberProcess, cluster, pause, resume
 
-from oarlock_operator.resources.statefulset import template
+from oarlock_operator.resources.statefulset import build_template
 
 ENTRIES, VALUE_BYTES = 2_000, 24 * 1024  # below what makes a snapshot due
 PERIOD_SECONDS, SHARE = 0.05, 0.05  # of each period, how much the process may run
@@ -26,7 +26,7 @@ LONG_SECONDS = 3.0  # longer than a probe waits: a shorter replay proves nothing
 
 def time_outs() -> dict[str, float]:
     """Seconds that the kubelet waits for an answer to each probe, by its path."""
-    (container,) = template(world().cluster, "image").body["spec"]["containers"]
+    (container,) = build_template(world().cluster, "image").body["spec"]["containers"]
     probes = [container[name] for name in ("startupProbe", "livenessProbe", "readinessProbe")]
     return {probe["httpGet"]["path"]: probe["timeoutSeconds"] for probe in probes}
 

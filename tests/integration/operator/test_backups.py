@@ -18,10 +18,10 @@ from tests.support.process_cluster import MemberProcess, ProcessCluster, free_po
 from oarlock_operator.admin_client import MemberClient, MemberError
 from oarlock_operator.api.backup import Destination
 from oarlock_operator.backups.job_protocol import MANIFEST, BackupManifest, BootstrapParameters, JobOrder
-from oarlock_operator.backups.worker.run_backup import AttemptFailed, take
+from oarlock_operator.backups.worker.run_backup import AttemptFailed, take_backup
 from oarlock_operator.backups.worker.run_restore import restore
-from oarlock_operator.backups.worker.stored_backups import delete
-from oarlock_operator.backups.worker.stores import BackupStore, StoreError, store
+from oarlock_operator.backups.worker.stored_backups import delete_backup
+from oarlock_operator.backups.worker.stores import BackupStore, StoreError, open_store
 from oarlock_operator.state.observed import Endpoint
 
 DIRECTORY = "demo/20260101T000000Z-01234567"
@@ -45,13 +45,13 @@ class Street(ProcessCluster):
 def place(kind: str, root: pathlib.Path) -> Iterator[tuple[BackupStore, pathlib.Path]]:
     """The store of one backup, and where its files lie."""
     if kind == "claim":
-        yield store(CLAIM, DIRECTORY, {}, str(root / "claim")), root / "claim/raft" / DIRECTORY
+        yield open_store(CLAIM, DIRECTORY, {}, str(root / "claim")), root / "claim/raft" / DIRECTORY
         return
     if not server.buildable():
         pytest.skip("needs Go, to compile an S3 server")
     with server.serving(root / "s3", free_ports(1)[0], "backups") as running:
         where = {"bucket": "backups", "prefix": "raft/", "endpoint": running.url}
-        kept = store(Destination.model_validate({"s3": where}), DIRECTORY, running.environment)
+        kept = open_store(Destination.model_validate({"s3": where}), DIRECTORY, running.environment)
         yield kept, running.objects / "backups/raft" / DIRECTORY
 
 
@@ -81,7 +81,7 @@ async def test_backup_gets_a_manifest_only_if_it_is_complete(
         endpoints = [Endpoint(one.host, street.token) for one in street.members.values()]
 
         async def taken(kept: BackupStore, uid: str = "uid") -> BackupManifest:
-            return await take(order(uid), endpoints, members, kept, lambda: now, lambda *args: sent.append(args))
+            return await take_backup(order(uid), endpoints, members, kept, lambda: now, lambda *args: sent.append(args))
 
         with place(kind, tmp_path) as (kept, files):
             first = await taken(kept)
@@ -123,7 +123,7 @@ async def test_backup_gets_a_manifest_only_if_it_is_complete(
             monkeypatch.undo()
             monkeypatch.setenv("NO_PROXY", "*")
             assert MANIFEST not in await kept.names()
-            await delete(order(), kept)
+            await delete_backup(order(), kept)
             assert await kept.names() == []
     finally:
         await members.close()
@@ -199,4 +199,4 @@ def test_missing_credentials_do_not_fall_back_to_the_node_identity() -> None:
     """Without credentials it would be the Node's."""
     where = Destination.model_validate({"s3": {"bucket": "backups", "endpoint": "http://127.0.0.1:1"}})
     with pytest.raises(StoreError, match="no credentials"):
-        store(where, DIRECTORY, {})
+        open_store(where, DIRECTORY, {})

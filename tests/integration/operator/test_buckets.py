@@ -21,15 +21,15 @@ from tests.support.process_cluster import free_ports
 from oarlock_operator.api.destination import Destination, S3Destination
 from oarlock_operator.backups.job_protocol import MANIFEST, BackupManifest, BackupOwner, JobOrder
 from oarlock_operator.backups.worker import listing, stored_backups
-from oarlock_operator.backups.worker.run_backup import take
+from oarlock_operator.backups.worker.run_backup import take_backup
 from oarlock_operator.backups.worker.stores import (
     PAGE_KEYS,
     PART_BYTES,
     BackupStore,
     ObjectExists,
     StoreError,
-    client,
-    store,
+    create_s3_client,
+    open_store,
 )
 from oarlock_operator.state.observed import Endpoint
 
@@ -60,12 +60,12 @@ def bucket(s3: server.Server, monkeypatch: pytest.MonkeyPatch) -> str:
 
 def opened(s3: server.Server, bucket: str, keys: Any = None, directory: str = DIRECTORY, **place: Any) -> BackupStore:
     where = {"bucket": bucket, "prefix": "raft", "endpoint": s3.url, **place}
-    return store(Destination.model_validate({"s3": where}), directory, keys or s3.environment)
+    return open_store(Destination.model_validate({"s3": where}), directory, keys or s3.environment)
 
 
 async def taken(kept: BackupStore) -> BackupManifest:
     endpoints = [Endpoint(ip, "token") for ip in "abc"]
-    return await take(ORDER, endpoints, Members(), kept, lambda: datetime.now(UTC), lambda *_: None)  # type: ignore[arg-type]
+    return await take_backup(ORDER, endpoints, Members(), kept, lambda: datetime.now(UTC), lambda *_: None)  # type: ignore[arg-type]
 
 
 def has_checksum(request: web.BaseRequest) -> bool:
@@ -85,9 +85,9 @@ async def test_backup_succeeds_in_a_bucket_with_object_lock(s3: server.Server) -
             await taken(opened(s3, "locked", endpoint=url, checksums=False))
         kept = opened(s3, "locked", endpoint=url)
         one = await taken(kept)
-        assert await stored_backups.manifest(kept) == one
+        assert await stored_backups.find_manifest(kept) == one
         assert "<DeleteMarker>" not in s3.request("GET", "/locked?versions=")
-        await stored_backups.delete(ORDER, kept)
+        await stored_backups.delete_backup(ORDER, kept)
         assert await kept.names() == []
     assert one.file in s3.request("GET", "/locked?versions="), "the locked version remains"
 
@@ -96,7 +96,7 @@ async def test_backup_succeeds_in_a_bucket_with_object_lock(s3: server.Server) -
 async def test_backup_succeeds_in_a_store_without_checksums(s3: server.Server, bucket: str, method: str) -> None:
     unsupported = (400, "InvalidRequest", "Unsupported header 'x-amz-checksum-sha256' received for this API call.")
     async with proxying(s3.url, lambda one: unsupported if one.method == method and has_checksum(one) else None) as url:
-        assert await taken(opened(s3, bucket, endpoint=url)) == await stored_backups.manifest(opened(s3, bucket))
+        assert await taken(opened(s3, bucket, endpoint=url)) == await stored_backups.find_manifest(opened(s3, bucket))
 
 
 @pytest.mark.parametrize("status", [400, 501])
@@ -109,7 +109,7 @@ async def test_backup_succeeds_in_a_store_without_conditional_writes(
         one = await taken(kept)
         with pytest.raises(ObjectExists):
             await kept.create(MANIFEST, b"other")
-        assert await stored_backups.manifest(kept) == one
+        assert await stored_backups.find_manifest(kept) == one
 
 
 async def test_the_documented_permissions_are_enough(s3: server.Server, bucket: str) -> None:
@@ -118,16 +118,16 @@ async def test_the_documented_permissions_are_enough(s3: server.Server, bucket: 
     writer = opened(s3, bucket, s3.user("writer", bucket, *READ, "s3:PutObject"))
     one = await taken(writer)
     with pytest.raises(StoreError, match=r"DELETE failed with AccessDenied \(HTTP 403\)"):
-        await stored_backups.delete(ORDER, writer)
+        await stored_backups.delete_backup(ORDER, writer)
     assert await writer.names() == sorted([leftover, one.file, MANIFEST])
 
     reader = opened(s3, bucket, s3.user("reader", bucket, *READ), directory="")
-    assert [(entry.directory, entry.taken) for entry in await listing.entries(reader)] == [(DIRECTORY, one)]
-    found = await stored_backups.find(ORDER.model_copy(update={"directory": ""}), reader)
+    assert [(entry.directory, entry.taken) for entry in await listing.list_entries(reader)] == [(DIRECTORY, one)]
+    found = await stored_backups.find_backup(ORDER.model_copy(update={"directory": ""}), reader)
     assert (found.location, found.taken) == (f"s3://{bucket}/raft/{DIRECTORY}", one)
 
     deleter = opened(s3, bucket, s3.user("deleter", bucket, *READ, "s3:DeleteObject"))
-    await stored_backups.delete(ORDER, deleter)
+    await stored_backups.delete_backup(ORDER, deleter)
     assert await deleter.names() == []
 
 
@@ -138,7 +138,7 @@ async def test_errors_show_the_code_and_message(s3: server.Server, bucket: str) 
         (opened(s3, bucket, wrong), r"SignatureDoesNotMatch \(HTTP 403\): The request signature"),
         (opened(s3, bucket, {**s3.environment, "AWS_ACCESS_KEY_ID": "nobody"}), r"InvalidAccessKeyId \(HTTP 403\)"),
     ):
-        for attempt in (taken, listing.entries, lambda one: stored_backups.find(ORDER, one)):
+        for attempt in (taken, listing.list_entries, lambda one: stored_backups.find_backup(ORDER, one)):
             with pytest.raises(StoreError, match=expected):
                 await attempt(kept)
 
@@ -183,7 +183,7 @@ async def test_a_listing_has_more_than_one_page(s3: server.Server, bucket: str) 
         (directory / MANIFEST).write_text(json.dumps(one.model_dump() | {"size_bytes": 1}))
     await opened(s3, bucket, directory="demo/empty").create(MANIFEST, b"")
     assert await opened(s3, bucket, directory="demo/empty").size(MANIFEST) == 0
-    entries = await listing.entries(opened(s3, bucket, directory="", prefix=""))
+    entries = await listing.list_entries(opened(s3, bucket, directory="", prefix=""))
     assert [entry.state for entry in entries] == ["Complete"] * 601
     assert entries[-1].directory == f"raft/{DIRECTORY}"
 
@@ -194,7 +194,7 @@ async def test_a_listing_has_more_than_one_page(s3: server.Server, bucket: str) 
 def test_incomplete_identity_settings_are_rejected(name: str) -> None:
     """No client is created, so none can fall back to the Node's identity."""
     with pytest.raises(StoreError, match=r"no credentials.*Amazon EKS"):
-        client(S3Destination(bucket="backups", endpoint="http://127.0.0.1:1"), {name: "set"})
+        create_s3_client(S3Destination(bucket="backups", endpoint="http://127.0.0.1:1"), {name: "set"})
 
 
 @pytest.mark.parametrize(
@@ -209,14 +209,14 @@ def test_incomplete_identity_settings_are_rejected(name: str) -> None:
 )
 def test_a_complete_identity_configures_the_client(identity: dict[str, str]) -> None:
     """The client sends no request."""
-    made = client(S3Destination(bucket="backups", endpoint="http://127.0.0.1:1"), identity)
+    made = create_s3_client(S3Destination(bucket="backups", endpoint="http://127.0.0.1:1"), identity)
     assert set(identity.values()) <= set(made.config.values())
 
 
 @pytest.mark.parametrize(("hosted", "url"), [(False, "s3.invalid/backups/a?"), (True, "backups.s3.invalid/a?")])
 def test_the_bucket_is_in_the_path_or_the_host_name(s3: server.Server, hosted: bool, url: str) -> None:
     """Signing a URL sends no request."""
-    made = client(
+    made = create_s3_client(
         S3Destination(bucket="backups", endpoint="https://s3.invalid", virtual_hosted_style=hosted), s3.environment
     )
     assert obstore.sign(made, "GET", "a", timedelta(minutes=1)).startswith(f"https://{url}")
@@ -231,9 +231,9 @@ def archived(part: str) -> Rule:
 async def test_an_archived_snapshot_is_noticed_before_a_restore(s3: server.Server, bucket: str) -> None:
     """`kubectl raft restore` lists the backup's own directory before it deletes the old cluster."""
     await taken(opened(s3, bucket))
-    assert [one.state for one in await listing.entries(opened(s3, bucket))] == ["Complete"]
+    assert [one.state for one in await listing.list_entries(opened(s3, bucket))] == ["Complete"]
     async with proxying(s3.url, archived(".snapshot")) as url:
-        (entry,) = await listing.entries(opened(s3, bucket, endpoint=url))
+        (entry,) = await listing.list_entries(opened(s3, bucket, endpoint=url))
     assert entry.state == "Unreadable"
     assert "InvalidObjectState" in entry.problem
 
@@ -245,10 +245,10 @@ async def test_an_archived_backup_does_not_block_a_backup_of_another_name(s3: se
     copied = same.model_copy(update={"owner": OWNER.model_copy(update={"namespace": "copy"}), "any_namespace": True})
     async with proxying(s3.url, archived(DIRECTORY)) as url:
         kept = opened(s3, bucket, directory="", endpoint=url)
-        assert (await stored_backups.find(other, kept)).not_found
+        assert (await stored_backups.find_backup(other, kept)).not_found
         for order in (same, copied):
             with pytest.raises(StoreError, match="InvalidObjectState"):
-                await stored_backups.find(order, kept)
+                await stored_backups.find_backup(order, kept)
 
 
 async def test_an_archived_backup_is_deleted_by_its_owner_only(s3: server.Server, bucket: str) -> None:
@@ -257,9 +257,9 @@ async def test_an_archived_backup_is_deleted_by_its_owner_only(s3: server.Server
     async with proxying(s3.url, archived(DIRECTORY)) as url:
         kept = opened(s3, bucket, endpoint=url)
         with pytest.raises(stored_backups.AttemptFailed, match="a different RaftBackup's snapshot"):
-            await stored_backups.delete(copied, kept)
+            await stored_backups.delete_backup(copied, kept)
         assert len(await kept.names()) == 2
-        await stored_backups.delete(ORDER, kept)
+        await stored_backups.delete_backup(ORDER, kept)
         assert await kept.names() == []
 
 
@@ -270,12 +270,14 @@ async def test_an_archived_backup_of_a_release_blocks_no_lookup(s3: server.Serve
         await opened(s3, bucket, directory=newer).create(name, b"archived")
     order = ORDER.model_copy(update={"action": "find", "directory": "", "any_namespace": True})
     async with proxying(s3.url, archived(newer)) as url:
-        assert (await stored_backups.find(order, opened(s3, bucket, directory="", endpoint=url))).directory == DIRECTORY
+        assert (
+            await stored_backups.find_backup(order, opened(s3, bucket, directory="", endpoint=url))
+        ).directory == DIRECTORY
 
 
 async def test_a_listing_that_an_old_store_cuts_short_is_an_error(s3: server.Server, bucket: str) -> None:
     writer, kept = (
-        client(S3Destination(bucket=bucket, endpoint=s3.url), s3.environment),
+        create_s3_client(S3Destination(bucket=bucket, endpoint=s3.url), s3.environment),
         opened(s3, bucket, directory=""),
     )
     for number in range(PAGE_KEYS):

@@ -22,7 +22,7 @@ from tests.support.process_cluster import PROGRAM, free_ports
 from tests.support.waiting import wait_until
 
 from oarlock_operator import names
-from oarlock_operator.resources.statefulset import template
+from oarlock_operator.resources.statefulset import build_template
 
 pytestmark = pytest.mark.slow
 
@@ -38,7 +38,7 @@ class Pod:
         python = [sys.executable] if version == CURRENT else releases.python(version, root / "sources")
         # A user's variable with the customary name must have no effect on the check of the namespace.
         spec = cluster(pod={"env": [{"name": "POD_NAMESPACE", "value": "default"}]}, **settings)
-        (container,) = template(spec, "image").body["spec"]["containers"]
+        (container,) = build_template(spec, "image").body["spec"]["containers"]
         self.secret.mkdir()
         (self.secret / "token").write_text(TOKEN)
         for mount in container["volumeMounts"]:

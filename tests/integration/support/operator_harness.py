@@ -32,7 +32,7 @@ from oarlock_operator.controller.reconcile import Reconciler
 from oarlock_operator.planner import drain
 from oarlock_operator.resources.statefulset import CERTIFICATE_DIRECTORY
 from oarlock_operator.state.observed import Endpoint
-from oarlock_operator.state.tls_stage import of_template
+from oarlock_operator.state.tls_stage import stage_of_template
 
 PORTS = [names.CLIENT_PORT, names.PEER_PORT, names.OPS_PORT]
 PATIENCE_SECONDS = 120.0
@@ -96,7 +96,7 @@ class Town(Sim):
             assert member.process.poll() is None, f"{member.name} has exited: {member.log.read_text()[-2000:]}"
         self.ready = {uid for uid in there if await self._probe(self.processes[uid])}
         self.settle()
-        await self.operator.one_pass(woken=True)
+        await self.operator.reconcile(woken=True)
 
     def start(self, uid: str, name: str) -> None:
         self.write_certificate(uid)
@@ -147,7 +147,7 @@ class Town(Sim):
 
     async def status(self, ordinal: int) -> StatusResponse:
         pod, token = names.pod(NAME, ordinal), api_server.token_of(self)
-        if not of_template(self.objects[("Pod", pod)]):
+        if not stage_of_template(self.objects[("Pod", pod)]):
             return await self.members.status(Endpoint(self.address(pod), token))
         authorities = base64.b64decode(self.objects[("Secret", names.certificate_secret(NAME))]["data"]["ca.crt"])
         return await self.members.status(Endpoint(self.address(pod), token, self.address(pod), authorities.decode()))

@@ -15,7 +15,7 @@ from tests.support.backup_files import intact_backup
 from oarlock.wire.admin_models import PeerModel, Role, State, StatusResponse
 from oarlock_operator.api.backup import Destination
 from oarlock_operator.backups.job_protocol import BackupManifest, BackupOwner, JobOrder
-from oarlock_operator.backups.worker.run_backup import take
+from oarlock_operator.backups.worker.run_backup import take_backup
 from oarlock_operator.backups.worker.stores import BackupStore
 from oarlock_operator.state.observed import Endpoint
 
@@ -63,7 +63,7 @@ async def taken(members: Members, kept: BackupStore) -> BackupManifest:
     order = JobOrder(action="take", backup="default/one", uid="uid", cluster="demo", destination=PLACE, directory="d")
     endpoints = [Endpoint(ip, "token") for ip in "abc"]
     now = datetime(2026, 1, 1, tzinfo=UTC)
-    return await take(order, endpoints, members, kept, lambda: now, lambda sent, size: None)  # type: ignore[arg-type]
+    return await take_backup(order, endpoints, members, kept, lambda: now, lambda sent, size: None)  # type: ignore[arg-type]
 
 
 PROD = BackupOwner(namespace="prod", cluster="demo", backup="nightly")

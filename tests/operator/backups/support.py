@@ -30,7 +30,7 @@ async def live(sim: BackupSim, minutes: int, *, step: int = 1, until: Callable[[
         sim.work()
         for _ in range(2):
             try:
-                await passes.one_pass(woken=True)
+                await passes.reconcile(woken=True)
             except Crash:
                 passes = sim.passes()
         if until():

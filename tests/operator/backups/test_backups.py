@@ -14,7 +14,14 @@ from tests.operator.fake.backups import BackupSim
 
 from oarlock_operator import names
 from oarlock_operator.api.backup import BackupRetention
-from oarlock_operator.backups.schedules import FAILED_KEPT, ScheduledBackup, expired, following, missed, schedule_error
+from oarlock_operator.backups.schedules import (
+    FAILED_KEPT,
+    ScheduledBackup,
+    find_expired,
+    find_missed_time,
+    find_next_time,
+    schedule_error,
+)
 
 ZONES = ("Etc/UTC", "Europe/Berlin", "America/New_York", "Australia/Lord_Howe")
 CRONS = ("*/7 * * * *", "30 2 * * *", "0 */6 * * *", "15 1,2,3 * * SUN", "0 0 1 * *")
@@ -32,17 +39,17 @@ def test_missed_returns_the_latest_scheduled_time_that_has_passed(
 ) -> None:
     """Reading the schedule forwards and backwards says the same, also where clocks are put forward or back."""
     spec, now, last = schedule(cron, timeZone=zone), since + timedelta(minutes=minutes), None
-    at = following(spec, since)
+    at = find_next_time(spec, since)
     while at <= now:
-        last, at = at, following(spec, at)
-    assert missed(spec, since, now) == last
+        last, at = at, find_next_time(spec, at)
+    assert find_missed_time(spec, since, now) == last
 
 
 def test_a_backup_at_a_certain_hour_is_made_once_a_day_when_clocks_change() -> None:
     spec, at = schedule("30 2 * * *", timeZone="Europe/Berlin"), datetime(2026, 1, 1, tzinfo=UTC)
     days = []
     while at < datetime(2026, 12, 31, tzinfo=UTC):
-        at = following(spec, at)
+        at = find_next_time(spec, at)
         days.append(at)
     assert len(days) == 365
     assert all(timedelta(hours=22) < b - a < timedelta(hours=26) for a, b in itertools.pairwise(days))
@@ -50,8 +57,8 @@ def test_a_backup_at_a_certain_hour_is_made_once_a_day_when_clocks_change() -> N
 
 def test_time_missed_by_more_than_the_starting_deadline_is_skipped() -> None:
     spec, since = schedule(startingDeadlineSeconds=600), datetime(2026, 1, 1, 0, 30, tzinfo=UTC)
-    assert missed(spec, since, since + timedelta(minutes=40)) == since + timedelta(minutes=30)
-    assert missed(spec, since, since + timedelta(minutes=41)) is None
+    assert find_missed_time(spec, since, since + timedelta(minutes=40)) == since + timedelta(minutes=30)
+    assert find_missed_time(spec, since, since + timedelta(minutes=41)) is None
 
 
 @pytest.mark.parametrize(
@@ -81,7 +88,7 @@ def test_retention_honors_keep_last_and_max_age(
         for age, what in ages
     ]
     retention = BackupRetention(keep_last=keep, max_age_seconds=hours and hours * 3600)
-    gone = expired(made, retention, now)
+    gone = find_expired(made, retention, now)
     whole = sorted((one for one in made if one.verified), key=lambda one: one.at, reverse=True)
     left = [one for one in whole if one not in gone]
     assert left[:1] == whole[:1], "the newest verified one is gone"
@@ -90,7 +97,7 @@ def test_retention_honors_keep_last_and_max_age(
     assert hours is None or all(now - one.at <= timedelta(hours=hours) for one in left[1:])
     if keep is None and hours is None:
         assert left == whole
-    assert not any(one.under_way for one in gone)
+    assert not any(one.in_progress for one in gone)
     assert sum(one.failed for one in made if one not in gone) <= FAILED_KEPT
 
 
@@ -102,7 +109,7 @@ def test_retention_keeps_the_last_backup_of_a_cluster_that_was_lost() -> None:
         for of, ages in (("new", range(9)), ("lost", range(9, 12)))
         for age in ages
     ]
-    gone = expired(made, BackupRetention(keep_last=2, max_age_seconds=3600), now)
+    gone = find_expired(made, BackupRetention(keep_last=2, max_age_seconds=3600), now)
     assert [one.name for one in made if one not in gone] == ["new-0", "new-1", "lost-9"]
 
 
@@ -144,7 +151,7 @@ async def test_job_pod_inherits_member_pod_settings_but_not_the_member_selector(
     pod = {"labels": {"team": "a"}, "tolerations": [{"key": "db"}], "imagePullSecrets": [{"name": "registry"}]}
     sim.objects[names.KIND, "demo"]["spec"]["pod"] = pod
     sim.put(names.BACKUP_KIND, "one", BACKUP)
-    await sim.passes().one_pass(woken=True)
+    await sim.passes().reconcile(woken=True)
     (job,) = sim.of("Job")
     template = job["spec"]["template"]
     assert template["metadata"]["labels"]["team"] == "a"
@@ -167,7 +174,7 @@ async def test_replacement_job_pod_waits_until_the_first_has_terminated() -> Non
     pod = sim.put("Pod", "one-take-x", {"nodeName": "node-7"}, "v1", ownerReferences=[owner])
     pod["status"] = {"phase": "Running"}
     pod["metadata"]["deletionTimestamp"] = "2026-01-01T00:00:00Z"
-    await sim.passes().one_pass(woken=True)
+    await sim.passes().reconcile(woken=True)
     said = sim.condition("one")
     assert said["reason"] == "PodWaiting"
     assert "kubectl delete node node-7." in said["message"]
@@ -242,10 +249,10 @@ async def test_new_cluster_is_restored_from_a_backup_once_its_seed_is_chosen() -
     assert not sim.of("Job"), "nobody knows yet who begins"
     latch = {"seed": "demo-0", "nodeID": "demo-0-a", "requestID": "r", "requestedClusterID": "c"}
     cluster["status"] = {"bootstrap": latch}
-    await sim.passes().one_pass(woken=True)
+    await sim.passes().reconcile(woken=True)
     (first,) = sim.of("Job")
     cluster["spec"]["bootstrap"]["restore"]["keyPrefix"] = ""
-    await sim.passes().one_pass(woken=True)
+    await sim.passes().reconcile(woken=True)
     assert "deletionTimestamp" in sim.of("Job")[0]["metadata"]
     await live(sim, 20, until=lambda: cluster["status"].get("restore", {}).get("reason") == "Restored")
     assert sim.began == ["r"]
@@ -272,7 +279,7 @@ async def test_restore_result_is_reported_if_the_cluster_starts_before_the_job_e
     latch["clusterID"] = "c+1"
     if lost:
         sim.remove(("Job", "demo-restore"))
-    await sim.passes().one_pass(woken=True)
+    await sim.passes().reconcile(woken=True)
     assert (cluster["status"]["restore"]["reason"], cluster["status"]["restore"]["keys"]) == told
 
 

@@ -38,7 +38,7 @@ async def test_cluster_is_deleted_once_its_final_backup_exists(policy: str) -> N
     await live(sim, 3)
     assert not last(sim)
     sim.remove(CLUSTER)
-    await sim.passes().one_pass(woken=True)
+    await sim.passes().reconcile(woken=True)
     assert last(sim)[0]["spec"]["serviceAccountName"] == "writer"
     assert not sim.objects[CLAIM]["metadata"].get("ownerReferences"), "it could go before its backup"
     await live(sim, 30)
@@ -72,7 +72,7 @@ async def test_a_cluster_without_pods_keeps_its_claims() -> None:
     settled(sim)
     await live(sim, 3)
     sim.remove(CLUSTER)
-    await sim.passes().one_pass(woken=True)
+    await sim.passes().reconcile(woken=True)
     assert last(sim)
     for key in (("StatefulSet", "demo"), ("Pod", "demo-0")):
         sim.remove(key)
@@ -268,13 +268,15 @@ async def test_cluster_and_backup_reconcilers_complete_a_deletion_together() -> 
     async def ask(ip: str) -> None:
         return None
 
-    backups = BackupReconciler(NAMESPACE, kube=Both(sim), image="a:1", metrics=Metrics(), wall=sim.wall, ask=ask)
+    backups = BackupReconciler(
+        NAMESPACE, kube=Both(sim), image="a:1", metrics=Metrics(), wall=sim.wall, fetch_progress=ask
+    )
 
     async def both(passes: int) -> None:
         for _ in range(passes):
             if cluster in sim.objects:
                 await sim.run(1, operator)
-            await backups.one_pass(woken=True)
+            await backups.reconcile(woken=True)
 
     def owners() -> list[Any]:
         return [one["metadata"].get("ownerReferences") for (kind, _), one in sim.objects.items() if kind == CLAIM[0]]

@@ -40,9 +40,9 @@ from oarlock_operator.backups import final_backup, plan
 from oarlock_operator.backups import status as statuses
 from oarlock_operator.backups.job_protocol import NAMESPACE_VARIABLE, BackupOwner, JobOrder, JobOutcome
 from oarlock_operator.backups.schedules import FAILED_KEPT
-from oarlock_operator.backups.worker.run_backup import take
-from oarlock_operator.backups.worker.stored_backups import AttemptFailed, find
-from oarlock_operator.backups.worker.stores import store
+from oarlock_operator.backups.worker.run_backup import take_backup
+from oarlock_operator.backups.worker.stored_backups import AttemptFailed, find_backup
+from oarlock_operator.backups.worker.stores import open_store
 from oarlock_operator.k8s.client import KubeError
 from oarlock_operator.manager.watches import BackupEvents
 from oarlock_operator.state.observed import Endpoint
@@ -56,7 +56,7 @@ async def passes(sim: BackupSim, count: int = 3) -> None:
     loop = sim.passes()
     for _ in range(count):
         sim.now += timedelta(seconds=3)
-        await loop.one_pass(woken=True)
+        await loop.reconcile(woken=True)
 
 
 def refuse(sim: BackupSim, job: str, pod: str = "x1") -> None:
@@ -313,7 +313,7 @@ async def test_no_write_repeats_without_backoff(write: str, fault: str) -> None:
     sim.put(names.BACKUP_KIND, "one", DELETE)
     loop, end, count = sim.passes(), sim.now + timedelta(minutes=10), 0
     while sim.now < end:
-        sim.now += timedelta(seconds=await loop.one_pass(woken=True) or 0)
+        sim.now += timedelta(seconds=await loop.reconcile(woken=True) or 0)
         count += 1
     assert 5 < len(attempts) < 15
     assert write == "status" or count < 100, "the loop polls as if a Job were running"
@@ -356,7 +356,7 @@ async def test_an_unexpected_exception_shows_in_the_status_and_stops_no_other_ob
     schedule = sim.put(names.SCHEDULE_KIND, "bad", HOURLY)
     with monkeypatch.context() as patch:
         patch.setattr(plan, "plan_backup", failing(plan.plan_backup))
-        patch.setattr(statuses, "schedule_status", failing(statuses.schedule_status))
+        patch.setattr(statuses, "build_schedule_status", failing(statuses.build_schedule_status))
         await finish(sim)
     assert sim.condition("one")["status"] == "True"
     assert "ZeroDivisionError" in sim.condition("bad", "Stalled")["message"]
@@ -441,22 +441,24 @@ def order(action: Any, namespace: str = "prod", **more: Any) -> JobOrder:
 @pytest.mark.parametrize("action", ["take", "delete", "restore"])
 async def test_a_job_that_was_copied_to_another_namespace_does_nothing(action: str) -> None:
     members: Any = None
-    outcome = await program.carry_out(order(action), {NAMESPACE_VARIABLE: "staging"}, members, program.ProgressServer())
+    outcome = await program.execute_order(
+        order(action), {NAMESPACE_VARIABLE: "staging"}, members, program.ProgressServer()
+    )
     assert outcome.reason == "Copied"
 
 
 async def test_a_restored_job_does_not_back_up_a_new_cluster_and_a_copy_finds_the_backup(tmp_path: Path) -> None:
     members: Any = Members()
     place, endpoints = Destination.model_validate(PLACE), [Endpoint("a", "token")]
-    kept, sim = store(place, "demo/20260101T000000Z-a", {}, str(tmp_path)), BackupSim()
+    kept, sim = open_store(place, "demo/20260101T000000Z-a", {}, str(tmp_path)), BackupSim()
     with pytest.raises(AttemptFailed) as failed:
-        await take(order("take", cluster_id="lost"), endpoints, members, kept, lambda: sim.now, lambda *_: None)
+        await take_backup(order("take", cluster_id="lost"), endpoints, members, kept, lambda: sim.now, lambda *_: None)
     assert (failed.value.reason, await kept.names()) == ("ClusterChanged", [])
     wanted = order("take", cluster_id="c", kubernetes="k")
-    taken = await take(wanted, endpoints, members, kept, lambda: sim.now, lambda *_: None)
-    root = store(place, "", {}, str(tmp_path))
-    assert (await find(order("find", "staging"), root)).not_found
-    assert (await find(order("find", "staging", any_namespace=True), root)).taken == taken
+    taken = await take_backup(wanted, endpoints, members, kept, lambda: sim.now, lambda *_: None)
+    root = open_store(place, "", {}, str(tmp_path))
+    assert (await find_backup(order("find", "staging"), root)).not_found
+    assert (await find_backup(order("find", "staging", any_namespace=True), root)).taken == taken
     assert taken.kubernetes == "k"
 
 
@@ -468,7 +470,7 @@ async def test_an_unexpected_exception_shows_on_a_cluster_that_waits_for_its_las
     await live(sim, 3)
     sim.remove(CLUSTER)
     with monkeypatch.context() as patch:
-        patch.setattr(final_backup, "step", lambda *_: 1 / 0)
+        patch.setattr(final_backup, "plan_step", lambda *_: 1 / 0)
         await live(sim, 3)
     assert said(sim)["reason"] == "JobStalled"
     assert "ZeroDivisionError" in said(sim)["message"]

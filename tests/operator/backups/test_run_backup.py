@@ -29,12 +29,12 @@ from oarlock_operator.backups.job_protocol import (
 from oarlock_operator.backups.worker import verification
 from oarlock_operator.backups.worker.run_backup import AttemptFailed
 from oarlock_operator.backups.worker.run_restore import restore
-from oarlock_operator.backups.worker.stores import BackupStore, Folder, store
+from oarlock_operator.backups.worker.stores import BackupStore, Folder, open_store
 from oarlock_operator.state.observed import Endpoint
 
 
 async def test_backup_is_taken_from_a_follower(tmp_path: pathlib.Path) -> None:
-    kept = store(PLACE, "d", {}, str(tmp_path))
+    kept = open_store(PLACE, "d", {}, str(tmp_path))
     one = await taken(Members(), kept)
     assert one.source == "b"
     assert await kept.names() == sorted([one.file, MANIFEST])
@@ -49,7 +49,7 @@ async def test_backup_is_taken_from_a_follower(tmp_path: pathlib.Path) -> None:
 async def test_backup_stores_nothing_if_its_preconditions_fail(
     tmp_path: pathlib.Path, wrong: dict[str, Any], reason: str
 ) -> None:
-    members, kept = Members(), store(PLACE, "d", {}, str(tmp_path))
+    members, kept = Members(), open_store(PLACE, "d", {}, str(tmp_path))
     for name, value in wrong.items():
         setattr(members, name, value)
     with pytest.raises(AttemptFailed) as failed:
@@ -75,7 +75,7 @@ async def test_failed_job_writes_its_reason_to_the_termination_message(
     tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Kubernetes keeps the last words of a pod; the operator reads nothing else."""
-    monkeypatch.setattr(program, "LAST_WORDS", str(tmp_path / "last-words"))
+    monkeypatch.setattr(program, "TERMINATION_LOG", str(tmp_path / "last-words"))
     monkeypatch.setattr(program, "SECRETS", str(tmp_path))
     monkeypatch.setattr(names, "PROGRESS_PORT", 0)
     wanted = JobOrder(action="take", backup="default/one", uid="u", cluster="demo", destination=PLACE, directory="d")
@@ -98,7 +98,7 @@ class Silent:
 
 async def test_restore_rejects_an_invalid_backup_file_with_a_message(tmp_path: pathlib.Path) -> None:
     """By the command that a person would type; no member hears of it."""
-    kept = store(PLACE, "d", {}, str(tmp_path))
+    kept = open_store(PLACE, "d", {}, str(tmp_path))
     await kept.create("text", b"state" * 1000)
     (tmp_path / "token").write_text("token")
     beginning = BootstrapParameters(node_id="a", request_id="r", cluster_id="c", min_voters=1, file="text")
@@ -110,7 +110,7 @@ async def test_restore_rejects_an_invalid_backup_file_with_a_message(tmp_path: p
 
 
 async def test_restore_accepts_only_the_file_that_the_manifest_describes(tmp_path: pathlib.Path) -> None:
-    folder = store(PLACE, "d", {}, str(tmp_path))
+    folder = open_store(PLACE, "d", {}, str(tmp_path))
     manifest = await taken(Members(), folder)
     (tmp_path / "d" / manifest.file).write_bytes(bytes(manifest.size_bytes))
     beginning = BootstrapParameters(node_id="127.0.0.1", request_id="r", cluster_id="c", min_voters=1)
@@ -120,7 +120,7 @@ async def test_restore_accepts_only_the_file_that_the_manifest_describes(tmp_pat
 
 
 async def test_member_with_a_damaged_snapshot_is_skipped(tmp_path: pathlib.Path) -> None:
-    members, kept = Members(), store(PLACE, "d", {}, str(tmp_path))
+    members, kept = Members(), open_store(PLACE, "d", {}, str(tmp_path))
     members.snapshots["b"] = damaged_backup()
     one = await taken(members, kept)
     assert (one.source, one.damaged_sources, one.unchecked) == ("c", ("b",), "")
@@ -128,7 +128,7 @@ async def test_member_with_a_damaged_snapshot_is_skipped(tmp_path: pathlib.Path)
 
 
 async def test_backup_fails_if_no_snapshot_can_be_restored(tmp_path: pathlib.Path) -> None:
-    members, kept = Members(), store(PLACE, "d", {}, str(tmp_path))
+    members, kept = Members(), open_store(PLACE, "d", {}, str(tmp_path))
     members.snapshots = dict.fromkeys("abc", damaged_backup())
     with pytest.raises(AttemptFailed, match="does not match its digest") as failed:
         await taken(members, Remote(kept))
@@ -151,7 +151,7 @@ class Remote:
 async def test_backup_that_cannot_be_checked_is_kept(
     tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch, obstacle: str
 ) -> None:
-    members, kept = Members(), store(PLACE, "d", {}, str(tmp_path))
+    members, kept = Members(), open_store(PLACE, "d", {}, str(tmp_path))
     if obstacle == "format 9":
         members.snapshots["b"] = newer_backup()
     elif obstacle == "exit code 3":

@@ -10,7 +10,13 @@ from tests.operator.fake.backups import BackupSim
 
 from oarlock_operator import names
 from oarlock_operator.api.backup import BackupRetention
-from oarlock_operator.backups.schedules import ScheduledBackup, expired, following, missed, schedule_error
+from oarlock_operator.backups.schedules import (
+    ScheduledBackup,
+    find_expired,
+    find_missed_time,
+    find_next_time,
+    schedule_error,
+)
 
 THURSDAY = datetime(2026, 1, 1, 12, tzinfo=UTC)
 
@@ -31,7 +37,7 @@ def test_days_are_those_of_a_cronjob(cron: str, days: list[int]) -> None:
     spec, at, found = schedule(cron), THURSDAY, []
     assert not schedule_error(spec)
     for _ in days:
-        at = following(spec, at)
+        at = find_next_time(spec, at)
         found.append(at.day)
     assert found == days
 
@@ -44,16 +50,16 @@ def test_an_unsupported_macro_names_the_supported_ones() -> None:
 def test_the_repeated_autumn_hour_has_no_second_backup(minute: int) -> None:
     spec = schedule("30 2 * * *", timeZone="Europe/Berlin")
     first, now = datetime(2026, 10, 25, 0, 30, tzinfo=UTC), datetime(2026, 10, 25, 1, minute, tzinfo=UTC)
-    assert following(spec, now) == first + timedelta(hours=25)
-    assert missed(spec, first - timedelta(hours=1), now) == first
-    assert missed(spec, first, now) is None
+    assert find_next_time(spec, now) == first + timedelta(hours=25)
+    assert find_missed_time(spec, first - timedelta(hours=1), now) == first
+    assert find_missed_time(spec, first, now) is None
 
 
 def test_the_largest_durations_do_not_overflow() -> None:
     most = 2**63 - 1
-    assert missed(schedule(startingDeadlineSeconds=most), THURSDAY - timedelta(days=1), THURSDAY) == THURSDAY
+    assert find_missed_time(schedule(startingDeadlineSeconds=most), THURSDAY - timedelta(days=1), THURSDAY) == THURSDAY
     made = [ScheduledBackup(str(age), THURSDAY - timedelta(days=age), verified=True) for age in range(2)]
-    assert expired(made, BackupRetention(max_age_seconds=most), THURSDAY) == []
+    assert find_expired(made, BackupRetention(max_age_seconds=most), THURSDAY) == []
 
 
 @pytest.mark.parametrize(("existing", "day"), [(True, 11), (False, 5)])
@@ -62,12 +68,12 @@ async def test_an_existing_schedule_keeps_its_days_until_it_is_edited(existing: 
     sim.now = datetime(2026, 5, 4, 12, tzinfo=UTC)
     sim.add_cluster()
     made = sim.put(names.SCHEDULE_KIND, "odd", {**BACKUP, "schedule": "0 3 */2 * 1"})
-    await sim.passes().one_pass(woken=True)
+    await sim.passes().reconcile(woken=True)
     if existing:
         del made["status"]["effectiveSchedule"]
     for _ in range(2):
-        await sim.passes().one_pass(woken=True)
+        await sim.passes().reconcile(woken=True)
         assert made["status"]["nextScheduleTime"] == f"2026-05-{day:02}T03:00:00Z"
     made["spec"]["schedule"] = "0 4 */2 * 1"
-    await sim.passes().one_pass(woken=True)
+    await sim.passes().reconcile(woken=True)
     assert made["status"]["nextScheduleTime"] == "2026-05-05T04:00:00Z"

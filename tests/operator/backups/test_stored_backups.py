@@ -15,19 +15,19 @@ from tests.support import releases
 
 from oarlock_operator.backups.job_protocol import MANIFEST, NOT_OWNER, BackupManifest, BackupOwner, JobOrder, JobOutcome
 from oarlock_operator.backups.worker import stored_backups
-from oarlock_operator.backups.worker.run_backup import AttemptFailed, take
-from oarlock_operator.backups.worker.stores import store
+from oarlock_operator.backups.worker.run_backup import AttemptFailed, take_backup
+from oarlock_operator.backups.worker.stores import open_store
 from oarlock_operator.state.observed import Endpoint
 
 STAGING = BackupOwner(namespace="staging", cluster="demo", backup="nightly")
 
 
 async def run(root: Path, wanted: JobOrder) -> Any:
-    kept = store(PLACE, wanted.directory, {}, str(root))
+    kept = open_store(PLACE, wanted.directory, {}, str(root))
     if wanted.action == "take":
         endpoints = [Endpoint(ip, "token") for ip in "abc"]
-        return await take(wanted, endpoints, Members(), kept, lambda: datetime.now(UTC), lambda *_: None)  # type: ignore[arg-type]
-    return await (stored_backups.find if wanted.action == "find" else stored_backups.delete)(wanted, kept)
+        return await take_backup(wanted, endpoints, Members(), kept, lambda: datetime.now(UTC), lambda *_: None)  # type: ignore[arg-type]
+    return await (stored_backups.find_backup if wanted.action == "find" else stored_backups.delete_backup)(wanted, kept)
 
 
 def files(root: Path) -> dict[Path, bytes]:

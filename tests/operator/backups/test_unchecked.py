@@ -10,7 +10,7 @@ from tests.operator.fake.backups import BackupSim
 
 from oarlock_operator import names
 from oarlock_operator.api.backup import BackupRetention
-from oarlock_operator.backups.schedules import ScheduledBackup, expired
+from oarlock_operator.backups.schedules import ScheduledBackup, find_expired
 
 
 def test_unchecked_backups_never_change_which_verified_backups_expire() -> None:
@@ -21,8 +21,10 @@ def test_unchecked_backups_never_change_which_verified_backups_expire() -> None:
             ScheduledBackup(str(hours), now - timedelta(hours=hours), verified=kind, unchecked=not kind)
             for hours, kind in enumerate(kinds)
         ]
-        gone = expired(made, retention, now)
-        assert [one for one in gone if one.verified] == expired([one for one in made if one.verified], retention, now)
+        gone = find_expired(made, retention, now)
+        assert [one for one in gone if one.verified] == find_expired(
+            [one for one in made if one.verified], retention, now
+        )
         assert made[0] not in gone
         assert sum(one.unchecked for one in made if one not in gone) <= (keep or 5)
 

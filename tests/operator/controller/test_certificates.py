@@ -24,9 +24,9 @@ from oarlock_operator import names
 from oarlock_operator.api.status import Status
 from oarlock_operator.controller import observe
 from oarlock_operator.k8s.client import KubeError
-from oarlock_operator.planner.certificates import OLD_UNTIL, WriteCertificate, next_step
-from oarlock_operator.state.observed import pair_of
-from oarlock_operator.state.tls_stage import TlsStage, of_template
+from oarlock_operator.planner.certificates import OLD_UNTIL, WriteCertificate, plan_step
+from oarlock_operator.state.observed import read_key_pair
+from oarlock_operator.state.tls_stage import TlsStage, stage_of_template
 
 
 @pytest.fixture(autouse=True)
@@ -35,7 +35,7 @@ def _quiet() -> None:
 
 
 def stages(sim: Sim) -> set[str]:
-    return {of_template(pod).value for (kind, _), pod in sim.objects.items() if kind == "Pod"}
+    return {stage_of_template(pod).value for (kind, _), pod in sim.objects.items() if kind == "Pod"}
 
 
 def urls(sim: Sim) -> set[str]:
@@ -225,7 +225,7 @@ async def test_corrupted_tls_secrets_are_regenerated(naming: Callable[[str], str
     assert pods(sim) == there
     assert simtls.files_of(sim, NAME) is not None
     for secret in (names.certificate_secret, names.ca_secret):
-        assert pair_of(sim.objects[("Secret", secret(NAME))]) is not None
+        assert read_key_pair(sim.objects[("Secret", secret(NAME))]) is not None
 
 
 @pytest.mark.parametrize(
@@ -371,12 +371,14 @@ async def test_private_key_is_absent_from_the_repr_of_observed_state_and_steps()
     """It would stand in a log, as soon as somebody writes such a value there."""
     sim = Sim(1, spec={"tls": {"secretName": "mine"}})
     give(sim, authority(sim), HOSTS)
-    world = await observe.objects(FakeKube(sim), NAMESPACE, NAME, sim.objects[(names.KIND, NAME)]["metadata"]["uid"])
+    world = await observe.read_objects(
+        FakeKube(sim), NAMESPACE, NAME, sim.objects[(names.KIND, NAME)]["metadata"]["uid"]
+    )
     assert world is not None
-    step = next_step(replace(world, now=sim.wall().timestamp()))
+    step = plan_step(replace(world, now=sim.wall().timestamp()))
     assert isinstance(step, WriteCertificate)
-    assert step.shown is not None
-    for key in (step.shown.key.splitlines()[1].decode(), base64.b64encode(step.shown.key).decode()[:60]):
+    assert step.key_pair is not None
+    for key in (step.key_pair.key.splitlines()[1].decode(), base64.b64encode(step.key_pair.key).decode()[:60]):
         assert key not in f"{world}{step}"
 
 
@@ -398,7 +400,7 @@ async def test_cluster_without_tls_gets_no_tls_objects_or_settings() -> None:
     await sim.run(40)
     assert not any("certificate" in str(key) or "-ca" in str(key) for key in sim.objects)
     template = sim.objects[("StatefulSet", NAME)]["spec"]["template"]
-    assert of_template(template) is TlsStage.PLAIN
+    assert stage_of_template(template) is TlsStage.PLAIN
     assert "tls" not in str(template)
 
 

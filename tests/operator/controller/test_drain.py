@@ -60,7 +60,7 @@ async def test_a_scale_down_drains_first_and_reports_no_fault() -> None:
         assert told(sim, "Progressing").status == "True"
         return len(voters(sim)) == 3
 
-    assert drain.DELAY_SECONDS <= await run_until(sim, operator, removed) < drain.PATIENCE_SECONDS / 2
+    assert drain.DELAY_SECONDS <= await run_until(sim, operator, removed) < drain.MAX_WAIT_SECONDS / 2
     assert sim.calls == ["drain demo-3", "drain demo-4", "configure 3+0"]
 
 
@@ -99,7 +99,7 @@ async def test_a_faulty_drain_only_delays_the_removal(monkeypatch: pytest.Monkey
     else:
         monkeypatch.setattr(sim, "before", reject)
     sim.scale(3)
-    assert drain.PATIENCE_SECONDS < await run_until(sim, operator, lambda: len(voters(sim)) == 3) < drain.TTL_SECONDS
+    assert drain.MAX_WAIT_SECONDS < await run_until(sim, operator, lambda: len(voters(sim)) == 3) < drain.TTL_SECONDS
 
 
 async def test_an_abandoned_scale_down_ends_the_drain() -> None:

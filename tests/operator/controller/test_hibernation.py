@@ -15,7 +15,7 @@ from oarlock_operator.controller import observe
 from oarlock_operator.diagnosis.diagnose import ClusterHealth, diagnose
 from oarlock_operator.planner.operation_record import with_operation_record
 from oarlock_operator.planner.plan import plan
-from oarlock_operator.status.cluster_status import served
+from oarlock_operator.status.cluster_status import is_serving
 
 OLD, NEW = "oarlock/node:0.2.0", "oarlock/node:0.3.0"
 
@@ -49,8 +49,8 @@ async def test_hibernated_cluster_causes_no_writes_and_resumes_with_the_same_mem
     assert {told(sim, kind).reason for kind in ("Available", "Progressing", "Degraded")} == {"Hibernated"}
     status = sim.objects[(names.KIND, NAME)]["status"]
     assert {member["state"] for member in status["members"]} == {"Hibernated"}
-    cluster = observe.cluster(sim.objects[(names.KIND, NAME)])
-    assert served(cluster.status, cluster) is None, "no alert"
+    cluster = observe.parse_cluster(sim.objects[(names.KIND, NAME)])
+    assert is_serving(cluster.status, cluster) is None, "no alert"
     assert ("PodDisruptionBudget", NAME) not in sim.objects
     sim.edit(hibernated=None)
     await sim.run(40)

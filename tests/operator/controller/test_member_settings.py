@@ -17,14 +17,14 @@ from oarlock.wire.admin_models import Drain, State, TransferRequest
 from oarlock_operator import names
 from oarlock_operator.admin_client import MemberClient
 from oarlock_operator.api.spec import USAGE, Spec
-from oarlock_operator.backups.recorded_spec import recall, record
+from oarlock_operator.backups.recorded_spec import rebuild_spec, record_spec
 from oarlock_operator.controller.reconcile import TIMEOUT_SECONDS
 from oarlock_operator.diagnosis.diagnose import diagnose
 from oarlock_operator.k8s.cluster_lease import DURATION_SECONDS, RENEW_SECONDS
 from oarlock_operator.planner.actions import Configure, StartDrain
 from oarlock_operator.planner.drain import with_drain
 from oarlock_operator.planner.rules.rolling_update import repair_pods
-from oarlock_operator.resources.statefulset import template
+from oarlock_operator.resources.statefulset import build_template
 from oarlock_operator.state.timing import (
     DEFAULT_DRAIN_SECONDS,
     Timing,
@@ -54,7 +54,7 @@ def test_every_setting_is_accepted_by_serve_and_survives_a_restore(limit: Any, m
         monkeypatch.setenv(name, value)
     options = parse_serve_options()
     assert {name: str(options[name]).lower().removesuffix(".0") for name in variables} == variables
-    assert Spec.model_validate(recall(record(spec))[0]) == spec
+    assert Spec.model_validate(rebuild_spec(record_spec(spec))[0]) == spec
 
 
 def test_operator_assumes_the_defaults_of_serve() -> None:
@@ -88,7 +88,7 @@ async def test_admin_calls_wait_for_the_slowest_member(timing: Timing, expected:
 
 
 def test_long_request_timeout_extends_the_shutdown() -> None:
-    spec = template(world().cluster.with_spec(request_timeout_milliseconds=29_500), "image").body["spec"]
+    spec = build_template(world().cluster.with_spec(request_timeout_milliseconds=29_500), "image").body["spec"]
     assert spec["terminationGracePeriodSeconds"] == 55
     assert {"name": "OARLOCK_DRAIN_TIMEOUT_MS", "value": "33000"} in spec["containers"][0]["env"]
 

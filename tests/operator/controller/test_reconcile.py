@@ -151,7 +151,7 @@ async def requests_of(sim: Sim, seconds: float, refuses: str = "") -> int:
     sim.before = before  # type: ignore[method-assign]  # its hook for tests
     reconciler, end = sim.reconciler(), sim.now + seconds
     while sim.now < end:
-        delay = await reconciler.one_pass(woken=False)
+        delay = await reconciler.reconcile(woken=False)
         assert delay is not None
         sim.now += delay
     return asked
@@ -362,7 +362,7 @@ async def test_two_operators_do_not_act_at_once() -> None:
     for _ in range(10):
         await sim.run(1, first)
         before = (len(sim.writes), len(sim.calls))
-        await second.one_pass(woken=True)
+        await second.reconcile(woken=True)
         assert (len(sim.writes), len(sim.calls)) == before
 
 

@@ -58,7 +58,7 @@ async def test_a_cluster_that_is_being_collected_is_not_adopted(passes: int) -> 
     reconciler = sim.reconciler()
     for _ in range(passes):
         sim.now += 0.1
-        await reconciler.one_pass(woken=True)
+        await reconciler.reconcile(woken=True)
     collect(sim, old["metadata"]["uid"])
     await sim.run(80, reconciler)
     assert said(sim, "Available").startswith("True"), said(sim, "Available")

@@ -16,7 +16,7 @@ from oarlock_operator.api.base import Manifest
 from oarlock_operator.controller import auth
 from oarlock_operator.controller.reconcile import Reconciler
 from oarlock_operator.controller.unserved_users import UnservedUsersReconciler
-from oarlock_operator.resources.client_secrets import detached
+from oarlock_operator.resources.client_secrets import build_detach_patch
 from oarlock_operator.status import user_status
 
 USER, SECRET = (names.USER_KIND, "web"), ("Secret", "web")
@@ -32,7 +32,7 @@ async def with_user() -> tuple[AuthSim, Reconciler]:
 
 async def waiting_pass(sim: AuthSim, namespace: str = "") -> None:
     """One pass of a newly started operator."""
-    await UnservedUsersReconciler(FakeKube(sim), namespace, sim.wall, 0.0).one_pass(woken=True)
+    await UnservedUsersReconciler(FakeKube(sim), namespace, sim.wall, 0.0).reconcile(woken=True)
 
 
 def exported(live: Manifest) -> Manifest:
@@ -125,7 +125,7 @@ async def test_secrets_from_another_namespace_get_new_tokens() -> None:
     tokens = {"web": f"{names.user_token('prod', 'web')}.{'x' * 43}", ADMIN[1]: old.secret(ADMIN[1])["token"]}
     for name, token in tokens.items():
         live = old.objects["Secret", name]
-        sim.put(exported(live) | {"data": detached(live, ("prod", NAME), token)["data"]})
+        sim.put(exported(live) | {"data": build_detach_patch(live, ("prod", NAME), token)["data"]})
     await sim.run(14)
     assert sim.ready("web")[:2] == ("True", "TokenIssued")
     for name, token in tokens.items():
@@ -144,7 +144,7 @@ async def test_a_user_does_not_take_a_restored_secret_of_the_cluster() -> None:
     assert (sim.ready(ADMIN[1])[1], sim.secret(ADMIN[1])) == ("SecretTaken", before)
 
 
-@pytest.mark.parametrize(("module", "function"), [(auth, "TokenRequest"), (user_status, "ready")])
+@pytest.mark.parametrize(("module", "function"), [(auth, "TokenRequest"), (user_status, "report_ready")])
 async def test_an_unexpected_exception_appears_in_the_status_of_its_user(
     monkeypatch: pytest.MonkeyPatch, module: object, function: str
 ) -> None:

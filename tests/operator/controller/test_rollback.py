@@ -77,7 +77,7 @@ async def test_kubelet_eviction_does_not_count_as_a_crash(reason: str) -> None:
     pod["status"] = {**status, "phase": "Failed", "reason": reason, "conditions": conditions}
     pod["status"]["containerStatuses"] = containers
     sim.touch(pod)
-    await reconciler.one_pass(woken=True)  # the change of the pod wakes us, and the StatefulSet controller as well
+    await reconciler.reconcile(woken=True)  # the change of the pod wakes us, and the StatefulSet controller as well
     sim.delete_pod(2)  # which it does to a pod that has failed
     await sim.run(150, reconciler)
     assert images(sim) == ["a:2"] * 3, said(sim)
@@ -108,7 +108,7 @@ async def test_restart_event_is_emitted_once_with_an_older_crd(monkeypatch: pyte
     end, told = sim.now + 600, 0
     while sim.now < end:
         sim.settle()
-        delay = await reconciler.one_pass(woken=False)
+        delay = await reconciler.reconcile(woken=False)
         sim.now += delay or 0.0
     told = sum(one.get("reason") == "MemberRestarted" for one in sim.objects.values())
     assert told == 1, (told, len(sim.writes))

@@ -12,7 +12,7 @@ from oarlock_operator import names
 from oarlock_operator.controller.reconcile import Reconciler
 from oarlock_operator.controller.rollout_limiter import RolloutLimiter
 from oarlock_operator.manager.loops import Loops
-from oarlock_operator.manager.main import take_up
+from oarlock_operator.manager.main import reserve_rollout_slots
 
 MOST, CLUSTERS = 2, 6
 
@@ -47,7 +47,7 @@ async def street(dice: random.Random) -> list[Neighbour]:
 class Idle:
     """A loop that does nothing: here the test decides when there is a pass."""
 
-    async def one_pass(self, *, woken: bool) -> float | None:
+    async def reconcile(self, *, woken: bool) -> float | None:
         return 60.0
 
     async def close(self) -> None:
@@ -58,7 +58,7 @@ async def operator(sims: list[Neighbour], identity: str = "operator-1") -> list[
     """One that has just started."""
     turns = RolloutLimiter(MOST)
     loops = Loops(lambda namespace, name, uid: Idle(), monotonic=lambda: 0.0, rng=random.Random())
-    take_up([sim.objects[(names.KIND, NAME)] for sim in sims], turns, loops)
+    reserve_rollout_slots([sim.objects[(names.KIND, NAME)] for sim in sims], turns, loops)
     await loops.stop()
     return [sim.reconciler(identity, turns=turns) for sim in sims]
 

@@ -75,7 +75,7 @@ def victim(found: ObservedState) -> int | None:
 
 def told(found: ObservedState) -> Status:
     diagnosis = diagnose(found)
-    return status.status(found, diagnosis, plan(found, diagnosis), "", datetime.fromtimestamp(found.now, UTC))
+    return status.build_status(found, diagnosis, plan(found, diagnosis), "", datetime.fromtimestamp(found.now, UTC))
 
 
 def test_no_snapshot_is_requested_by_default() -> None:
@@ -110,7 +110,9 @@ def test_request_is_not_complete_until_all_participating_members_succeed() -> No
 def test_a_member_that_is_away_is_not_waited_for() -> None:
     known = (member(0, 9, 50, "a"), member(1, 9, 50, "a"))
     found = asked(request="a", taken={0: 50, 1: 50}, known=known)
-    silent = replace(found, seen=tuple(replace(s, status=None) if s.pod.ordinal == 2 else s for s in found.seen))
+    silent = replace(
+        found, observations=tuple(replace(s, status=None) if s.pod.ordinal == 2 else s for s in found.observations)
+    )
     assert told(silent).snapshot_now == "a"
 
 
@@ -158,7 +160,9 @@ def test_replacing_a_lost_member_takes_precedence_over_snapshots() -> None:
     """A disk that came back empty: another identity answers in the place of a voter."""
     found = asked(request="a")
     empty = answer(2, None, None, node_id=node_id(2, 7))
-    lost = replace(found, seen=tuple(replace(s, status=empty) if s.pod.ordinal == 2 else s for s in found.seen))
+    lost = replace(
+        found, observations=tuple(replace(s, status=empty) if s.pod.ordinal == 2 else s for s in found.observations)
+    )
     decision = plan(lost, diagnose(lost))
     assert decision is not IDLE
     assert not isinstance(decision, TakeSnapshot)
@@ -174,7 +178,7 @@ def test_failed_snapshot_is_retried_after_a_minute_without_blocking_others() -> 
 
 def test_failed_snapshot_sets_a_condition_message_and_emits_one_event() -> None:
     before = asked(request="a", taken={0: 50, 1: 50, 2: 50}, known=tuple(member(o, 9) for o in range(3)))
-    after = replace(before, tried=SnapshotAttempt(node_id(1), "a", failure="No space left on device."))
+    after = replace(before, snapshot_attempt=SnapshotAttempt(node_id(1), "a", failure="No space left on device."))
     wanted = told(after)
     (record,) = [m.last_snapshot for m in wanted.members if m.pod == "demo-1"]
     assert record is not None
@@ -182,9 +186,9 @@ def test_failed_snapshot_sets_a_condition_message_and_emits_one_event() -> None:
     (degraded,) = [c for c in wanted.conditions if c.type == "Degraded"]
     assert (degraded.status, degraded.reason) == ("True", "SnapshotFailed")
     assert f"{node_id(1)} could not take a snapshot: No space left on device." in degraded.message
-    found = status.status_changes(told(before), wanted)
+    found = status.list_status_changes(told(before), wanted)
     assert [(h.reason, h.type) for h in found] == [("SnapshotFailed", "Warning")]
-    assert not status.status_changes(wanted, wanted)
+    assert not status.list_status_changes(wanted, wanted)
 
 
 def test_status_changes_only_when_a_snapshot_was_taken() -> None:
@@ -199,8 +203,10 @@ def test_status_changes_only_when_a_snapshot_was_taken() -> None:
 
 def test_success_clears_a_failure_even_if_nothing_is_new() -> None:
     known = (member(1, 100, 50, "a", failure="disk full"),)
-    found = replace(asked(request="a", taken={1: 50}, known=known), tried=SnapshotAttempt(node_id(1), "a", index=50))
-    record = snapshots.records(found)[node_id(1)]
+    found = replace(
+        asked(request="a", taken={1: 50}, known=known), snapshot_attempt=SnapshotAttempt(node_id(1), "a", index=50)
+    )
+    record = snapshots.collect_records(found)[node_id(1)]
     assert (record.failure, record.index) == ("", 50)
 
 
@@ -211,7 +217,7 @@ def test_progressing_stays_idle_while_snapshots_are_taken() -> None:
 
 def test_overlong_request_is_truncated() -> None:
     found = asked(request="x" * 1000)
-    assert len(snapshots.requested(found.cluster)) == snapshots.REQUEST_LENGTH
+    assert len(snapshots.read_request(found.cluster)) == snapshots.REQUEST_LENGTH
 
 
 @pytest.mark.parametrize("effects", range(1, 9))

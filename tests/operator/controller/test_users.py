@@ -13,9 +13,9 @@ from tests.operator.fake.cluster import NAME, Crash, Sim
 
 from oarlock_operator import names
 from oarlock_operator.api.base import Manifest
-from oarlock_operator.controller.auth import LOOKS, RETRY_SECONDS
+from oarlock_operator.controller.auth import MAX_SECRET_READS, RETRY_SECONDS
 from oarlock_operator.k8s.client import KubeError
-from oarlock_operator.manager.main import users_served
+from oarlock_operator.manager.main import are_users_served
 from oarlock_operator.manager.watches import UserEvents
 
 
@@ -265,7 +265,7 @@ async def test_users_of_an_idle_cluster_are_listed_only_when_the_cluster_is_rere
     sim.asked.clear()
     for _ in range(12):
         sim.now += 5
-        await reconciler.one_pass(woken=False)
+        await reconciler.reconcile(woken=False)
     assert sim.asked.count(("list", names.USER_KIND, "")) == sim.asked.count(("get", names.KIND, NAME)) <= 2
 
 
@@ -310,7 +310,7 @@ async def test_two_operators_agree_on_one_token() -> None:
     for _ in range(15):
         sim.settle()
         sim.now += 1
-        await asyncio.gather(*(one.one_pass(woken=True) for one in both))
+        await asyncio.gather(*(one.reconcile(woken=True) for one in both))
     assert sim.lets_in("web")
     assert sim.lets_in("jobs")
     assert sim.progressing().reason == "Idle"
@@ -347,7 +347,7 @@ async def test_token_issuance_is_retried_after_a_lost_response() -> None:
 async def test_many_users_are_checked_in_limited_batches() -> None:
     sim = AuthSim(1)
     reconciler = await sim.run()
-    users = [f"u{number:03}" for number in range(3 * LOOKS)]
+    users = [f"u{number:03}" for number in range(3 * MAX_SECRET_READS)]
     for name in users:
         sim.add_user(name, read=[f"{name}/"])
     most = 0
@@ -356,7 +356,7 @@ async def test_many_users_are_checked_in_limited_batches() -> None:
         await sim.run(1, reconciler)
         most = max(most, sum(verb == "get" and name in users for verb, _, name in sim.asked))
     assert all(sim.lets_in(name) for name in users)
-    assert most <= 2 * LOOKS
+    assert most <= 2 * MAX_SECRET_READS
     del sim.objects[("Secret", users[-1])]
     await sim.run(10, reconciler)
     assert sim.lets_in(users[-1])
@@ -369,7 +369,7 @@ def test_a_change_of_a_user_wakes_the_clusters_that_it_concerns() -> None:
     def heard(generation: int, gone: bool = False, **cluster: str) -> list[tuple[str, str]]:
         woken.clear()
         meta = {"uid": "1", "namespace": "team", "name": "web", "generation": generation}
-        news.hear({"metadata": meta, "spec": {"cluster": cluster}}, gone=gone)
+        news.handle_event({"metadata": meta, "spec": {"cluster": cluster}}, gone=gone)
         return list(woken)
 
     assert heard(1, name="a") == [("team", "a")]
@@ -403,7 +403,7 @@ async def test_missing_raftuser_crd_is_logged_once_and_does_not_block_startup(
     monkeypatch.setattr("oarlock_operator.manager.main.asyncio.sleep", sleep)
     structlog.reset_defaults()  # another test may have wanted silence
     with capture_logs() as logged:
-        assert await users_served(Server()) is served  # type: ignore[arg-type]  # it has the call
+        assert await are_users_served(Server()) is served  # type: ignore[arg-type]  # it has the call
     assert next(left, None) is None
     assert sum(slept) <= 5
     assert [line["event"] for line in logged] == ["raftusers_not_watched"] * (not served)

@@ -19,7 +19,7 @@ from oarlock_operator import names
 from oarlock_operator.admin_client import MemberError
 from oarlock_operator.api.base import Manifest
 from oarlock_operator.state.observed import Endpoint, quorum
-from oarlock_operator.state.tls_stage import of_template
+from oarlock_operator.state.tls_stage import stage_of_template
 
 if TYPE_CHECKING:
     from tests.operator.fake.cluster import Sim
@@ -71,7 +71,7 @@ class FakeMembers(AccessCalls):
             pod["metadata"]["labels"][names.CLUSTER_LABEL],
             pod["metadata"]["namespace"],
             name,
-            of_template(pod).scheme,
+            stage_of_template(pod).scheme,
         )
         seed = MemberModel(id=disk.node_id, peer_url=names.peer_url(*place), client_url=names.client_url(*place))
         group = Group(disk.cluster_id, [seed], min_voters=request.min_voters, leader=disk.node_id)

@@ -9,7 +9,7 @@ from tests.operator import oracles
 
 from oarlock.wire.auth_models import AuthRequest, AuthResponse, TokenModel, TokenRequest, TokenResponse, TokensResponse
 from oarlock_operator.admin_client import MemberError
-from oarlock_operator.resources.client_secrets import digest
+from oarlock_operator.resources.client_secrets import hash_token
 from oarlock_operator.state.observed import Endpoint
 
 if TYPE_CHECKING:
@@ -28,7 +28,7 @@ class Book:
     def knows(self, token: str) -> TokenModel | None:
         """Whom this token lets in, as a member finds out."""
         found = self.tokens.get(token.rpartition(".")[0])
-        return found if found is not None and found.sha256 == digest(token) else None
+        return found if found is not None and found.sha256 == hash_token(token) else None
 
 
 class AccessCalls:

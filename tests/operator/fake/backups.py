@@ -70,7 +70,12 @@ class BackupSim:
             return JobProgress(transferred_bytes=5, size_bytes=10) if ip else None
 
         return BackupReconciler(
-            self.namespace, kube=self, image="operator:1", metrics=self.metrics, wall=lambda: self.now, ask=ask
+            self.namespace,
+            kube=self,
+            image="operator:1",
+            metrics=self.metrics,
+            wall=lambda: self.now,
+            fetch_progress=ask,
         )
 
     # ---- the person

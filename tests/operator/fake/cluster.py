@@ -471,7 +471,7 @@ class Sim:
             default_image=image,
             monotonic=lambda: self.now,
             wall=self.wall,
-            turns=turns,
+            rollout_limiter=turns,
         )
 
     async def run(self, passes: int = 30, reconciler: Reconciler | None = None) -> Reconciler:
@@ -480,7 +480,7 @@ class Sim:
         for _ in range(passes):
             self.settle()
             self.now += 1.0
-            await reconciler.one_pass(woken=True)
+            await reconciler.reconcile(woken=True)
             await asyncio.sleep(0)
         self.settle()
         return reconciler

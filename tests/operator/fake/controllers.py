@@ -19,7 +19,7 @@ from tests.operator.fake.raft import Oracle
 from oarlock_operator import names
 from oarlock_operator.api.base import Manifest
 from oarlock_operator.resources.admin_secret import tokens_in
-from oarlock_operator.state.tls_stage import of_template
+from oarlock_operator.state.tls_stage import stage_of_template
 
 if TYPE_CHECKING:
     from tests.operator.fake.cluster import Sim
@@ -183,9 +183,9 @@ def kubelet(sim: Sim, pod: Manifest) -> bool:
     if tokens := tokens_in(sim.objects.get(("Secret", secret))):
         sim.tokens[meta["uid"]] = tuple(tokens.values())  # its files follow; they stay when the Secret is gone
     late = name in sim.old_files and meta["uid"] in sim.certificates
-    if of_template(pod) and not late and (files := tls.files_of(sim, meta["labels"][names.CLUSTER_LABEL])):
+    if stage_of_template(pod) and not late and (files := tls.files_of(sim, meta["labels"][names.CLUSTER_LABEL])):
         sim.certificates[meta["uid"]] = files
-    if meta["uid"] not in sim.tokens or (of_template(pod) and meta["uid"] not in sim.certificates):
+    if meta["uid"] not in sim.tokens or (stage_of_template(pod) and meta["uid"] not in sim.certificates):
         return _set_status(sim, pod, _pending([{"type": "PodScheduled", "status": "True"}]))
     return _set_status(sim, pod, _running(sim, pod))
 

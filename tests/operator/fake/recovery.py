@@ -13,7 +13,7 @@ from oarlock.wire.admin_models import MemberModel
 from oarlock_operator import names
 from oarlock_operator.admin_client import MemberError
 from oarlock_operator.api.base import Manifest
-from oarlock_operator.state.tls_stage import of_template
+from oarlock_operator.state.tls_stage import stage_of_template
 
 if TYPE_CHECKING:
     from tests.operator.fake.cluster import Sim
@@ -56,7 +56,12 @@ def recover(sim: Sim, pod: Manifest, disk: Disk, request: admin_models.RecoverRe
     old = sim.groups[disk.cluster_id]
     oracles.recovers(sim, disk, old)
     name = pod["metadata"]["name"]
-    place = pod["metadata"]["labels"][names.CLUSTER_LABEL], pod["metadata"]["namespace"], name, of_template(pod).scheme
+    place = (
+        pod["metadata"]["labels"][names.CLUSTER_LABEL],
+        pod["metadata"]["namespace"],
+        name,
+        stage_of_template(pod).scheme,
+    )
     disk.node_id = sim.incarnation(names.ordinal_of_pod(oracles.NAME, name) or 0)
     disk.cluster_id = f"{request.cluster_id}+{sim.rng.getrandbits(64):016x}"
     disk.recovered_from, disk.frozen, disk.survivor = old.cluster_id, "", ""

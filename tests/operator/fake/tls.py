@@ -14,7 +14,7 @@ from oarlock_operator import names
 from oarlock_operator.admin_client import MemberError
 from oarlock_operator.api.base import Manifest
 from oarlock_operator.state.observed import Endpoint
-from oarlock_operator.state.tls_stage import TlsStage, of_template
+from oarlock_operator.state.tls_stage import TlsStage, stage_of_template
 
 if TYPE_CHECKING:
     from tests.operator.fake.cluster import Sim
@@ -61,7 +61,7 @@ def _signed(authority: x509.Certificate, shown: x509.Certificate) -> bool:
 
 def answers(sim: Sim, pod: Manifest, endpoint: Endpoint) -> None:
     """Raises MemberError where the operator does not get through."""
-    stage, files = of_template(pod), sim.certificates.get(pod["metadata"]["uid"])
+    stage, files = stage_of_template(pod), sim.certificates.get(pod["metadata"]["uid"])
     if not endpoint.host:
         if stage.scheme == "https":
             raise MemberError("this port speaks TLS alone: use https://", "tls_required", 400)
@@ -80,7 +80,7 @@ def reaches(sim: Sim, one: Manifest, other: Manifest, url: str) -> str:
     """Why the member in pod `one` does not get through to `other` at this URL; empty where it does."""
     mine, yours = (sim.certificates.get(pod["metadata"]["uid"]) for pod in (one, other))
     if url.startswith("http:"):
-        return "it speaks TLS alone" if of_template(other).scheme == "https" else ""
+        return "it speaks TLS alone" if stage_of_template(other).scheme == "https" else ""
     if yours is None:
         return "it has no certificate"
     if mine is None:

@@ -19,7 +19,7 @@ from oarlock_operator.manager.loops import Loops
 
 
 class Idle:
-    async def one_pass(self, *, woken: bool) -> float | None:
+    async def reconcile(self, *, woken: bool) -> float | None:
         return 600.0
 
     async def close(self) -> None:

@@ -16,7 +16,7 @@ from tests.operator.k8s.support import listed, operator, surroundings, until  # 
 
 from oarlock_operator import names
 from oarlock_operator.backups.__main__ import ProgressServer
-from oarlock_operator.backups.observe import ask_over_http
+from oarlock_operator.backups.observe import fetch_progress_over_http
 
 pytestmark = pytest.mark.skipif(not socket.has_dualstack_ipv6(), reason="this kernel has no IPv6")
 
@@ -43,12 +43,12 @@ async def test_the_service_host_of_a_pod_may_be_an_ipv6_address(
 
 async def test_the_progress_of_a_job_is_read_at_an_ipv6_address(monkeypatch: pytest.MonkeyPatch) -> None:
     speaker = ProgressServer()
-    speaker.note(3, 7)
+    speaker.record(3, 7)
     async with (
-        await asyncio.start_server(speaker.answer, "::1", 0) as server,
+        await asyncio.start_server(speaker.respond, "::1", 0) as server,
         httpx.AsyncClient(trust_env=False) as http,
     ):
         monkeypatch.setattr(names, "PROGRESS_PORT", server.sockets[0].getsockname()[1])
-        progress = await ask_over_http(http, "::1")
+        progress = await fetch_progress_over_http(http, "::1")
     assert progress is not None
     assert (progress.transferred_bytes, progress.size_bytes) == (3, 7)

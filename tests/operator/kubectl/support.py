@@ -15,7 +15,7 @@ from rich.console import Console
 from tests.operator.builders import NAME, NAMESPACE, answer, configuration
 
 from oarlock_kubectl.observed_state import ObservedCluster, OutsideNamespace
-from oarlock_kubectl.render import tree
+from oarlock_kubectl.render import render_tree
 from oarlock_operator import names
 from oarlock_operator.backups.job_protocol import MANIFEST, BackupManifest
 from oarlock_operator.backups.listing_format import CatalogEntry
@@ -79,7 +79,7 @@ HEALTHY = ObservedCluster(
     budgets=(budget(),),
     lease=beat(names.lease(NAME), 4),
     statuses={f"{NAME}-{n}": answer(n, THREE, 0) for n in range(3)},
-    around=OutsideNamespace(
+    surroundings=OutsideNamespace(
         operators=(deployment(),),
         definition=thing("CustomResourceDefinition", "raftclusters.oarlock.dev", {}, {}),
         nodes=tuple(node(n) for n in range(3)),
@@ -111,7 +111,7 @@ def having(*dependents: Any) -> ObservedCluster:
 def drawn(seen: ObservedCluster) -> str:
     console = Console(width=300)
     with console.capture() as text:
-        console.print(tree(seen))
+        console.print(render_tree(seen))
     return text.get()
 
 

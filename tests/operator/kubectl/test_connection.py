@@ -13,8 +13,8 @@ from typer.testing import CliRunner
 from oarlock.cli.output import CommandError
 from oarlock_kubectl import create_backup
 from oarlock_kubectl.app import app
-from oarlock_kubectl.complete import propose
-from oarlock_kubectl.global_flags import GIVEN, request_seconds, split
+from oarlock_kubectl.complete import propose_completions
+from oarlock_kubectl.global_flags import GIVEN_FLAGS, parse_request_timeout, split_global_flags
 from oarlock_kubectl.kubectl import FoundObjects, Kubectl
 
 
@@ -35,19 +35,19 @@ def test_global_flags_reach_every_call(calls: Path) -> None:
     lines = calls.read_text().splitlines()
     assert len(lines) > 3
     assert all("--as=ann --as-group=a --as-group=b --insecure-skip-tls-verify" in line for line in lines)
-    assert GIVEN.get() == ()
-    propose(["status", "--as", "bob", ""])
+    assert GIVEN_FLAGS.get() == ()
+    propose_completions(["status", "--as", "bob", ""])
     assert "--as=bob" in calls.read_text()
 
 
 def test_the_value_of_an_option_is_not_a_global_flag() -> None:
     words = ["restore", "--prefix", "-s", "a", "--", "--as=b"]
-    assert split([*words[:4], "-s", "url", *words[4:]], {"--prefix"}) == (("-s=url",), words)
+    assert split_global_flags([*words[:4], "-s", "url", *words[4:]], {"--prefix"}) == (("-s=url",), words)
 
 
 @pytest.mark.parametrize(("value", "seconds"), [("90", 90), ("1m30s", 90), ("500ms", 0.5), ("soon", 0)])
 def test_a_request_timeout_extends_the_time_limit(value: str, seconds: float) -> None:
-    assert request_seconds(["--as=a", f"--request-timeout={value}"]) == seconds
+    assert parse_request_timeout(["--as=a", f"--request-timeout={value}"]) == seconds
 
 
 def test_an_expired_login_is_renewed_on_the_terminal(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -71,4 +71,4 @@ def test_a_manual_backup_has_the_identity_of_its_schedule(monkeypatch: pytest.Mo
     spec = {"cluster": {"name": "three"}, "destination": {"s3": {}}, "serviceAccountName": "a", "job": {"labels": {}}}
     schedule = {"metadata": {"name": "nightly"}, "spec": {**spec, "schedule": "@daily"}}
     monkeypatch.setattr(Kubectl, "get", lambda *_: FoundObjects((schedule,)))
-    assert create_backup._like_schedule(Kubectl(), "three", "")["spec"] == spec
+    assert create_backup._build_backup_like_schedule(Kubectl(), "three", "")["spec"] == spec

@@ -34,13 +34,13 @@ from tests.operator.kubectl.support import (
 
 from oarlock.cli.output import FAILED, UNKNOWN, USAGE, CommandError
 from oarlock.wire.admin_models import CertificateModel, PeerModel, State, StatusResponse, StorageModel
-from oarlock_kubectl.create_backup import destination, wait
+from oarlock_kubectl.create_backup import find_destination, wait_for_backup
 from oarlock_kubectl.doctor.report import examine
-from oarlock_kubectl.kubectl import FoundObjects, KubectlResult, denials, kubectl_error, told
+from oarlock_kubectl.kubectl import FoundObjects, KubectlResult, kubectl_error, parse_denials, parse_member_error
 from oarlock_kubectl.member_commands import own_url
-from oarlock_kubectl.observe import chosen, understood
+from oarlock_kubectl.observe import choose_cluster, parse_statuses
 from oarlock_kubectl.observed_state import EXEC, ObservedCluster, OutsideNamespace
-from oarlock_kubectl.render import summary
+from oarlock_kubectl.render import summarize_cluster
 from oarlock_operator import names
 
 ROOT = pathlib.Path(__file__).resolve().parents[3]
@@ -66,7 +66,7 @@ def waiting(reason: str) -> dict[str, Any]:
 
 
 def around(**parts: Any) -> ObservedCluster:
-    return replace(HEALTHY, around=replace(HEALTHY.around, **parts))
+    return replace(HEALTHY, surroundings=replace(HEALTHY.surroundings, **parts))
 
 
 def paused(seconds: float) -> ObservedCluster:
@@ -96,7 +96,7 @@ CASES: dict[str, tuple[ObservedCluster, str, str]] = {  # the code, words of the
     ),
     "a duplicate": (replace(HEALTHY, statuses=away(duplicates=[node_id(1)])), "DuplicateMember", f"logs {NAME}-0"),
     "members that cannot be asked": (
-        replace(HEALTHY, statuses={}, silent={f"{NAME}-0": "the kubelet does not answer"}),
+        replace(HEALTHY, statuses={}, query_errors={f"{NAME}-0": "the kubelet does not answer"}),
         *("NotAsked", f"exec {NAME}-0 -- oarlock member status"),
     ),
     "two disks gone": (
@@ -169,7 +169,7 @@ CASES: dict[str, tuple[ObservedCluster, str, str]] = {  # the code, words of the
     "a drain that waits": (
         replace(
             without_pod(1, waiting("CrashLoopBackOff"), budgets=(budget(allowed=0),)),
-            around=replace(HEALTHY.around, nodes=(node(0, unschedulable=True), node(1), node(2))),
+            surroundings=replace(HEALTHY.surroundings, nodes=(node(0, unschedulable=True), node(1), node(2))),
         ),
         *("EvictionBlocked", f"describe pod {NAME}-1"),
     ),
@@ -253,7 +253,9 @@ def test_doctor_finds_nothing_on_a_healthy_cluster() -> None:
 
 def test_doctor_reports_no_findings_about_objects_that_it_may_not_read() -> None:
     hidden = {what: f"you may not list {what}" for what in ("pods", "persistentvolumeclaims", "leases", "nodes")}
-    assert examine(replace(HEALTHY, pods=(), claims=(), lease=None, around=OutsideNamespace(), denied=hidden)) == []
+    assert (
+        examine(replace(HEALTHY, pods=(), claims=(), lease=None, surroundings=OutsideNamespace(), denied=hidden)) == []
+    )
     members = [
         {"nodeID": node_id(0), "pod": f"{NAME}-0", "suffrage": "Voter", "role": "leader", "state": "Participating"}
     ]
@@ -285,7 +287,7 @@ def test_every_finding_has_a_test_case_and_a_section_in_the_manual() -> None:
 def test_status_shows_the_leader_member_lag_and_blocking_reason() -> None:
     behind = {**HEALTHY.statuses, f"{NAME}-2": answer(2, THREE, 0, applied_index=40, state=State.LAGGING)}
     seen = replace(changed(status={"conditions": [condition("Progressing", "True", "CatchingUp")]}), statuses=behind)
-    told = summary(seen)
+    told = summarize_cluster(seen)
     assert (told["leader"], told["failures_tolerated"], told["members"][2]["lag"]) == (f"{NAME}-0", 1, 60)
     assert told["blocked_by"] == "CatchingUp: CatchingUp it is."
     text = drawn(seen)
@@ -297,7 +299,7 @@ def test_status_works_without_an_operator_a_leader_or_permissions() -> None:
     alone = replace(HEALTHY, **NO_LEADER, **STALE)
     assert "no leader" in drawn(alone)
     assert "no operator has reconciled this cluster since" in drawn(alone)
-    assert summary(alone)["failures_tolerated"] is None
+    assert summarize_cluster(alone)["failures_tolerated"] is None
     blind = replace(HEALTHY, pods=(), statuses={}, denied={"pods": "you may not list pods"})
     assert "no member responds" in drawn(blind)
     assert "not shown: you may not list pods" in drawn(blind)
@@ -319,17 +321,17 @@ FORBIDDEN = (
 
 
 def test_missing_permission_is_reported() -> None:
-    assert denials(FORBIDDEN) == {"pods": "you may not list pods in namespace default"}
+    assert parse_denials(FORBIDDEN) == {"pods": "you may not list pods in namespace default"}
     assert kubectl_error(KubectlResult(1, "", FORBIDDEN)).reason == "forbidden"
 
 
 def test_member_error_keeps_its_code_and_message() -> None:
     problem = {"code": "no_leader", "outcome": "unknown", "detail": "no leader is known"}
     errors = f"waiting for a leader\n{json.dumps(problem)}\ncommand terminated with exit code 3\n"
-    error = told(KubectlResult(3, "", errors))
+    error = parse_member_error(KubectlResult(3, "", errors))
     assert error is not None
     assert (str(error), error.code, error.reason) == ("no leader is known", UNKNOWN, "no_leader")
-    assert told(KubectlResult(1, "", "error: no such container")) is None
+    assert parse_member_error(KubectlResult(1, "", "error: no such container")) is None
 
 
 def test_missing_crd_is_reported_as_not_installed() -> None:
@@ -350,19 +352,19 @@ def test_interrupted_change_has_an_unknown_outcome() -> None:
 
 def test_cluster_name_is_optional_if_there_is_only_one_cluster() -> None:
     other = thing("RaftCluster", "other", {}, {})
-    assert chosen(FoundObjects((other,)), None) is other
+    assert choose_cluster(FoundObjects((other,)), None) is other
     with pytest.raises(CommandError, match=f"specify one of them: {NAME}, other") as error:
-        chosen(FoundObjects((other, HEALTHY.cluster)), None)
+        choose_cluster(FoundObjects((other, HEALTHY.cluster)), None)
     assert error.value.code == USAGE
     with pytest.raises(CommandError, match="no RaftCluster x"):
-        chosen(FoundObjects(()), "x")
+        choose_cluster(FoundObjects(()), "x")
 
 
 def test_member_statuses_are_keyed_by_pod_and_omit_unreachable_members() -> None:
     body = {"http://127.0.0.1:2380": json.loads(answer(0, THREE, 0).model_dump_json()), "http://gone:2380": None}
-    assert list(understood(body)) == [f"{NAME}-0"]
+    assert list(parse_statuses(body)) == [f"{NAME}-0"]
     with pytest.raises(CommandError, match="cannot be parsed"):
-        understood({"u": {"state": "Dancing"}})
+        parse_statuses({"u": {"state": "Dancing"}})
 
 
 def test_url_of_a_tls_member_uses_the_name_in_its_certificate() -> None:
@@ -390,11 +392,11 @@ def scheduled(name: str, place: str) -> dict[str, Any]:
 
 def test_manual_backup_uses_the_destination_of_the_schedule() -> None:
     nightly, hourly = scheduled("nightly", "a"), scheduled("hourly", "a")
-    assert destination([nightly, hourly], NAME) == {"s3": {"bucket": "a"}}
+    assert find_destination([nightly, hourly], NAME) == {"s3": {"bucket": "a"}}
     with pytest.raises(CommandError, match="different destinations: use --schedule with one of nightly, weekly"):
-        destination([nightly, scheduled("weekly", "b")], NAME)
+        find_destination([nightly, scheduled("weekly", "b")], NAME)
     with pytest.raises(CommandError, match="choose a destination with --claim"):
-        destination([nightly], "another")
+        find_destination([nightly], "another")
 
 
 def test_backup_command_waits_for_the_result_and_reports_failures() -> None:
@@ -404,7 +406,7 @@ def test_backup_command_waits_for_the_result_and_reports_failures() -> None:
             for one in statuses
         ]
         clock = iter(range(100))
-        return wait(lambda: told.pop(0), "b", len(statuses) - 0.5, lambda: next(clock), lambda _: None)
+        return wait_for_backup(lambda: told.pop(0), "b", len(statuses) - 0.5, lambda: next(clock), lambda _: None)
 
     assert ends(("Unknown", "Running"), ("True", "Verified"))["location"] == "s3://a/b"
     for statuses, words, code in (

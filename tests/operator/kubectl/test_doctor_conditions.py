@@ -12,7 +12,7 @@ from tests.support import manual
 
 from oarlock_kubectl.doctor.report import examine
 from oarlock_kubectl.kubectl import Kubectl, KubectlResult
-from oarlock_kubectl.observe import DEPENDENTS, _dependents
+from oarlock_kubectl.observe import DEPENDENTS, _read_dependents
 from oarlock_kubectl.observed_state import ObservedCluster
 from oarlock_operator import names
 
@@ -115,7 +115,7 @@ def test_a_missing_definition_hides_only_its_own_kind() -> None:
                 return KubectlResult(1, "", 'error: the server doesn\'t have a resource type "raftusers"')
             return KubectlResult(0, '{"items": [{}]}', "")
 
-    assert len(_dependents(WithoutUsers(), DEPENDENTS).items) == 2
+    assert len(_read_dependents(WithoutUsers(), DEPENDENTS).items) == 2
 
 
 def test_every_documented_stall_of_a_backup_is_a_finding_immediately() -> None:

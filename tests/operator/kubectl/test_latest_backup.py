@@ -14,9 +14,9 @@ from tests.operator.fake.backups import BackupSim
 from tests.operator.kubectl.support import SPEC, entry, put
 
 from oarlock.cli.output import CommandError
-from oarlock_kubectl.listing_pod import progress
-from oarlock_kubectl.restore.latest_backup import latest
-from oarlock_kubectl.restore.spec import manifest
+from oarlock_kubectl.listing_pod import read_progress
+from oarlock_kubectl.restore.latest_backup import choose_latest
+from oarlock_kubectl.restore.spec import build_cluster_manifest
 from oarlock_operator import names
 from oarlock_operator.api.spec import Spec
 from oarlock_operator.backups import __main__ as program
@@ -29,9 +29,9 @@ from oarlock_operator.backups.job_protocol import (
     MemberAddress,
 )
 from oarlock_operator.backups.listing_format import CatalogEntry
-from oarlock_operator.backups.recorded_spec import record
+from oarlock_operator.backups.recorded_spec import record_spec
 from oarlock_operator.backups.worker import listing
-from oarlock_operator.backups.worker.stores import store
+from oarlock_operator.backups.worker.stores import open_store
 
 
 async def test_the_list_shows_the_state_of_each_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -50,7 +50,7 @@ async def test_the_list_shows_the_state_of_each_directory(tmp_path: Path, monkey
 
     with monkeypatch.context() as patched:
         patched.setattr(os, "scandir", guarded)
-        found = await listing.entries(store(PLACE, "", {}, str(tmp_path)))
+        found = await listing.list_entries(open_store(PLACE, "", {}, str(tmp_path)))
     states = ["Complete", "Incomplete", "Damaged", "Damaged", "Unreadable"]
     assert [(one.directory, one.state) for one in found] == [(f"raft/three/0{n + 1}", states[n]) for n in range(5)]
 
@@ -62,10 +62,10 @@ async def test_backup_job_records_the_spec_and_the_listing_returns_it(
         async def close(self) -> None:
             pass
 
-    monkeypatch.setattr(program, "LAST_WORDS", str(tmp_path / "result"))
+    monkeypatch.setattr(program, "TERMINATION_LOG", str(tmp_path / "result"))
     monkeypatch.setattr(program, "SECRETS", str(tmp_path))
     monkeypatch.setattr(program, "MemberClient", lambda http: Closing())
-    monkeypatch.setattr(program, "store", lambda *arguments: store(*arguments, str(tmp_path)))
+    monkeypatch.setattr(program, "open_store", lambda *arguments: open_store(*arguments, str(tmp_path)))
     monkeypatch.setattr(names, "PROGRESS_PORT", 0)
     spec = {"pod": {"annotations": {"long": "x" * 5000}}}
     take = order("take", PROD).model_copy(update={"spec": spec, "members": (MemberAddress(host="a"),)})
@@ -94,13 +94,15 @@ async def test_the_operator_gives_the_job_the_spec_to_record() -> None:
 async def test_listed_backups_share_an_equal_spec(tmp_path: Path) -> None:
     for day, replicas in enumerate((3, 5, 3), 1):
         put(tmp_path / "raft", entry(day, spec={"replicas": replicas}))
-    specs = [one.taken and one.taken.spec for one in await listing.entries(store(PLACE, "", {}, str(tmp_path)))]
+    specs = [
+        one.taken and one.taken.spec for one in await listing.list_entries(open_store(PLACE, "", {}, str(tmp_path)))
+    ]
     assert specs == [{"replicas": 3}, {"replicas": 5}, {"replicas": 3}]
     assert specs[0] is specs[2]
 
 
 def test_a_long_list_fits_into_a_log_and_a_partial_one_is_noticed() -> None:
-    spec = record(Spec.model_validate(SPEC))
+    spec = record_spec(Spec.model_validate(SPEC))
     entries = [entry(day, spec=spec) for day in range(1, 2001)]
     lines = listing_format.encode(entries)
     assert len(lines) > 2
@@ -144,7 +146,7 @@ BROKEN = [
 def test_latest_chooses_the_expected_backup_and_warns_where_needed(
     entries: list[CatalogEntry], wanted: str, cluster_id: str, directory: str, warning: str
 ) -> None:
-    choice = latest(entries, wanted, "prod", cluster_id)
+    choice = choose_latest(entries, wanted, "prod", cluster_id)
     assert choice.directory == directory
     assert [warning in one for one in choice.warnings] == ([True] if warning else [])
 
@@ -165,15 +167,15 @@ def test_latest_fails_if_the_choice_is_ambiguous_or_empty(
     entries: list[CatalogEntry], reason: str, message: str
 ) -> None:
     with pytest.raises(CommandError, match=message) as error:
-        latest(entries, "three", "prod")
+        choose_latest(entries, "three", "prod")
     assert error.value.reason == reason
 
 
 def test_a_restore_takes_the_recorded_spec_without_secrets() -> None:
-    written = entry(1, spec=record(Spec.model_validate(SPEC))).model_dump_json()
+    written = entry(1, spec=record_spec(Spec.model_validate(SPEC))).model_dump_json()
     assert "hunter2" not in written
     taken = CatalogEntry.model_validate(json.loads(written)).taken
-    made, notes = manifest("three", {"keyPrefix": ""}, None, taken)
+    made, notes = build_cluster_manifest("three", {"keyPrefix": ""}, None, taken)
     spec = made["spec"]
     assert (spec["replicas"], spec["image"], spec["storage"]["size"]) == (5, "example/counter:1", "20Gi")
     assert (spec["tls"]["secretName"], spec["auth"]["userNamespaces"]) == ("three-tls", ["app"])
@@ -186,7 +188,9 @@ def test_a_restore_takes_the_recorded_spec_without_secrets() -> None:
 @pytest.mark.parametrize("original", ["exists", "is gone"])
 def test_a_copy_keeps_tls_and_auth_but_not_the_originals_certificate(original: str) -> None:
     like = {"metadata": {"name": "three"}, "spec": SPEC} if original == "exists" else None
-    made, notes = manifest("copy", {}, like, None if like else entry(1, spec=record(Spec.model_validate(SPEC))).taken)
+    made, notes = build_cluster_manifest(
+        "copy", {}, like, None if like else entry(1, spec=record_spec(Spec.model_validate(SPEC))).taken
+    )
     spec = Spec.model_validate(made["spec"])
     assert spec.tls is not None
     assert (spec.tls.mode, spec.tls.secret_name, spec.tls.alternative_names) == ("Required", None, ())
@@ -197,7 +201,7 @@ def test_a_copy_keeps_tls_and_auth_but_not_the_originals_certificate(original: s
 
 
 def test_restore_warns_if_the_backup_has_no_recorded_spec() -> None:
-    made, notes = manifest("three", {}, None, entry(1).taken)
+    made, notes = build_cluster_manifest("three", {}, None, entry(1).taken)
     assert list(made["spec"]) == ["bootstrap"]
     assert "no TLS" in notes[0]
     assert "set spec.auth" in notes[1]
@@ -220,4 +224,4 @@ def test_restore_warns_if_the_backup_has_no_recorded_spec() -> None:
 )
 def test_a_listing_pod_that_cannot_run_is_not_waited_for(status: dict[str, Any]) -> None:
     with pytest.raises(CommandError, match=r"cannot run.*not found"):
-        progress({"status": status})
+        read_progress({"status": status})

@@ -17,8 +17,8 @@ from oarlock_kubectl.app import app
 from oarlock_kubectl.kubectl import BACKUPS, CLUSTERS, FoundObjects
 from oarlock_kubectl.listing_pod import ListingPod, StoreListing
 from oarlock_kubectl.restore import command
-from oarlock_kubectl.restore.source import stored
-from oarlock_kubectl.store_options import located
+from oarlock_kubectl.restore.source import locate_stored_backup
+from oarlock_kubectl.store_options import parse_location
 from oarlock_operator import names
 
 S3 = {"bucket": "backups", "prefix": "raft", "endpoint": "https://minio.example.com", "credentialsSecretName": "s3"}
@@ -219,13 +219,13 @@ def test_repeated_command_follows_the_restore_that_is_already_in_progress(monkey
 
 def test_failed_backups_and_invalid_locations_are_rejected() -> None:
     with pytest.raises(CommandError, match=r"not a complete backup. StorageFailed: It is full"):
-        stored(backup("False"))
+        locate_stored_backup(backup("False"))
     for wrong in ("pvc://backups", "file:///a/b", "s3:///a"):
         with pytest.raises(CommandError, match="not the location of a backup"):
-            located(wrong, {})
+            parse_location(wrong, {})
     place = {"claimName": "backups", "path": "raft/three/1"}
-    assert located("pvc://backups/raft/three/1/", {"region": ""}) == {"persistentVolumeClaim": place}
-    assert located("s3://b/c", {"region": "", "endpoint": "e"}) == {
+    assert parse_location("pvc://backups/raft/three/1/", {"region": ""}) == {"persistentVolumeClaim": place}
+    assert parse_location("s3://b/c", {"region": "", "endpoint": "e"}) == {
         "s3": {"bucket": "b", "prefix": "c", "endpoint": "e"}
     }
 

@@ -17,8 +17,8 @@ from typer.testing import CliRunner
 
 from oarlock.cli.output import FAILED, USAGE
 from oarlock_kubectl import app as commands
-from oarlock_kubectl.doctor.member_checks import twice
-from oarlock_kubectl.render import volume
+from oarlock_kubectl.doctor.member_checks import double_storage_size
+from oarlock_kubectl.render import describe_volume
 
 PLACES = [
     *(f"{command} -- {{}}" for command in ("status", "members", "pause", "resume", "doctor", "recover", "backup")),
@@ -40,7 +40,7 @@ def test_message_is_printed_completely_and_literally(command: str, monkeypatch: 
     message = "[/b] :lock: " + "long " * 400 + "end"
     degraded = {**condition("Degraded", "True", "Odd"), "message": f"{message}\x1b[2J"}
     seen = replace(HEALTHY, cluster=thing("RaftCluster", NAME, {"replicas": 3}, {"conditions": [degraded]}))
-    monkeypatch.setattr(commands, "read", lambda *_, **__: seen)
+    monkeypatch.setattr(commands, "observe_cluster", lambda *_, **__: seen)
     output = CliRunner().invoke(commands.app, [command]).stdout
     assert message in output
     assert "\x1b" not in output
@@ -64,8 +64,11 @@ def test_objects_are_read_as_utf_8_in_any_locale(kubectl: Path) -> None:
     ("size", "double"), [("10Gi", "20Gi"), ("1.5Ti", "3Ti"), ("1073741824", "2147483648"), ("1234567Ki", "2469134Ki")]
 )
 def test_proposed_size_keeps_every_digit(size: str, double: str) -> None:
-    assert twice(replace(HEALTHY, cluster=thing("RaftCluster", NAME, {"storage": {"size": size}}, {}))) == double
+    assert (
+        double_storage_size(replace(HEALTHY, cluster=thing("RaftCluster", NAME, {"storage": {"size": size}}, {})))
+        == double
+    )
 
 
 def test_large_volume_is_shown_without_an_exponent() -> None:
-    assert volume({**claim(0), "status": {"capacity": {"storage": str(2**40)}}}) == "1024Gi"
+    assert describe_volume({**claim(0), "status": {"capacity": {"storage": str(2**40)}}}) == "1024Gi"

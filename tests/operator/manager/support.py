@@ -25,7 +25,7 @@ class Passes:
         self.closed = False
         self.turn = asyncio.Event()
 
-    async def one_pass(self, *, woken: bool) -> float | None:
+    async def reconcile(self, *, woken: bool) -> float | None:
         self.woken.append(woken)
         self.turn.set()
         outcome = self.outcomes.pop(0) if len(self.outcomes) > 1 else self.outcomes[0]

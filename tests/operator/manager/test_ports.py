@@ -158,15 +158,15 @@ def test_single_failure_among_successes_keeps_the_operator_ready() -> None:
     now = 0.0
     readiness = Readiness(lambda: now)
     assert "has not responded recently" in readiness.unready()
-    readiness.note("raftclusters.oarlock.dev is not served")
+    readiness.record("raftclusters.oarlock.dev is not served")
     assert readiness.unready() == "raftclusters.oarlock.dev is not served"
     for now in range(0, 300, 10):  # every second request fails
-        readiness.note("a time-out" if now % 20 else "")
+        readiness.record("a time-out" if now % 20 else "")
         assert readiness.unready() == ""
     now += 20.0
-    readiness.note("a time-out")
+    readiness.record("a time-out")
     assert readiness.unready() == "a time-out"
-    readiness.note("")
+    readiness.record("")
     assert readiness.unready() == ""
     now += 60.0
     assert "has not responded recently" in readiness.unready(), "the event loop hangs, and nothing is noted any more"

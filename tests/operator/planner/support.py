@@ -55,6 +55,8 @@ FILES = TlsFiles(Path("tls.crt"), Path("tls.key"), Path("ca.crt"))
 
 
 async def world(sim: Sim) -> ObservedState:
-    seen = await observe.objects(FakeKube(sim), NAMESPACE, NAME, sim.objects[(names.KIND, NAME)]["metadata"]["uid"])
+    seen = await observe.read_objects(
+        FakeKube(sim), NAMESPACE, NAME, sim.objects[(names.KIND, NAME)]["metadata"]["uid"]
+    )
     assert seen is not None
-    return await observe.members(FakeMembers(sim), replace(seen, now=sim.wall().timestamp()))
+    return await observe.query_members(FakeMembers(sim), replace(seen, now=sim.wall().timestamp()))

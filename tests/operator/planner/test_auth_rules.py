@@ -14,11 +14,11 @@ from oarlock_operator import names
 from oarlock_operator.api.base import Manifest
 from oarlock_operator.api.spec import Auth
 from oarlock_operator.diagnosis.diagnose import diagnose
-from oarlock_operator.planner.actions import IDLE, Decision, KeepRights, TakeSnapshot, Wait
+from oarlock_operator.planner.actions import IDLE, Decision, ReconcileAuth, TakeSnapshot, Wait
 from oarlock_operator.planner.plan import plan
-from oarlock_operator.resources.client_secrets import digest, is_right, secret, taken, token_in
+from oarlock_operator.resources.client_secrets import build_secret, hash_token, is_name_taken, is_up_to_date, token_in
 from oarlock_operator.state.observed import ObservedState
-from oarlock_operator.state.users import Issue, ObservedAuth, Revoke, Switch, User, WriteSecret, user
+from oarlock_operator.state.users import IssueToken, ObservedAuth, RevokeToken, SetAuth, User, WriteSecret, parse_user
 
 ADMIN, WEB = "oarlock-operator." + 43 * "a", "raftuser.default.web." + 43 * "w"
 CLUSTER = world().cluster
@@ -26,15 +26,15 @@ CLUSTER = world().cluster
 
 def raftuser(name: str = "web", namespace: str = NAMESPACE, **meta: Any) -> User:
     spec = {"cluster": {"name": NAME, "namespace": NAMESPACE}, "read": ["a/", "b/"]}
-    return user({"metadata": {"name": name, "namespace": namespace, "uid": "u", **meta}, "spec": spec})
+    return parse_user({"metadata": {"name": name, "namespace": namespace, "uid": "u", **meta}, "spec": spec})
 
 
 def known(token: str, **rights: Any) -> TokenModel:
-    return TokenModel(name=token.rpartition(".")[0], sha256=digest(token), **rights)
+    return TokenModel(name=token.rpartition(".")[0], sha256=hash_token(token), **rights)
 
 
 USER = raftuser()
-ADMINS, USERS = secret(ObservedState(CLUSTER), None, ADMIN), secret(ObservedState(CLUSTER), USER, WEB)
+ADMINS, USERS = build_secret(ObservedState(CLUSTER), None, ADMIN), build_secret(ObservedState(CLUSTER), USER, WEB)
 THEIRS: Manifest = {"metadata": {"uid": "x", "resourceVersion": "1"}, "data": {}}
 
 
@@ -67,20 +67,24 @@ def decide(
     ("access", "on", "step"),
     [
         (seen(admin=None), False, WriteSecret(None, None, "")),
-        (seen(), False, Switch(on=True, sha256=digest(ADMIN))),
-        (seen(ROOT), False, Switch(on=True, sha256=digest(ADMIN))),
-        (seen(ISSUED), True, Switch(on=True, sha256=digest(ADMIN))),
-        (seen(known(ADMIN + "b", admin=True)), True, Switch(on=True, sha256=digest(ADMIN))),
-        (seen(known(ADMIN)), True, Switch(on=True, sha256=digest(ADMIN))),
+        (seen(), False, SetAuth(on=True, sha256=hash_token(ADMIN))),
+        (seen(ROOT), False, SetAuth(on=True, sha256=hash_token(ADMIN))),
+        (seen(ISSUED), True, SetAuth(on=True, sha256=hash_token(ADMIN))),
+        (seen(known(ADMIN + "b", admin=True)), True, SetAuth(on=True, sha256=hash_token(ADMIN))),
+        (seen(known(ADMIN)), True, SetAuth(on=True, sha256=hash_token(ADMIN))),
         (seen(ROOT, web=None), True, WriteSecret(USER, None, "")),
-        (seen(ROOT), True, Issue(USER, digest(WEB))),
-        (seen(ROOT, known(WEB, read=["a/"])), True, Issue(USER, digest(WEB))),
-        (seen(ROOT, known(WEB, read=["a/", "b/"], admin=True)), True, Issue(USER, digest(WEB))),
-        (seen(ROOT, known(WEB, read=["a/", "b/"], expires_at="2030-01-01T00:00:00Z")), True, Issue(USER, digest(WEB))),
-        (seen(ROOT, known(WEB + "x", read=["a/", "b/"])), True, Issue(USER, digest(WEB))),
-        (seen(ROOT, ISSUED, users=()), True, Revoke("raftuser.default.web")),
-        (seen(ROOT, ISSUED, users=(raftuser(deletionTimestamp="now"),)), True, Revoke("raftuser.default.web")),
-        (seen(ROOT, ISSUED, known("raftuser.team.x.y")), True, Revoke("raftuser.team.x")),
+        (seen(ROOT), True, IssueToken(USER, hash_token(WEB))),
+        (seen(ROOT, known(WEB, read=["a/"])), True, IssueToken(USER, hash_token(WEB))),
+        (seen(ROOT, known(WEB, read=["a/", "b/"], admin=True)), True, IssueToken(USER, hash_token(WEB))),
+        (
+            seen(ROOT, known(WEB, read=["a/", "b/"], expires_at="2030-01-01T00:00:00Z")),
+            True,
+            IssueToken(USER, hash_token(WEB)),
+        ),
+        (seen(ROOT, known(WEB + "x", read=["a/", "b/"])), True, IssueToken(USER, hash_token(WEB))),
+        (seen(ROOT, ISSUED, users=()), True, RevokeToken("raftuser.default.web")),
+        (seen(ROOT, ISSUED, users=(raftuser(deletionTimestamp="now"),)), True, RevokeToken("raftuser.default.web")),
+        (seen(ROOT, ISSUED, known("raftuser.team.x.y")), True, RevokeToken("raftuser.team.x")),
         (seen(ROOT, ISSUED, known("mine.x")), True, None),
         (seen(ROOT, ISSUED), True, None),
         (seen(ROOT, web=THEIRS), True, None),
@@ -90,7 +94,7 @@ def decide(
 )
 def test_planner_chooses_the_next_authentication_step(access: ObservedAuth, on: bool, step: object) -> None:
     decision = decide(access, on=on)
-    assert (decision.step if isinstance(decision, KeepRights) else None) == step
+    assert (decision.step if isinstance(decision, ReconcileAuth) else None) == step
     assert step is not None or decision == IDLE
 
 
@@ -116,14 +120,14 @@ def test_blocked_authentication_step_is_reported_and_does_not_block_snapshots(
     assert says in decision.message
     asked = decide(access, annotations={names.SNAPSHOT_ANNOTATION: "now"}, **state)
     assert isinstance(asked, TakeSnapshot), "it holds up nothing else"
-    assert asked.calm == decision
+    assert asked.wait == decision
 
 
 def test_disabled_authentication_is_switched_off_without_further_steps() -> None:
     off = Auth(enabled=False)
     decision = decide(seen(ROOT, ISSUED), off)
-    assert isinstance(decision, KeepRights)
-    assert decision.step == Switch(on=False)
+    assert isinstance(decision, ReconcileAuth)
+    assert decision.step == SetAuth(on=False)
     assert decide(seen(ROOT, ISSUED), off, on=False) == IDLE
     assert decide(seen(ISSUED, admin=None), off, on=False) == IDLE, "nobody needs an administrator's token yet"
 
@@ -134,7 +138,7 @@ def test_disabled_authentication_is_switched_off_without_further_steps() -> None
     ids=["no leader", "not founded", "no writes yet"],
 )
 def test_no_authentication_step_is_planned_while_the_cluster_cannot_respond(parts: dict[str, Any]) -> None:
-    assert not isinstance(decide(seen(), on=False, **parts), KeepRights)
+    assert not isinstance(decide(seen(), on=False, **parts), ReconcileAuth)
 
 
 def test_removing_a_lost_member_takes_precedence_over_issuing_tokens() -> None:
@@ -147,7 +151,7 @@ def test_removing_a_lost_member_takes_precedence_over_issuing_tokens() -> None:
 def test_token_is_read_only_from_the_matching_secret() -> None:
     assert token_in(ADMINS, None) == ADMIN
     assert token_in(ADMINS, USER) == "", "the token of another"
-    assert token_in(secret(ObservedState(CLUSTER), USER, "raftuser.default.web.short"), USER) == ""
+    assert token_in(build_secret(ObservedState(CLUSTER), USER, "raftuser.default.web.short"), USER) == ""
     assert USERS["metadata"]["ownerReferences"][0]["kind"] == names.USER_KIND
     assert ADMINS["metadata"]["ownerReferences"][0]["uid"] == UID
 
@@ -156,8 +160,10 @@ def test_secret_with_extra_labels_owners_and_keys_is_accepted() -> None:
     """It would be written again in each pass."""
     meta = USERS["metadata"]
     more = {**meta, "ownerReferences": [*meta["ownerReferences"], {"uid": "x"}], "labels": {**meta["labels"], "a": "b"}}
-    assert is_right(ObservedState(CLUSTER), USER, {**USERS, "metadata": more, "data": {**USERS["data"], "theirs": ""}})
+    assert is_up_to_date(
+        ObservedState(CLUSTER), USER, {**USERS, "metadata": more, "data": {**USERS["data"], "theirs": ""}}
+    )
     for owners in ([], [{"uid": "x"}]):
         other = {**USERS, "metadata": {**meta, "ownerReferences": owners}}
-        assert not is_right(ObservedState(CLUSTER), USER, other)
-        assert taken(CLUSTER, USER, other) is bool(owners), "what is nobody's any more is taken back"
+        assert not is_up_to_date(ObservedState(CLUSTER), USER, other)
+        assert is_name_taken(CLUSTER, USER, other) is bool(owners), "what is nobody's any more is taken back"

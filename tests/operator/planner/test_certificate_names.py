@@ -18,8 +18,8 @@ from oarlock.tls.checks import Hosts, certificate_problems
 from oarlock_operator.api.base import Manifest
 from oarlock_operator.api.spec import Spec
 from oarlock_operator.controller import act
-from oarlock_operator.planner.certificates import NAMED_PODS, MakeCa, WriteCertificate, hosts
-from oarlock_operator.state.observed import pair_of
+from oarlock_operator.planner.certificates import NAMED_PODS, MakeCa, WriteCertificate, list_hosts
+from oarlock_operator.state.observed import read_key_pair
 
 
 def handshake(pem: TlsPem, host: str) -> None:
@@ -49,11 +49,13 @@ async def test_every_name_of_a_cluster_verifies(namespace: str, name: str, monke
         written.append(manifest)
 
     monkeypatch.setattr(kube, "create", create)
-    await act.make(MakeCa(None, ""), seen, kube)
-    ca = pair_of(written[0])
+    await act.perform_child_step(MakeCa(None, ""), seen, kube)
+    ca = read_key_pair(written[0])
     assert ca is not None
-    await act.make(WriteCertificate(None, None, ca, hosts(seen.cluster), ca.certificate, {}), seen, kube)
-    pair = pair_of(written[1])
+    await act.perform_child_step(
+        WriteCertificate(None, None, ca, list_hosts(seen.cluster), ca.certificate, {}), seen, kube
+    )
+    pair = read_key_pair(written[1])
     assert pair is not None
     pods = [f"{name}-{ordinal}.{name}-peers" for ordinal in (0, NAMED_PODS - 1)]
     domains = ["", f".{namespace}", f".{namespace}.svc", f".{namespace}.svc.cluster.local"]

@@ -49,11 +49,11 @@ def test_while_states_differ_nothing_is_added_removed_or_updated(changes: dict[s
     found = differing(1, **changes)
     decision = decide(found)
     assert reason(decision) == "StatesDiffer"
-    said = conditions.degraded(found, diagnose(found))
+    said = conditions.report_degraded(found, diagnose(found))
     assert (said.status, said.reason) == (True, "StatesDiffer")
     assert node_id(1) in said.message
     assert f"{names.REPLACE_ANNOTATION}=ID" in said.message
-    progress = conditions.progressing(found, diagnose(found), decision, "")
+    progress = conditions.report_progressing(found, diagnose(found), decision, "")
     assert (progress.status, progress.reason) == (False, "StatesDiffer")
 
 
@@ -64,13 +64,15 @@ def test_image_update_for_a_custom_state_machine_proceeds_while_states_differ() 
     assert isinstance(decision, WriteRollout), decision
     for other in (differing(1, class_version=3), differing(1, class_version=3, spec=1)):
         assert reason(decide(other)) == "StatesDiffer"
-        assert "raise the version of the state machine class" in conditions.degraded(other, diagnose(other)).message
+        assert (
+            "raise the version of the state machine class" in conditions.report_degraded(other, diagnose(other)).message
+        )
 
 
 def test_image_update_waits_while_states_differ_although_only_the_leader_executes_commands() -> None:
     found = differing(1, class_version=1, cluster_version=3, image="a:2", live_image="a:1")
     assert reason(decide(found)) == "StatesDiffer"
-    message = conditions.degraded(found, diagnose(found)).message
+    message = conditions.report_degraded(found, diagnose(found)).message
     assert "deterministic" not in message
     assert "/v1/queries/" in message
     assert f"{names.REPLACE_ANNOTATION}=ID" in message
@@ -128,7 +130,7 @@ def test_differing_state_of_a_removed_member_blocks_nothing() -> None:
     config = configuration([0, 1], tombstones=[node_id(2)])
     found = differing(2, of=3, config=config, spec=2)
     assert decide(found) is IDLE
-    assert conditions.degraded(found, diagnose(found)).status is False
+    assert conditions.report_degraded(found, diagnose(found)).status is False
 
 
 def test_follower_marked_to_replace_is_removed() -> None:

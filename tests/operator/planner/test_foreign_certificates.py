@@ -18,7 +18,7 @@ from tests.support.x509_certificates import certificate
 
 from oarlock.tls import TlsPem, build_credentials, certificate_infos
 from oarlock.tls.ca import KeyPair, new_ca
-from oarlock_operator.planner.certificates import WriteCertificate, next_step, trouble
+from oarlock_operator.planner.certificates import WriteCertificate, find_problem, plan_step
 
 pytestmark = pytest.mark.usefixtures("quiet")
 SERVER_ONLY = x509.ExtendedKeyUsage([x509.OID_SERVER_AUTH])
@@ -62,11 +62,11 @@ async def test_usual_keys_and_chains_are_accepted(kind: str, encoding: str, trus
     stripped = KeyPair(*(one.strip() for one in leaf))  # Vault writes no final line end.
     put(sim, *((leaf, ca, middle) if trusted == "root" else (stripped, ca)))
     seen = await world(sim)
-    step = next_step(seen)
-    assert trouble(seen) is None
+    step = plan_step(seen)
+    assert find_problem(seen) is None
     assert isinstance(step, WriteCertificate)
-    assert step.shown is not None
-    member = build_credentials(FILES, TlsPem(*step.shown, step.authorities))
+    assert step.key_pair is not None
+    member = build_credentials(FILES, TlsPem(*step.key_pair, step.authorities))
     assert member.authorities == (certificate_infos(ca.certificate)[0].id,)
 
 
@@ -90,16 +90,16 @@ async def test_a_chain_that_members_reject_is_reported_and_not_passed_on(
     middle = certificate(sim.wall(), root, ca="middle", **of_middle)
     put(sim, certificate(sim.wall(), middle, HOSTS, **of_leaf), root, middle)
     seen = await world(sim)
-    assert cause in (trouble(seen) or ("", ""))[1]
-    assert next_step(seen) is None
+    assert cause in (find_problem(seen) or ("", ""))[1]
+    assert plan_step(seen) is None
 
 
 async def test_a_certificate_that_lists_pods_must_list_all_of_them() -> None:
     sim = new_sim()
     give(sim, authority(sim), [f"{NAME}-{n}.{NAME}-peers.default.svc" for n in range(3)])
-    assert trouble(await world(sim)) is None
+    assert find_problem(await world(sim)) is None
     sim.scale(5)
-    assert f"members need *.{NAME}-peers.default.svc" in (trouble(await world(sim)) or ("", ""))[1]
+    assert f"members need *.{NAME}-peers.default.svc" in (find_problem(await world(sim)) or ("", ""))[1]
 
 
 async def test_a_single_member_is_not_given_a_renewal_that_it_would_not_load() -> None:
@@ -121,9 +121,9 @@ async def test_a_self_signed_renewal_is_trusted_before_it_is_presented(days: flo
     reconciler = await sim.run(40)
     second = certificate(sim.wall(), None, HOSTS, days=days)
     after = put(sim, second, second)
-    step = next_step(await world(sim))
+    step = plan_step(await world(sim))
     assert isinstance(step, WriteCertificate)
-    assert step.shown == first
+    assert step.key_pair == first
     assert {one.id for one in certificate_infos(step.authorities)} == {before, after}
     await sim.run(40, reconciler)
     assert shown(sim) == {after}

@@ -18,13 +18,13 @@ from oarlock_operator.planner.actions import (
     Bootstrap,
     Configure,
     DeleteVolume,
-    Note,
+    RecordVolumeUid,
     Reset,
     Transfer,
     Wait,
-    WriteLatch,
+    WriteBootstrap,
 )
-from oarlock_operator.planner.children import Apply, DeleteChild, ensure
+from oarlock_operator.planner.children import Apply, DeleteChild, plan_children
 from oarlock_operator.planner.operation_record import with_operation_record
 from oarlock_operator.planner.plan import IDLE, plan
 from oarlock_operator.state.observed import ObservedState, quorum
@@ -105,25 +105,25 @@ def idle_world(**changes: Any) -> ObservedState:
 def test_bootstrap_intent_is_recorded_before_the_request_is_sent() -> None:
     """Invariant 19: the intent is written, on the version it was decided on, before the act."""
     latch = decide(idle_world())
-    assert isinstance(latch, WriteLatch)
+    assert isinstance(latch, WriteBootstrap)
     assert latch.resource_version == "7"
-    assert latch.latch.node_id == node_id(0)
-    assert latch.latch.min_voters == 3
+    assert latch.intent.node_id == node_id(0)
+    assert latch.intent.min_voters == 3
 
 
 def test_bootstrap_intent_is_rewritten_when_the_seed_has_a_new_disk() -> None:
     """The seed's disk vanished before it answered: its identity is part of the request."""
     before = decide(idle_world())
-    assert isinstance(before, WriteLatch)
-    status = idle_world().cluster.status.model_copy(update={"bootstrap": before.latch})
+    assert isinstance(before, WriteBootstrap)
+    status = idle_world().cluster.status.model_copy(update={"bootstrap": before.intent})
     latched = replace(idle_world(), cluster=replace(idle_world().cluster, status=status))
     assert isinstance(decide(latched), Bootstrap)
     fresh = answer(0, None, None, node_id=node_id(0, 2))
     moved = idle_world(answers={0: fresh})
     moved = replace(moved, cluster=replace(moved.cluster, status=status))
     again = decide(moved)
-    assert isinstance(again, WriteLatch)
-    assert again.latch.request_id != before.latch.request_id
+    assert isinstance(again, WriteBootstrap)
+    assert again.intent.request_id != before.intent.request_id
 
 
 @pytest.mark.parametrize(
@@ -144,7 +144,7 @@ def test_bootstrap_waits_until_all_members_are_up_and_empty(broken: str) -> None
     else:
         found = idle_world(answers={1: answer(1, None, None, volume_uid=None)})
     decision = decide(found)
-    assert isinstance(decision, Note if broken == "not told its volume" else Wait)
+    assert isinstance(decision, RecordVolumeUid if broken == "not told its volume" else Wait)
 
 
 def test_an_old_cluster_is_adopted_only_with_a_quorum() -> None:
@@ -152,9 +152,9 @@ def test_an_old_cluster_is_adopted_only_with_a_quorum() -> None:
     without = world(founded=False, volumes=disks, barrier=False)
     assert reason(decide(without)) == "ForeignVolumes"
     adopted = decide(world(founded=False, volumes=disks))
-    assert isinstance(adopted, WriteLatch)
-    assert adopted.latch.adopted
-    assert adopted.latch.cluster_id == CLUSTER_ID
+    assert isinstance(adopted, WriteBootstrap)
+    assert adopted.intent.adopted
+    assert adopted.intent.cluster_id == CLUSTER_ID
 
 
 # ---- growing
@@ -175,7 +175,7 @@ def test_scale_out_waits_for_all_pods_rather_than_create_an_even_size() -> None:
 def test_event_for_a_wait_ends_with_exactly_one_period() -> None:
     """What a decision says is a sentence where it waits, and a phrase where it acts."""
     found = world(spec=5, idle=[3], config=configuration(range(3)))
-    (told,) = events.of(with_operation_record(found, diagnose(found), decide(found)))
+    (told,) = events.describe_action(with_operation_record(found, diagnose(found), decide(found)))
     assert told.message.endswith(" before adding them as members.")
 
 
@@ -203,7 +203,7 @@ def test_removed_member_above_the_target_size_is_not_reset() -> None:
 def test_members_record_their_volume_uid_before_they_are_added() -> None:
     new = {o: answer(o, None, None, volume_uid=None) for o in (3, 4)}
     action = decide(world(spec=5, config=configuration(range(3)), answers=new))
-    assert isinstance(action, Note)
+    assert isinstance(action, RecordVolumeUid)
     assert action.volume_uid == "volume-3"
 
 
@@ -314,7 +314,7 @@ def test_quorum_lost_is_distinguished_from_quorum_uncertain() -> None:
 @pytest.mark.parametrize(("size", "available"), [(1, None), (2, 1), (3, 2), (4, 3), (5, 3), (7, 4), (9, 5)])
 def test_disruption_budget_preserves_a_quorum(size: int, available: int | None) -> None:
     found = world(spec=size, config=configuration(range(size)))
-    steps = [s.manifest for s in ensure(found, diagnose(found)) if isinstance(s, Apply)]
+    steps = [s.manifest for s in plan_children(found, diagnose(found)) if isinstance(s, Apply)]
     budgets = [m["spec"]["minAvailable"] for m in steps if m["kind"] == "PodDisruptionBudget"]
     assert budgets == ([] if available is None else [available])
 
@@ -324,7 +324,7 @@ def test_disruption_budget_uses_the_larger_set_of_a_joint_configuration() -> Non
     found = world(spec=3, live=5, config=joint)
     budgets = [
         s.manifest["spec"]["minAvailable"]
-        for s in ensure(found, diagnose(found))
+        for s in plan_children(found, diagnose(found))
         if isinstance(s, Apply) and s.manifest["kind"] == "PodDisruptionBudget"
     ]
     assert budgets == [3]
@@ -385,7 +385,7 @@ def test_planner_invariants_hold_for_random_observed_states(found: ObservedState
     decision = plan(found, diagnosis)
     config = diagnosis.configuration
     members = {m.id for m in (*config.voters, *config.learners, *config.outgoing)} if config else set()
-    if not isinstance(decision, Wait | WriteLatch | Bootstrap | Note):
+    if not isinstance(decision, Wait | WriteBootstrap | Bootstrap | RecordVolumeUid):
         assert diagnosis.confirmed
         assert diagnosis.leader is not None
     match decision:
@@ -413,18 +413,18 @@ def test_planner_invariants_hold_for_random_observed_states(found: ObservedState
             assert decision.volume.cluster_uid == found.cluster.uid
         case Bootstrap():
             assert not [v for v in found.volumes if v.cluster_uid != found.cluster.uid]
-            assert all(s.status is not None and s.status.state is State.IDLE for s in found.seen)
+            assert all(s.status is not None and s.status.state is State.IDLE for s in found.observations)
         case _:
             pass
     live = found.live_replicas or 0
     if diagnosis.replicas < live and not diagnosis.confirmed:  # only pods that never had a disk, of no cluster yet
         assert found.cluster.status.bootstrap is None
-        assert not any(s.status is not None and s.status.configuration for s in found.seen)
+        assert not any(s.status is not None and s.status.configuration for s in found.observations)
         assert all(v.ordinal < diagnosis.replicas for v in found.volumes)
     highest = max((o for id_ in members if (o := found.ordinal(id_)) is not None), default=-1)
     if diagnosis.leader is not None:
         assert diagnosis.replicas > highest
-    assert not any(isinstance(step, DeleteChild) for step in ensure(found, diagnosis)) or live
+    assert not any(isinstance(step, DeleteChild) for step in plan_children(found, diagnosis)) or live
 
 
 def test_a_scheduled_pod_is_kept_before_adoption_even_if_its_pvc_appears_pending() -> None:

@@ -11,8 +11,8 @@ from oarlock.wire.recovery_decision import clusters_of
 from oarlock_operator import names
 from oarlock_operator.api.status import RecoveryStatus
 from oarlock_operator.diagnosis.diagnose import diagnose
-from oarlock_operator.planner.actions import WriteLatch
-from oarlock_operator.planner.rules.quorum_recovery import recover
+from oarlock_operator.planner.actions import WriteBootstrap
+from oarlock_operator.planner.rules.quorum_recovery import recover_quorum
 
 ORIGINS = [CLUSTER_ID, CLUSTER_ID.partition("+")[0] + "+earlier", "unrelated+nonce", None]
 
@@ -23,8 +23,8 @@ def test_operator_adopts_only_the_successor_of_the_lost_cluster(origin: str | No
     recovery = RecoveryStatus(request_id="r", cluster_id=CLUSTER_ID, started_time="2026-01-01T00:00:00Z")
     state = world(leader=None, answers={1: candidate, 2: None}, status={"recovery": recovery})
     state = replace(state, cluster=replace(state.cluster, annotations={names.RECOVER_ANNOTATION: UID}))
-    decision = recover(state, diagnose(state))
-    adopted = decision.latch.cluster_id if isinstance(decision, WriteLatch) else None
+    decision = recover_quorum(state, diagnose(state))
+    adopted = decision.intent.cluster_id if isinstance(decision, WriteBootstrap) else None
     assert adopted == ("demo-uid+new" if origin == CLUSTER_ID else None)
 
 

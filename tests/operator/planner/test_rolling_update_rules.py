@@ -18,10 +18,10 @@ from oarlock_operator.controller.rollout_limiter import RolloutLimiter
 from oarlock_operator.diagnosis.diagnose import diagnose
 from oarlock_operator.planner import pod_templates
 from oarlock_operator.planner.actions import Decision, RemovePod, Transfer, Wait, WriteOperation, WriteRollout
-from oarlock_operator.planner.children import Apply, ensure
+from oarlock_operator.planner.children import Apply, plan_children
 from oarlock_operator.planner.operation_record import with_operation_record
 from oarlock_operator.planner.plan import plan
-from oarlock_operator.planner.rules.rolling_update import NAMED_SECONDS, SILENT_SECONDS
+from oarlock_operator.planner.rules.rolling_update import ERROR_DEADLINE_SECONDS, START_DEADLINE_SECONDS
 from oarlock_operator.resources import statefulset
 from oarlock_operator.state.observed import Crash, ObservedState, quorum
 from oarlock_operator.status import conditions
@@ -36,7 +36,7 @@ def decide(found: ObservedState) -> Decision:
 
 
 def hash_of(image: str | None) -> str:
-    return statefulset.template(world().cluster.with_spec(image=image), "").hash
+    return statefulset.build_template(world().cluster.with_spec(image=image), "").hash
 
 
 def good(image: str = "a:1", **changes: Any) -> RolloutStatus:
@@ -82,15 +82,15 @@ def test_good_template_and_operation_are_recorded_before_the_template_changes() 
     assert isinstance(second, WriteOperation)
     assert second.operation is not None
     assert (second.operation.type, second.operation.target) == ("RollingUpdate", hash_of("a:2"))
-    assert pod_templates.to_write(found).hash == hash_of("a:1")
+    assert pod_templates.choose_to_write(found).hash == hash_of("a:1")
     found = world(image="a:2", live_image="a:1", status={"rollout": first.rollout, "operation": second.operation})
-    assert pod_templates.to_write(found).hash == hash_of("a:2")
+    assert pod_templates.choose_to_write(found).hash == hash_of("a:2")
     assert "written" in waits(decide(found))
 
 
 def test_statefulset_keeps_the_old_template_until_the_rollout_is_recorded() -> None:
     found = world(image="a:2", live_image="a:1", live=2, spec=3, gone=[2])
-    made = [s.manifest for s in ensure(found, diagnose(found)) if isinstance(s, Apply)]
+    made = [s.manifest for s in plan_children(found, diagnose(found)) if isinstance(s, Apply)]
     (sts,) = [m for m in made if m["kind"] == "StatefulSet"]
     assert sts["spec"]["template"]["spec"]["containers"][0]["image"] == "a:1"
     assert sts["metadata"]["annotations"][names.TEMPLATE_ANNOTATION] == hash_of("a:1")
@@ -99,11 +99,11 @@ def test_statefulset_keeps_the_old_template_until_the_rollout_is_recorded() -> N
 def test_pending_template_causes_no_statefulset_write() -> None:
     """Kept as it stands, defaults and all: a cluster that waits for its turn causes no writes."""
     found = world(image="a:1")
-    made = statefulset.statefulset(found.cluster, 3, pod_templates.to_write(found), found.statefulset)
+    made = statefulset.build_statefulset(found.cluster, 3, pod_templates.choose_to_write(found), found.statefulset)
     made = copy.deepcopy(made)  # The template is cached, and other tests share it.
     made["spec"]["template"]["spec"] |= {"dnsPolicy": "ClusterFirst", "restartPolicy": "Always"}
     waiting = replace(world(image="a:2", barrier=False), statefulset=made, children={"StatefulSet/demo": made}, now=NOW)
-    steps = ensure(waiting, diagnose(waiting))
+    steps = plan_children(waiting, diagnose(waiting))
     assert "StatefulSet" not in [s.manifest["kind"] for s in steps if isinstance(s, Apply)]
 
 
@@ -111,7 +111,7 @@ def test_pending_template_causes_no_statefulset_write() -> None:
 def test_update_does_not_start_while_the_quorum_needs_every_remaining_member(away: int) -> None:
     found = world(image="a:2", live_image="a:1", answers={away: None})
     assert "a quorum needs 2" in waits(decide(found))
-    assert pod_templates.to_write(found).hash == hash_of("a:1")
+    assert pod_templates.choose_to_write(found).hash == hash_of("a:1")
 
 
 def test_five_members_are_updated_around_one_that_is_away() -> None:
@@ -128,12 +128,12 @@ def test_update_waits_when_the_limit_of_concurrent_updates_is_reached() -> None:
 
 def test_rollout_slots_are_acquired_and_released() -> None:
     turns = RolloutLimiter(1)
-    assert turns.free("a")
+    assert turns.has_slot("a")
     turns.hold("a")
-    assert turns.free("a")
-    assert not turns.free("b")
-    turns.give("a")
-    assert turns.free("b")
+    assert turns.has_slot("a")
+    assert not turns.has_slot("b")
+    turns.release("a")
+    assert turns.has_slot("b")
 
 
 def test_template_change_by_a_newer_operator_starts_a_rollout() -> None:
@@ -210,10 +210,10 @@ def test_crash_of_the_first_updated_member_causes_a_rollback_even_once_ready() -
 def test_crash_of_a_later_member_pauses_the_update_without_a_rollback() -> None:
     found = rolling(1, 2, pods={1: {"ready_since": NOW - 5, "crash": CRASH}})
     assert "must stay Ready for 30 s" in waits(decide(found))
-    said = conditions.degraded(found, diagnose(found))
+    said = conditions.report_degraded(found, diagnose(found))
     assert (said.status, said.reason) == (True, "MembersRestarted")
     assert "demo-1 was restarted after exit code 1" in said.message
-    assert conditions.degraded(replace(found, now=NOW + 3600), diagnose(found)).status is False
+    assert conditions.report_degraded(replace(found, now=NOW + 3600), diagnose(found)).status is False
 
 
 @pytest.mark.parametrize("broken", ["ending", "missing", "claim"])
@@ -304,7 +304,7 @@ def test_isolated_members_are_restarted_only_if_there_is_no_leader() -> None:
 
 
 def test_template_is_marked_failed_if_the_first_member_does_not_start() -> None:
-    late = {**PULL, "created": NOW - NAMED_SECONDS - 1}
+    late = {**PULL, "created": NOW - ERROR_DEADLINE_SECONDS - 1}
     action = decide(rolling(2, answers={2: None}, pods={2: late}))
     assert isinstance(action, WriteRollout)
     assert action.rollout.failed_hash == hash_of("a:2")
@@ -315,12 +315,12 @@ def test_template_is_marked_failed_if_the_first_member_does_not_start() -> None:
 @pytest.mark.parametrize(
     ("pod", "given_up"),
     [
-        ({**PULL, "created": NOW - NAMED_SECONDS + 1}, False),
-        ({"ready": False, "why": "its pod is Pending", "created": NOW - SILENT_SECONDS + 1}, False),
-        ({"ready": False, "why": "its pod is Pending", "created": NOW - SILENT_SECONDS - 1}, True),
-        ({"ready": False, "created": NOW - SILENT_SECONDS - 1}, True),
-        ({**PULL, "terminating": True, "created": NOW - SILENT_SECONDS - 1}, False),
-        ({"ready": True, "created": NOW - SILENT_SECONDS - 1}, False),
+        ({**PULL, "created": NOW - ERROR_DEADLINE_SECONDS + 1}, False),
+        ({"ready": False, "why": "its pod is Pending", "created": NOW - START_DEADLINE_SECONDS + 1}, False),
+        ({"ready": False, "why": "its pod is Pending", "created": NOW - START_DEADLINE_SECONDS - 1}, True),
+        ({"ready": False, "created": NOW - START_DEADLINE_SECONDS - 1}, True),
+        ({**PULL, "terminating": True, "created": NOW - START_DEADLINE_SECONDS - 1}, False),
+        ({"ready": True, "created": NOW - START_DEADLINE_SECONDS - 1}, False),
     ],
 )
 def test_template_is_marked_failed_only_after_the_first_members_deadline(pod: dict[str, Any], given_up: bool) -> None:
@@ -364,12 +364,15 @@ def test_the_last_good_template_is_written_as_kubernetes_kept_it() -> None:
     found = replace(taken_back(), good_template=kept)
     assert isinstance(decide(found), WriteOperation)
     back = replace(taken_back(status={"operation": operation("a:1")}), good_template=kept)
-    assert pod_templates.to_write(back) == statefulset.Template(hash_of("a:1"), kept)
+    assert pod_templates.choose_to_write(back) == statefulset.Template(hash_of("a:1"), kept)
 
 
 def test_last_good_template_is_rebuilt_from_image_and_resources_if_not_stored() -> None:
     back = taken_back(status={"operation": operation("a:1")})
-    assert pod_templates.to_write(back).body == statefulset.template(back.cluster.with_spec(image="a:1"), "").body
+    assert (
+        pod_templates.choose_to_write(back).body
+        == statefulset.build_template(back.cluster.with_spec(image="a:1"), "").body
+    )
 
 
 def test_rollback_recreates_only_the_failed_pod_and_is_then_reported() -> None:
@@ -384,10 +387,10 @@ def test_rollback_recreates_only_the_failed_pod_and_is_then_reported() -> None:
     assert isinstance(said, Wait)
     assert said.blocked
     assert "demo-2 did not start" in waits(said, "RolledBack")
-    assert [s.manifest["kind"] for s in ensure(healed, diagnose(healed)) if isinstance(s, Apply)].count(
+    assert [s.manifest["kind"] for s in plan_children(healed, diagnose(healed)) if isinstance(s, Apply)].count(
         "StatefulSet"
     ) <= 1
-    assert pod_templates.to_write(healed).hash == hash_of("a:1")
+    assert pod_templates.choose_to_write(healed).hash == hash_of("a:1")
 
 
 def test_unresponsive_pod_of_a_failed_template_is_recreated() -> None:
@@ -431,7 +434,7 @@ def test_a_paused_cluster_is_left_alone() -> None:
     found = rolling()
     paused = replace(found, cluster=replace(found.cluster, annotations={names.PAUSED_ANNOTATION: "true"}))
     assert names.PAUSED_ANNOTATION in waits(decide(paused), "Paused")
-    assert ensure(paused, diagnose(paused)) == []
+    assert plan_children(paused, diagnose(paused)) == []
     other = replace(found, cluster=replace(found.cluster, annotations={names.PAUSED_ANNOTATION: "false"}))
     assert removed(decide(other)) == 2
 
@@ -485,14 +488,14 @@ def test_pod_that_the_quorum_depends_on_is_never_removed(found: ObservedState) -
     voters = len(diagnosis.configuration.voters) if diagnosis.configuration else 0
     if isinstance(decision, Transfer):
         assert decision.target in diagnosis.participating
-        old = {node_id(pod.ordinal) for pod in pod_templates.outdated(found)} & diagnosis.participating
+        old = {node_id(pod.ordinal) for pod in pod_templates.list_outdated(found)} & diagnosis.participating
         assert old == {node_id(decision.leader.ordinal)}, "to one that is updated, and the leader last"
         assert pod_templates.is_recorded(found)
     if not isinstance(decision, RemovePod):
         return
     assert pod_templates.is_recorded(found), "the operation was written down first"
-    assert pod_templates.live_hash(found) == pod_templates.wanted(found).hash
-    assert pod_templates.updated(found, decision.pod) is False
+    assert pod_templates.read_live_hash(found) == pod_templates.choose_desired(found).hash
+    assert pod_templates.is_updated(found, decision.pod) is False
     assert not any(pod.terminating for pod in found.pods)
     assert len(found.pods) >= diagnosis.replicas
     left = diagnosis.participating - {node_id(decision.pod.ordinal)}
@@ -500,7 +503,7 @@ def test_pod_that_the_quorum_depends_on_is_never_removed(found: ObservedState) -
         return  # it does not participate
     assert len(left) >= quorum(voters) or (voters == 2 and len(left) == 1) or voters == 1
     for pod in found.pods:
-        if pod_templates.updated(found, pod):
+        if pod_templates.is_updated(found, pod):
             assert node_id(pod.ordinal) in diagnosis.participating
     if diagnosis.leader is not None and diagnosis.leader.pod == decision.pod:
         assert voters == 1

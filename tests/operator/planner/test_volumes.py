@@ -13,7 +13,7 @@ from tests.operator.planner.support import decide, healthy, ids, reason, told, v
 from oarlock.wire.admin_models import State
 from oarlock_operator import names
 from oarlock_operator.diagnosis.diagnose import ClusterHealth, diagnose
-from oarlock_operator.diagnosis.disk_loss import condemned, only_host
+from oarlock_operator.diagnosis.disk_loss import explain_replacement, find_only_host
 from oarlock_operator.planner.actions import Configure, DeleteVolume, RemovePod, Reset, Transfer, Wait
 from oarlock_operator.planner.plan import plan
 from oarlock_operator.state.observed import KubeNode, ObservedState, Surroundings, Volume
@@ -42,7 +42,7 @@ def silent(*, nodes: tuple[KubeNode, ...] | None = NODES, replace_id: str = "", 
     hosts = {f"pv-{o}": tuple(n for n in nodes if n.name == f"node-{o}") for o in range(3)} if nodes is not None else {}
     hidden = "" if nodes is not None else "Nodes cannot be read."
     cluster = replace(found.cluster, annotations={names.REPLACE_ANNOTATION: replace_id} if replace_id else {})
-    return replace(found, cluster=cluster, around=Surroundings(hosts, mounts, hidden=hidden))
+    return replace(found, cluster=cluster, surroundings=Surroundings(hosts, mounts, hidden=hidden))
 
 
 def removed(**changes: Any) -> ObservedState:
@@ -70,14 +70,16 @@ def test_a_disk_on_a_node_that_is_gone_is_lost(how: str) -> None:
 @pytest.mark.parametrize("why", ["the node is there", "others can use it", "not permitted"])
 def test_disk_is_not_lost_if_its_node_may_exist_or_other_nodes_can_mount_it(why: str) -> None:
     found = silent(nodes=NODES if why == "the node is there" else None if why == "not permitted" else NODES[::2])
-    assert found.around is not None
+    assert found.surroundings is not None
     if why == "others can use it":
-        found = replace(found, around=replace(found.around, hosts={}))
+        found = replace(found, surroundings=replace(found.surroundings, hosts={}))
     assert diagnose(found).lost == frozenset()
 
 
 def test_unreadable_nodes_are_mentioned_in_the_degraded_condition() -> None:
-    assert conditions.degraded(silent(nodes=None), diagnose(silent(nodes=None))).message.endswith("cannot be read.")
+    assert conditions.report_degraded(silent(nodes=None), diagnose(silent(nodes=None))).message.endswith(
+        "cannot be read."
+    )
 
 
 def test_missing_pvc_counts_as_a_lost_disk_unless_its_member_responds() -> None:
@@ -130,7 +132,7 @@ def affine(*terms: list[tuple[str, str, list[str]]], kind: str = "matchExpressio
 def test_disk_is_tied_to_a_node_only_if_it_names_exactly_one_node(
     disk: dict[str, Any], host: tuple[str, str] | None
 ) -> None:
-    assert only_host(disk, {"node-1"}) == host
+    assert find_only_host(disk, {"node-1"}) == host
 
 
 # ---- a claim that is being deleted under a member that participates
@@ -172,11 +174,11 @@ def test_member_keeps_its_terminating_pvc_while_replacement_is_blocked(how: str)
         disks = [claim(o, terminating=o == 1) for o in range(5)]
         found = silent(spec=5, config=five, volumes=disks, answers={1: answer(1, five, 0), 4: None})
     else:
-        found = replace(ending(), around=None)
+        found = replace(ending(), surroundings=None)
     decision = decide(found)
     assert reason(decision) == "PodCreationBlocked"
     assert isinstance(decision, Wait)
-    said = conditions.degraded(found, diagnose(found))
+    said = conditions.report_degraded(found, diagnose(found))
     assert (said.status, said.reason) == (True, "PodCreationBlocked")
     words = {"foreign finalizer": "finalizer example.com/hold", "another pod": "debug", "one is away": node_id(4)}
     assert words.get(how, "has not yet checked") in said.message
@@ -214,7 +216,7 @@ def test_replace_annotation_for_the_old_member_does_not_affect_the_new_disk() ->
     """The annotation stands there still, and the new pod does not answer yet."""
     fresh = [claim(0), claim(1, member="nobody"), claim(2)]
     found = removed(replace_id=node_id(1), volumes=fresh)
-    assert condemned(found, 1) == ""
+    assert explain_replacement(found, 1) == ""
     assert reason(decide(found)) == "WaitingForPods"
 
 
@@ -248,7 +250,7 @@ def test_idle_member_on_a_terminating_pvc_is_not_added() -> None:
 def test_node_that_hosts_enough_members_to_break_the_quorum_is_reported(nodes: str, shared: bool) -> None:
     size = len(nodes)
     found = world(spec=size, config=configuration(range(size)), pods={o: {"node": n} for o, n in enumerate(nodes)})
-    said = conditions.degraded(found, diagnose(found))
+    said = conditions.report_degraded(found, diagnose(found))
     assert (said.reason == "SharedNode") is shared
     if shared:
         assert "Node a" in said.message
@@ -392,7 +394,7 @@ def test_pending_volume_expansion_is_reported(said: str) -> None:
     status = {"capacity": {"storage": "1Gi"}, "conditions": [{"type": "FileSystemResizePending", "message": said}]}
     manifest = {**claim(1).manifest, "spec": {"resources": {"requests": {"storage": "2Gi"}}}, "status": status}
     found = world(volumes=[claim(0), volume(1, manifest=manifest), claim(2)], storage={"size": "2Gi"})
-    degraded = conditions.degraded(found, diagnose(found))
+    degraded = conditions.report_degraded(found, diagnose(found))
     assert (degraded.status, degraded.reason) == (True, "VolumesGrowing")
     assert degraded.message == f"PVC data-demo-1 is being expanded from 1Gi to 2Gi{f': {said}' if said else ''}."
 
@@ -400,7 +402,7 @@ def test_pending_volume_expansion_is_reported(said: str) -> None:
 def test_a_statefulset_that_is_gone_does_not_come_back_smaller() -> None:
     """Between its end and its return the pods are what tells how many there shall be."""
     found = replace(world(spec=3, config=configuration(range(5)), barrier=False), statefulset=None)
-    mute = replace(found, seen=tuple(replace(seen, status=None) for seen in found.seen))
+    mute = replace(found, observations=tuple(replace(seen, status=None) for seen in found.observations))
     assert diagnose(mute).replicas == 5
 
 

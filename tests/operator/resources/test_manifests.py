@@ -13,7 +13,7 @@ from oarlock_operator import crd, names
 from oarlock_operator.api.base import Manifest
 from oarlock_operator.api.spec import Spec
 from oarlock_operator.diagnosis.diagnose import diagnose
-from oarlock_operator.planner.children import Apply, MakeSecret, covers, ensure
+from oarlock_operator.planner.children import Apply, MakeSecret, covers, plan_children
 from oarlock_operator.resources import admin_secret, pvc, services, statefulset
 from oarlock_operator.state.observed import Cluster
 from oarlock_operator.state.tls_stage import TlsStage
@@ -26,34 +26,34 @@ def with_spec(**spec: Any) -> Cluster:
 
 
 def sts(cluster: Cluster = CLUSTER, live: Manifest | None = None) -> Manifest:
-    return statefulset.statefulset(cluster, 3, statefulset.template(cluster, "oarlock/node:test"), live)
+    return statefulset.build_statefulset(cluster, 3, statefulset.build_template(cluster, "oarlock/node:test"), live)
 
 
 def test_child_object_names_and_labels_are_stable() -> None:
     """Names are for ever."""
     assert sts()["metadata"]["name"] == NAME
-    assert services.client_service(CLUSTER)["metadata"]["name"] == NAME
-    assert services.peers_service(CLUSTER)["metadata"]["name"] == f"{NAME}-peers"
-    assert admin_secret.secret(CLUSTER, {"token": "t"})["metadata"]["name"] == f"{NAME}-admin"
-    assert list(admin_secret.secret(CLUSTER, {"token": "t"})["data"]) == ["token"]
-    for manifest in (sts(), services.client_service(CLUSTER), admin_secret.secret(CLUSTER, {"token": "t"})):
+    assert services.build_client_service(CLUSTER)["metadata"]["name"] == NAME
+    assert services.build_peers_service(CLUSTER)["metadata"]["name"] == f"{NAME}-peers"
+    assert admin_secret.build_secret(CLUSTER, {"token": "t"})["metadata"]["name"] == f"{NAME}-admin"
+    assert list(admin_secret.build_secret(CLUSTER, {"token": "t"})["data"]) == ["token"]
+    for manifest in (sts(), services.build_client_service(CLUSTER), admin_secret.build_secret(CLUSTER, {"token": "t"})):
         assert manifest["metadata"]["labels"]["oarlock.dev/cluster"] == NAME
         assert manifest["metadata"]["ownerReferences"][0]["uid"] == UID
         assert "finalizers" not in manifest["metadata"]
 
 
 def test_etcd_metrics_only_add_an_environment_variable_and_an_annotation() -> None:
-    unset = statefulset.template(with_spec(), "a:1")
-    body = copy.deepcopy(statefulset.template(with_spec(etcdMetrics=True), "a:1").body)
+    unset = statefulset.build_template(with_spec(), "a:1")
+    body = copy.deepcopy(statefulset.build_template(with_spec(etcdMetrics=True), "a:1").body)
     body["spec"]["containers"][0]["env"].remove({"name": "OARLOCK_ETCD_METRICS", "value": "true"})
     assert body["metadata"]["annotations"].pop("oarlock.dev/etcd-metrics") == "true"
     assert body == unset.body
-    assert statefulset.template(with_spec(etcdMetrics=False), "a:1").hash == unset.hash
+    assert statefulset.build_template(with_spec(etcdMetrics=False), "a:1").hash == unset.hash
 
 
 def test_command_timeout_only_adds_an_environment_variable() -> None:
-    unset = statefulset.template(with_spec(), "a:1")
-    given = statefulset.template(with_spec(commandTimeoutSeconds=120), "a:1")
+    unset = statefulset.build_template(with_spec(), "a:1")
+    given = statefulset.build_template(with_spec(commandTimeoutSeconds=120), "a:1")
     assert given.hash != unset.hash
     body = copy.deepcopy(given.body)
     body["spec"]["containers"][0]["env"].remove({"name": "OARLOCK_COMMAND_TIMEOUT", "value": "120"})
@@ -63,15 +63,15 @@ def test_command_timeout_only_adds_an_environment_variable() -> None:
 
 @pytest.mark.parametrize("value", [0, 50_000, "all"])
 def test_keep_revisions_only_adds_an_environment_variable(value: int | str) -> None:
-    body = copy.deepcopy(statefulset.template(with_spec(keepRevisions=value), "a:1").body)
+    body = copy.deepcopy(statefulset.build_template(with_spec(keepRevisions=value), "a:1").body)
     body["spec"]["containers"][0]["env"].remove({"name": "OARLOCK_KEEP_REVISIONS", "value": str(value)})
-    assert body == statefulset.template(with_spec(), "a:1").body
+    assert body == statefulset.build_template(with_spec(), "a:1").body
 
 
 def test_only_a_disabled_console_changes_the_template() -> None:
-    unset = statefulset.template(with_spec(), "a:1")
-    assert statefulset.template(with_spec(console=True), "a:1").hash == unset.hash
-    body = copy.deepcopy(statefulset.template(with_spec(console=False), "a:1").body)
+    unset = statefulset.build_template(with_spec(), "a:1")
+    assert statefulset.build_template(with_spec(console=True), "a:1").hash == unset.hash
+    body = copy.deepcopy(statefulset.build_template(with_spec(console=False), "a:1").body)
     body["spec"]["containers"][0]["env"].remove({"name": "OARLOCK_CONSOLE", "value": "false"})
     assert body == unset.body
 
@@ -79,9 +79,9 @@ def test_only_a_disabled_console_changes_the_template() -> None:
 def test_template_of_a_cluster_without_the_new_fields_is_unchanged() -> None:
     """The hashes were recorded before keepRevisions and clientCA existed. A new hash would restart every member."""
     assert (NAME, NAMESPACE) == ("demo", "default")
-    assert statefulset.template(with_spec(), "a:1").hash == "47d91256b0e81f1e"
+    assert statefulset.build_template(with_spec(), "a:1").hash == "47d91256b0e81f1e"
     configured = with_spec(tls={}, commandTimeoutSeconds=60, pod={"env": [{"name": "A", "value": "1"}]})
-    assert statefulset.template(configured, "a:1", TlsStage.REQUIRED).hash == "57ec85756b89349a"
+    assert statefulset.build_template(configured, "a:1", TlsStage.REQUIRED).hash == "57ec85756b89349a"
 
 
 def test_pods_meet_pod_security_restricted() -> None:
@@ -136,12 +136,12 @@ def test_selectors_use_only_labels_of_the_pod_template() -> None:
     template = sts()["spec"]["template"]["metadata"]["labels"]
     for selector in (
         sts()["spec"]["selector"]["matchLabels"],
-        services.client_service(CLUSTER)["spec"]["selector"],
-        services.peers_service(CLUSTER)["spec"]["selector"],
+        services.build_client_service(CLUSTER)["spec"]["selector"],
+        services.build_peers_service(CLUSTER)["spec"]["selector"],
     ):
         assert selector.items() <= template.items()
-    assert services.peers_service(CLUSTER)["spec"]["publishNotReadyAddresses"] is True
-    assert services.peers_service(CLUSTER)["spec"]["clusterIP"] == "None"
+    assert services.build_peers_service(CLUSTER)["spec"]["publishNotReadyAddresses"] is True
+    assert services.build_peers_service(CLUSTER)["spec"]["clusterIP"] == "None"
 
 
 def test_immutable_statefulset_fields_are_copied_from_the_live_object() -> None:
@@ -199,24 +199,24 @@ def test_field_removed_from_the_desired_object_is_detected() -> None:
 
 def test_only_missing_or_changed_children_are_applied() -> None:
     found = world(pods={ordinal: {"ip": ""} for ordinal in range(3)})
-    steps = ensure(found, diagnose(found))
+    steps = plan_children(found, diagnose(found))
     assert isinstance(steps[0], MakeSecret)
     made = [step.manifest for step in steps if isinstance(step, Apply)]
     kinds = ["Service", "Service", "NetworkPolicy", "StatefulSet", "PodDisruptionBudget"]
     assert [manifest["kind"] for manifest in made] == kinds
-    token = admin_secret.secret(found.cluster, {"token": "t"})
-    tokens = [token, admin_secret.copy_of(found.cluster, token)]
+    token = admin_secret.build_secret(found.cluster, {"token": "t"})
+    tokens = [token, admin_secret.build_copy(found.cluster, token)]
     children = {f"{m['kind']}/{m['metadata']['name']}": m for m in [*made, *tokens]}
     (live_sts,) = [m for m in made if m["kind"] == "StatefulSet"]
     settled = replace(found, children=children, statefulset=live_sts)
-    assert ensure(settled, diagnose(settled)) == []
+    assert plan_children(settled, diagnose(settled)) == []
     gone = replace(settled, children={key: m for key, m in children.items() if key != f"Service/{NAME}"})
-    assert [s.manifest["kind"] for s in ensure(gone, diagnose(gone)) if isinstance(s, Apply)] == ["Service"]
+    assert [s.manifest["kind"] for s in plan_children(gone, diagnose(gone)) if isinstance(s, Apply)] == ["Service"]
 
 
 def test_no_children_are_created_while_the_cluster_is_being_deleted() -> None:
     found = world()
-    assert ensure(replace(found, cluster=replace(found.cluster, deleting=True)), diagnose(found)) == []
+    assert plan_children(replace(found, cluster=replace(found.cluster, deleting=True)), diagnose(found)) == []
 
 
 # ---- claims
@@ -232,31 +232,31 @@ def claim(size: str = "1Gi", *, owned: bool = False, phase: str = "Bound", **cha
 
 def test_a_volume_grows_and_never_shrinks() -> None:
     bigger = with_spec(storage={"size": "2Gi"})
-    applied = pvc.grown(bigger, claim("1Gi"))
+    applied = pvc.build_expansion_patch(bigger, claim("1Gi"))
     assert applied is not None
     assert applied["spec"]["resources"]["requests"]["storage"] == "2Gi"
     assert applied["metadata"]["uid"] == "volume-0"
-    assert pvc.grown(bigger, claim("2048Mi")) is None
-    assert pvc.grown(bigger, claim("3Gi")) is None
-    assert pvc.grown(bigger, claim("1Gi", phase="Pending")) is None
-    assert pvc.shrinks(bigger, claim("3Gi"))
+    assert pvc.build_expansion_patch(bigger, claim("2048Mi")) is None
+    assert pvc.build_expansion_patch(bigger, claim("3Gi")) is None
+    assert pvc.build_expansion_patch(bigger, claim("1Gi", phase="Pending")) is None
+    assert pvc.is_shrink_requested(bigger, claim("3Gi"))
 
 
 def test_pvc_has_an_owner_only_with_the_delete_retention_policy() -> None:
     delete = with_spec(storage={"size": "1Gi", "retention": {"whenDeleted": "Delete"}})
     keep = with_spec(storage={"size": "1Gi"})
-    applied = pvc.marked(delete, claim())
+    applied = pvc.build_metadata_patch(delete, claim())
     assert applied is not None
     (owner,) = applied["metadata"]["ownerReferences"]
     assert owner["controller"] is False
-    assert pvc.marked(delete, claim(owned=True)) is None
-    freed = pvc.marked(keep, claim(owned=True))
+    assert pvc.build_metadata_patch(delete, claim(owned=True)) is None
+    freed = pvc.build_metadata_patch(keep, claim(owned=True))
     assert freed is not None
     assert "ownerReferences" not in freed["metadata"]
 
 
 def test_pvc_of_another_cluster_is_not_expanded() -> None:
-    assert pvc.grown(with_spec(storage={"size": "9Gi"}), claim(cluster_uid="another")) is None
+    assert pvc.build_expansion_patch(with_spec(storage={"size": "9Gi"}), claim(cluster_uid="another")) is None
 
 
 # ---- names
@@ -297,11 +297,11 @@ def test_crd_has_a_structural_schema_and_is_under_200_kib() -> None:
             for key, value in node.items():
                 walk(value, f"{path}.{key}")
 
-    walk(crd.definition()["spec"]["versions"][0]["schema"], "schema")
+    walk(crd.build_cluster_definition()["spec"]["versions"][0]["schema"], "schema")
 
 
 def test_crd_has_the_released_spec_fields_and_columns() -> None:
-    version = crd.definition()["spec"]["versions"][0]
+    version = crd.build_cluster_definition()["spec"]["versions"][0]
     schema = version["schema"]["openAPIV3Schema"]["properties"]
     # A released field must never disappear.
     assert set(schema["spec"]["properties"]) >= {
@@ -325,4 +325,6 @@ def test_every_spec_field_has_a_description() -> None:
             assert field.get("description"), f"{path}.{name}"
             walk(field, f"{path}.{name}")
 
-    walk(crd.definition()["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"], "spec")
+    walk(
+        crd.build_cluster_definition()["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"], "spec"
+    )

@@ -8,8 +8,8 @@ import pytest
 from tests.operator.builders import NAME, NAMESPACE, world
 
 from oarlock_operator import names
-from oarlock_operator.resources.network_policy import NAMESPACE_LABEL, policy
-from oarlock_operator.resources.statefulset import template
+from oarlock_operator.resources.network_policy import NAMESPACE_LABEL, build_policy
+from oarlock_operator.resources.statefulset import build_template
 
 MEMBER = names.labels(NAME)
 OTHER_CLUSTER = names.labels("other")
@@ -57,19 +57,19 @@ def admits(spec: dict[str, Any], port: int, source: Source) -> bool:
     ],
 )
 def test_policy_admits_each_source_to_the_expected_ports(source: Source, ports: set[int]) -> None:
-    spec = policy(world().cluster, "oarlock-system")["spec"]
+    spec = build_policy(world().cluster, "oarlock-system")["spec"]
     assert {port for port in (2379, 2380, 2381, 22) if admits(spec, port, source)} == ports
 
 
 def test_policy_selects_only_the_members_and_restricts_only_ingress() -> None:
     cluster = world().cluster
-    spec = policy(cluster, "oarlock-system")["spec"]
-    assert matches(spec["podSelector"], template(cluster, "image").body["metadata"]["labels"])
+    spec = build_policy(cluster, "oarlock-system")["spec"]
+    assert matches(spec["podSelector"], build_template(cluster, "image").body["metadata"]["labels"])
     assert not matches(spec["podSelector"], OTHER_CLUSTER)
     assert spec["policyTypes"] == ["Ingress"]
 
 
 def test_operator_without_a_known_namespace_is_admitted_by_its_label_alone() -> None:
-    spec = policy(world().cluster, "")["spec"]
+    spec = build_policy(world().cluster, "")["spec"]
     assert admits(spec, 2380, ("anywhere", OPERATOR))
     assert not admits(spec, 2380, ("anywhere", PROMETHEUS))

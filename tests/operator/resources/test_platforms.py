@@ -29,16 +29,16 @@ def protocols(service: Manifest) -> set[str]:
 )
 def test_services_declare_only_a_protocol_that_every_client_uses(mode: str, running: TlsStage, protocol: str) -> None:
     made = cluster(tls={"mode": mode}, service={"perPod": {}})
-    for service in (services.client_service(made, [running]), *services.pod_services(made, [0], [running])):
+    for service in (services.build_client_service(made, [running]), *services.build_pod_services(made, [0], [running])):
         assert protocols(service) == {protocol}
-    assert protocols(services.peers_service(made)) == {"tcp"}
+    assert protocols(services.build_peers_service(made)) == {"tcp"}
 
 
 def test_each_kind_of_service_can_declare_its_own_protocol() -> None:
     made = cluster(service={"appProtocol": "http", "perPod": {"appProtocol": "kubernetes.io/h2c"}})
-    assert protocols(services.client_service(made)) == {"http"}
-    assert protocols(*services.pod_services(made, [0])) == {"kubernetes.io/h2c"}
-    assert protocols(services.peers_service(made)) == {"tcp"}
+    assert protocols(services.build_client_service(made)) == {"http"}
+    assert protocols(*services.build_pod_services(made, [0])) == {"kubernetes.io/h2c"}
+    assert protocols(services.build_peers_service(made)) == {"tcp"}
 
 
 async def test_the_client_service_follows_a_change_to_tls() -> None:

@@ -18,7 +18,7 @@ from oarlock_operator.resources import services, statefulset
 
 
 def template(**pod: Any) -> Any:
-    return statefulset.template(cluster(pod=pod), "image").body
+    return statefulset.build_template(cluster(pod=pod), "image").body
 
 
 def pod_services(sim: Sim) -> list[str]:
@@ -29,8 +29,8 @@ def pod_services(sim: Sim) -> list[str]:
 
 
 def test_empty_settings_do_not_change_the_template() -> None:
-    plain = statefulset.template(cluster(), "image")
-    assert statefulset.template(cluster(pod={}, service={"type": "NodePort"}), "image") == plain
+    plain = statefulset.build_template(cluster(), "image")
+    assert statefulset.build_template(cluster(pod={}, service={"type": "NodePort"}), "image") == plain
 
 
 def test_each_pod_setting_is_rendered_into_the_right_template_field() -> None:
@@ -100,13 +100,13 @@ async def test_full_quota_is_accepted_if_the_new_pods_fit_in_place_of_the_old_po
     """Three pods with a CPU each, in a quota of so many; at 3, the new ones ask for as much, else for two."""
     sim = Sim(3, spec={"resources": {"requests": {"cpu": "1"}}})
     reconciler = await sim.run(30)
-    assert reconciler._read is not None
+    assert reconciler._cached is not None
     cpu = "1" if limit == "3" else "2000m"
     spec = Spec.model_validate({"resources": {"requests": {"cpu": cpu}}, "pod": {"labels": {"a": "b"}}})
-    seen = reconciler._read.world
-    want = statefulset.template(seen.cluster.with_spec(resources=spec.resources, pod=spec.pod), "image")
+    seen = reconciler._cached.world
+    want = statefulset.build_template(seen.cluster.with_spec(resources=spec.resources, pod=spec.pod), "image")
     told = f"exceeded quota: all, requested: requests.cpu={cpu},pods=1, used: requests.cpu=3,pods=3, limited: "
-    assert pod_admission_check._fits(f"{told}requests.cpu={limit},pods=3", seen, want) is not refused
+    assert pod_admission_check._fits_quota(f"{told}requests.cpu={limit},pods=3", seen, want) is not refused
 
 
 # ---- spec.service
@@ -170,4 +170,4 @@ async def test_foreign_service_is_left_unchanged() -> None:
 
 
 def test_empty_service_settings_do_not_change_the_service() -> None:
-    assert services.client_service(cluster(service={})) == services.client_service(world().cluster)
+    assert services.build_client_service(cluster(service={})) == services.build_client_service(world().cluster)

@@ -20,11 +20,11 @@ from oarlock_operator.controller.reconcile import Reconciler
 from oarlock_operator.k8s.client import KubeError
 from oarlock_operator.metrics import ACTION_LABELS
 from oarlock_operator.planner import action_descriptions, actions, children, plan
-from oarlock_operator.quantities import readable
+from oarlock_operator.quantities import format_size
 from oarlock_operator.status import conditions, stall_detection
 
 CLAIM = "PersistentVolumeClaim"
-ACTIONS = (*typing.get_args(actions.Action), actions.TakeSnapshot, actions.KeepRights)
+ACTIONS = (*typing.get_args(actions.Action), actions.TakeSnapshot, actions.ReconcileAuth)
 
 
 async def running(replicas: int = 1) -> tuple[Sim, Reconciler]:
@@ -47,7 +47,7 @@ async def delays(sim: Sim, operator: Reconciler, passes: int) -> list[float]:
     found = []
     for number in range(passes):
         sim.settle()
-        delay = await operator.one_pass(woken=number == 0)
+        delay = await operator.reconcile(woken=number == 0)
         assert delay is not None
         found.append(delay)
         sim.now += delay
@@ -64,12 +64,12 @@ def bug(*_: object, **__: object) -> None:
 @pytest.mark.parametrize(
     ("module", "function"),
     [
-        (observe, "cluster"),
-        (observe, "members"),
+        (observe, "parse_cluster"),
+        (observe, "query_members"),
         (reconcile, "diagnose"),
-        (children, "ensure"),
+        (children, "plan_children"),
         (plan, "plan"),
-        (conditions, "degraded"),
+        (conditions, "report_degraded"),
     ],
 )
 async def test_an_unexpected_exception_appears_in_the_status(
@@ -82,21 +82,21 @@ async def test_an_unexpected_exception_appears_in_the_status(
         for _ in range(3):
             sim.now += 1
             with pytest.raises(ValueError, match="a bug"):  # the loop retries with backoff
-                await operator.one_pass(woken=True)
+                await operator.reconcile(woken=True)
     assert len(sim.writes) == 1
     assert progress(sim) == ("False", "ReconcileError")
     assert "ValueError: a bug" in told(sim, "Progressing").message
     assert told(sim, "Available").status == "Unknown"
-    await operator.one_pass(woken=False)
+    await operator.reconcile(woken=False)
     assert (told(sim, "Available").status, progress(sim)) == ("True", ("False", "Idle"))
 
 
 async def test_an_exception_in_a_write_leaves_the_other_conditions(monkeypatch: pytest.MonkeyPatch) -> None:
     sim, operator = await running()
-    monkeypatch.setattr(act, "make", bug)
+    monkeypatch.setattr(act, "perform_child_step", bug)
     sim.scale(3)
     with pytest.raises(ValueError, match="a bug"):
-        await operator.one_pass(woken=True)
+        await operator.reconcile(woken=True)
     assert (told(sim, "Available").status, progress(sim)) == ("True", ("False", "ReconcileError"))
     assert "ValueError: a bug" in told(sim, "Progressing").message
 
@@ -107,16 +107,16 @@ async def test_a_rejection_backs_off_although_its_text_changes(monkeypatch: pyte
     def reject(*_: object) -> None:
         raise KubeError(400, f"the webhook denied request {next(requests)}")
 
-    monkeypatch.setattr(act, "make", reject)
+    monkeypatch.setattr(act, "perform_child_step", reject)
     assert await delays(sim, sim.reconciler(), 7) == [1, 2, 4, 8, 16, 30, 30]
 
 
 async def test_a_reconcile_that_times_out_appears_in_the_status(monkeypatch: pytest.MonkeyPatch) -> None:
     sim, operator = await running()
     monkeypatch.setattr(reconcile, "TIMEOUT_SECONDS", 0.01)
-    monkeypatch.setattr(observe, "members", lambda *_: asyncio.Event().wait())
+    monkeypatch.setattr(observe, "query_members", lambda *_: asyncio.Event().wait())
     with pytest.raises(TimeoutError):
-        await operator.one_pass(woken=True)
+        await operator.reconcile(woken=True)
     assert "timed out" in told(sim, "Progressing").message
 
 
@@ -132,7 +132,7 @@ async def test_a_read_that_stays_forbidden_appears_in_the_status(forbidden: str)
     for expected in ("Idle", "ReconcileError"):  # a single failure is not reported
         sim.now += 20
         with pytest.raises(KubeError):
-            await operator.one_pass(woken=True)
+            await operator.reconcile(woken=True)
         assert progress(sim) == ("False", expected)
     assert f"{forbidden} is forbidden" in told(sim, "Progressing").message
 
@@ -145,7 +145,7 @@ async def test_a_scale_out_without_progress_is_stuck_until_it_continues() -> Non
     sim.down.add("demo-2")
     sim.scale(3)
     await sim.run(8, operator)
-    sim.now += stall_detection.PATIENCE_SECONDS - 20
+    sim.now += stall_detection.STUCK_SECONDS - 20
     await sim.run(1, operator)
     assert progress(sim) == ("True", "WaitingForPods")
     sim.now += 20
@@ -186,7 +186,7 @@ async def test_a_recovery_that_waits_for_a_silent_member_is_stuck() -> None:
     await sim.run(3, operator)
     ask(sim)
     await sim.run(3, operator)
-    sim.now += stall_detection.PATIENCE_SECONDS
+    sim.now += stall_detection.STUCK_SECONDS
     await sim.run(1, operator)
     assert progress(sim) == ("False", "Stuck")
     assert "RecoveryBlocked: " in told(sim, "Progressing").message
@@ -255,7 +255,7 @@ async def test_a_retained_volume_is_ignored_until_it_is_used_again(with_the_scal
     unused = sim.objects[CLAIM, "data-demo-2"]  # as an earlier version of the operator left it
     unused["spec"]["resources"]["requests"]["storage"] = "2Gi"
     unused["status"]["capacity"] = {"storage": "1Gi"}
-    await operator.one_pass(woken=True)
+    await operator.reconcile(woken=True)
     assert told(sim, "Degraded").reason == "AllHealthy"
 
     sim.scale(3)
@@ -294,11 +294,12 @@ async def test_no_message_contains_the_name_of_an_action() -> None:
 
 
 def test_every_action_and_operation_has_a_readable_description() -> None:
-    fallback = action_descriptions.activity(actions.IDLE)
-    assert [one for one in ACTIONS if action_descriptions.activity(object.__new__(one)) == fallback] == []
+    fallback = action_descriptions.describe_activity(actions.IDLE)
+    assert [one for one in ACTIONS if action_descriptions.describe_activity(object.__new__(one)) == fallback] == []
     for type_ in typing.get_args(OperationType):
         assert (
-            action_descriptions.operation(OperationStatus(type=type_, target="3", step="", started_time="")) != fallback
+            action_descriptions.describe_operation(OperationStatus(type=type_, target="3", step="", started_time=""))
+            != fallback
         )
 
 
@@ -306,7 +307,7 @@ def test_every_action_and_operation_has_a_readable_description() -> None:
     ("size", "words"), [("1073741824", "1Gi"), ("1610612736", "1.5Gi"), ("2Gi", "2Gi"), ("10", "10 bytes")]
 )
 def test_sizes_have_units(size: str, words: str) -> None:
-    assert readable(size) == words
+    assert format_size(size) == words
 
 
 def test_every_action_has_its_own_metric_label() -> None:

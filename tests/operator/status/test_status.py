@@ -23,7 +23,7 @@ NOW = datetime(2026, 1, 1, 12, tzinfo=UTC)
 
 def told(found: ObservedState, error: str = "", now: datetime = NOW) -> Status:
     diagnosis = diagnose(found)
-    return cluster_status.status(found, diagnosis, plan(found, diagnosis), error, now)
+    return cluster_status.build_status(found, diagnosis, plan(found, diagnosis), error, now)
 
 
 def condition(found: Status, kind: str) -> tuple[str, str, str]:
@@ -67,7 +67,7 @@ def test_served_is_reported_only_for_clusters_that_are_expected_to_serve() -> No
     """An alert hangs on it: what is being founded, paused or deleted must not wake anybody."""
 
     def served(found: ObservedState, **changes: Any) -> bool | None:
-        return cluster_status.served(told(found), replace(found.cluster, **changes))
+        return cluster_status.is_serving(told(found), replace(found.cluster, **changes))
 
     dark = world(answers=dict.fromkeys(range(3)))
     assert served(world()) is True
@@ -135,7 +135,7 @@ def test_client_writes_do_not_change_the_status() -> None:
 def test_applied_status_omits_the_bootstrap_record() -> None:
     """It has a field manager of its own: no status write can take it away."""
     found = world()
-    assert "bootstrap" not in cluster_status.manifest(found, told(found))["status"]  # type: ignore[operator]  # a dict, as JSON
+    assert "bootstrap" not in cluster_status.build_manifest(found, told(found))["status"]  # type: ignore[operator]  # a dict, as JSON
 
 
 def seen(*members: tuple[int, str], leader: str = "demo-0", cluster_id: str = "c") -> Status:
@@ -152,7 +152,7 @@ def seen(*members: tuple[int, str], leader: str = "demo-0", cluster_id: str = "c
 def test_each_membership_change_and_each_change_of_leader_is_an_event() -> None:
     before = seen((0, "Voter"), (1, "Learner"), (2, "Voter"), (3, "Voter"))
     after = seen((0, "Voter"), (1, "Voter"), (2, "Learner"), (4, "Learner"), leader="demo-1")
-    happened = [(h.reason, h.kind) for h in cluster_status.status_changes(before, after)]
+    happened = [(h.reason, h.kind) for h in cluster_status.list_status_changes(before, after)]
     assert happened == [
         ("MemberAdded", "added"),
         ("MemberPromoted", "promoted"),
@@ -164,8 +164,8 @@ def test_each_membership_change_and_each_change_of_leader_is_an_event() -> None:
 
 def test_unchanged_status_emits_no_event() -> None:
     same = seen((0, "Voter"))
-    assert cluster_status.status_changes(same, same) == []
-    assert cluster_status.status_changes(same, seen(leader="")) == []
+    assert cluster_status.list_status_changes(same, same) == []
+    assert cluster_status.list_status_changes(same, seen(leader="")) == []
 
 
 def test_status_reports_the_lowest_version_among_the_voters() -> None:
@@ -202,6 +202,6 @@ def test_container_exit_counts_as_a_crash_but_a_node_restart_does_not(
     container: dict[str, Any], crash: tuple[int, str] | None
 ) -> None:
     meta = {"name": "demo-0", "uid": "u"}
-    found = observe.pod("demo", {"metadata": meta, "status": {"containerStatuses": [container]}})
+    found = observe.parse_pod("demo", {"metadata": meta, "status": {"containerStatuses": [container]}})
     assert found is not None
     assert (found.crash and (found.crash.restarts, found.crash.why)) == crash

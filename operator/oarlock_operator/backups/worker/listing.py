@@ -15,14 +15,14 @@ from .stores import PARTIAL, BackupStore, StoreError
 _SNAPSHOT = (".snapshot", f".snapshot{PARTIAL}")
 
 
-async def entries(store: BackupStore) -> list[CatalogEntry]:
+async def list_entries(store: BackupStore) -> list[CatalogEntry]:
     """Returns the entries sorted by directory. Raises StoreError if the location itself cannot be listed."""
     directories: dict[str, dict[str, int]] = defaultdict(dict)
-    found = []
+    entries = []
     async for path, size in store.walk():
         directory, _, name = path.rpartition("/")
         if size is None:
-            found.append(CatalogEntry(directory=path, state="Unreadable", problem="the directory cannot be listed"))
+            entries.append(CatalogEntry(directory=path, state="Unreadable", problem="the directory cannot be listed"))
         elif name == MANIFEST or name.endswith(_SNAPSHOT):
             directories[directory][name] = size
     waiting = iter(directories.items())
@@ -31,14 +31,14 @@ async def entries(store: BackupStore) -> list[CatalogEntry]:
 
     async def work() -> None:
         for directory, files in waiting:
-            if (entry := await _entry(store, directory, files)) is not None:
-                found.append(_sharing_spec(entry, specs))
+            if (entry := await _read_entry(store, directory, files)) is not None:
+                entries.append(_share_equal_specs(entry, specs))
 
     await asyncio.gather(*(work() for _ in range(CONCURRENT_READS)))
-    return sorted(found, key=lambda one: one.directory)
+    return sorted(entries, key=lambda entry: entry.directory)
 
 
-def _sharing_spec(entry: CatalogEntry, specs: dict[str, Any]) -> CatalogEntry:
+def _share_equal_specs(entry: CatalogEntry, specs: dict[str, Any]) -> CatalogEntry:
     """Makes entries with equal specs share one spec object.
 
     Otherwise, thousands of copies of the spec would exceed the Pod's memory limit.
@@ -49,22 +49,22 @@ def _sharing_spec(entry: CatalogEntry, specs: dict[str, Any]) -> CatalogEntry:
     return entry.model_copy(update={"taken": entry.taken.model_copy(update={"spec": spec})})
 
 
-async def _entry(store: BackupStore, directory: str, files: Mapping[str, int]) -> CatalogEntry | None:
+async def _read_entry(store: BackupStore, directory: str, files: Mapping[str, int]) -> CatalogEntry | None:
     """Describes the backup in a directory. Returns None if an unrelated program wrote the directory's manifest.json."""
     if MANIFEST not in files:
         return CatalogEntry(directory=directory, state="Incomplete", problem="it has no manifest")
     try:
-        taken = await read_manifest(store.below(directory) if directory else store, files[MANIFEST])
-        if taken is not None and not directory:
+        backup_manifest = await read_manifest(store.below(directory) if directory else store, files[MANIFEST])
+        if backup_manifest is not None and not directory:
             # This backup is about to be restored, so check the snapshot. An archived snapshot is listed but unreadable.
-            await store.size(taken.file)
+            await store.size(backup_manifest.file)
     except StoreError as error:
         return CatalogEntry(directory=directory, state="Unreadable", problem=str(error))
-    if taken is None:
+    if backup_manifest is None:
         invalid = CatalogEntry(directory=directory, state="Damaged", problem="its manifest is not valid")
         return invalid if len(files) > 1 else None
-    if files.get(taken.file) != taken.size_bytes:
+    if files.get(backup_manifest.file) != backup_manifest.size_bytes:
         return CatalogEntry(
-            directory=directory, state="Damaged", problem="its snapshot is missing or truncated", taken=taken
+            directory=directory, state="Damaged", problem="its snapshot is missing or truncated", taken=backup_manifest
         )
-    return CatalogEntry(directory=directory, state="Complete", taken=taken)
+    return CatalogEntry(directory=directory, state="Complete", taken=backup_manifest)

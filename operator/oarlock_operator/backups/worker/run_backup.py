@@ -26,11 +26,11 @@ from oarlock.wire.admin_models import Role, State, StatusResponse
 from ...admin_client import MemberClient, MemberError
 from ...state.observed import Endpoint
 from ..job_protocol import MANIFEST, BackupManifest, JobOrder
-from .stored_backups import AttemptFailed, check_owner, manifest, own_files, snapshot_name
+from .stored_backups import AttemptFailed, check_owner, find_manifest, list_own_files, snapshot_name
 from .stores import BackupStore, ChecksumsRejected, ObjectExists, StoreError
 from .verification import NOT_RESTORABLE, read_back, verify
 
-__all__ = ["AttemptFailed", "Source", "choose", "take"]
+__all__ = ["AttemptFailed", "Source", "choose_source", "take_backup"]
 
 log = structlog.get_logger(__name__)
 
@@ -45,7 +45,7 @@ class Source:
     least_index: int  # the minimum log index of its snapshot
 
 
-async def take(
+async def take_backup(
     order: JobOrder,
     endpoints: Sequence[Endpoint],
     members: MemberClient,
@@ -54,35 +54,38 @@ async def take(
     progress: Callable[[int, int], None],
 ) -> BackupManifest:
     """Takes the backup and returns its manifest. Raises AttemptFailed, MemberError or StoreError."""
-    if (there := await _stored(order, store)) is not None:
-        return there
+    if (existing := await _find_intact_backup(order, store)) is not None:
+        return existing
     damaged: dict[str, AttemptFailed] = {}
     while True:
         await _delete_leftovers(order, store)
-        source = await choose(members, endpoints, avoid=damaged)
+        source = await choose_source(members, endpoints, avoid=damaged)
         if source.status.node_id in damaged:
             raise damaged[source.status.node_id]
         try:
-            taken = await _take_from(order, source, members, store, now, progress)
+            backup_manifest = await _take_from(order, source, members, store, now, progress)
             break
         except AttemptFailed as error:
             if error.reason != NOT_RESTORABLE:
                 raise
             log.warning("backup_source_damaged", why=str(error))
             damaged[source.status.node_id] = error
-    taken = taken.model_copy(update={"damaged_sources": tuple(damaged)})
-    _agree(await _leader(members, endpoints))  # The members may have diverged during the copy.
+    backup_manifest = backup_manifest.model_copy(update={"damaged_sources": tuple(damaged)})
+    _check_no_divergence(await _query_leader(members, endpoints))  # The members may have diverged during the copy.
     with suppress(ObjectExists):  # Another Pod of this Job may still be running, and may have written the manifest.
-        await store.create(MANIFEST, taken.model_dump_json(indent=1).encode())
-    if await manifest(store) == taken and await store.size(taken.file) == taken.size_bytes:
-        return taken
-    if (there := await _stored(order, store)) is None:
+        await store.create(MANIFEST, backup_manifest.model_dump_json(indent=1).encode())
+    if (
+        await find_manifest(store) == backup_manifest
+        and await store.size(backup_manifest.file) == backup_manifest.size_bytes
+    ):
+        return backup_manifest
+    if (existing := await _find_intact_backup(order, store)) is None:
         raise AttemptFailed("NotVerified", f"{store.location} does not contain the backup that was just written")
-    return there
+    return existing
 
 
 async def _delete_leftovers(order: JobOrder, store: BackupStore) -> None:
-    for name in await own_files(order, store):
+    for name in await list_own_files(order, store):
         try:
             await store.delete(name)
         except StoreError as error:  # The credentials may not permit deletes. The new snapshot has a different name.
@@ -105,34 +108,36 @@ async def _take_from(
         )
         raise AttemptFailed("ClusterChanged", why)
     try:
-        taken = await _copy(order, source, members, store, now, progress)
+        backup_manifest = await _copy_snapshot(order, source, members, store, now, progress)
     except ChecksumsRejected as error:
         log.warning("backup_checksums_rejected", why=str(error))
-        taken = await _copy(order, source, members, store, now, progress)
-    return taken.model_copy(update={"unchecked": await verify(store, taken)})
+        backup_manifest = await _copy_snapshot(order, source, members, store, now, progress)
+    return backup_manifest.model_copy(update={"unchecked": await verify(store, backup_manifest)})
 
 
-async def choose(members: MemberClient, endpoints: Sequence[Endpoint], avoid: Collection[str] = ()) -> Source:
+async def choose_source(members: MemberClient, endpoints: Sequence[Endpoint], avoid: Collection[str] = ()) -> Source:
     """Returns a member that has applied every entry committed so far. Raises AttemptFailed or MemberError.
 
     The member is a follower whose node ID is not in `avoid`, or else the leader.
     """
-    answers = await _ask(members, endpoints)
-    leader, status = _leading(answers)
-    _agree(status)
+    responses = await _query_members(members, endpoints)
+    leader, status = _find_leader(responses)
+    _check_no_divergence(status)
     barrier = await members.barrier(leader)
     fit = [
-        (endpoint, one)
-        for endpoint, one in answers
-        if one.state is State.PARTICIPATING and one.cluster_id == status.cluster_id and one.node_id != status.node_id
+        (endpoint, member_status)
+        for endpoint, member_status in responses
+        if member_status.state is State.PARTICIPATING
+        and member_status.cluster_id == status.cluster_id
+        and member_status.node_id != status.node_id
     ]
-    for endpoint, one in sorted(fit, key=lambda pair: -pair[1].applied_index):
-        if one.node_id not in avoid and await _reaches(members, endpoint, barrier.index):
-            return Source(endpoint, one, barrier.index)
+    for endpoint, candidate_status in sorted(fit, key=lambda pair: -pair[1].applied_index):
+        if candidate_status.node_id not in avoid and await _wait_for_index(members, endpoint, barrier.index):
+            return Source(endpoint, candidate_status, barrier.index)
     return Source(leader, status, barrier.index)
 
 
-async def _copy(
+async def _copy_snapshot(
     order: JobOrder,
     source: Source,
     members: MemberClient,
@@ -171,8 +176,8 @@ async def _copy(
                     f"the download from {source.status.node_id} was interrupted: {broken or type(broken).__name__}"
                 ) from broken
             raise
-        wanted = headers["repr-digest"].removeprefix("sha-256=:").removesuffix(":")
-        if sent != size or base64.b64encode(digest.digest()).decode() != wanted:
+        desired = headers["repr-digest"].removeprefix("sha-256=:").removesuffix(":")
+        if sent != size or base64.b64encode(digest.digest()).decode() != desired:
             raise AttemptFailed("Damaged", f"the snapshot that {source.status.node_id} sent does not match its digest")
         return BackupManifest(
             backup=order.backup,
@@ -195,42 +200,48 @@ async def _copy(
         )
 
 
-async def _stored(order: JobOrder, store: BackupStore) -> BackupManifest | None:
+async def _find_intact_backup(order: JobOrder, store: BackupStore) -> BackupManifest | None:
     """Returns the stored backup if it is intact. A damaged backup is deleted only if this RaftBackup wrote it."""
-    taken = await manifest(store)
-    if taken is not None:
-        check_owner(order, store, taken)
-        earlier = bool(order.uid) and taken.uid != order.uid
+    backup_manifest = await find_manifest(store)
+    if backup_manifest is not None:
+        check_owner(order, store, backup_manifest)
+        earlier = bool(order.uid) and backup_manifest.uid != order.uid
         if earlier and order.owner is None:
-            raise AttemptFailed("Exists", f"{store.location} already contains a different backup: {taken.backup}")
+            raise AttemptFailed(
+                "Exists", f"{store.location} already contains a different backup: {backup_manifest.backup}"
+            )
         try:
-            await read_back(store, taken)
+            await read_back(store, backup_manifest)
         except AttemptFailed:
             if earlier:  # The cluster's data may have changed, so the backup is not taken again.
                 raise
         else:
-            return taken
+            return backup_manifest
     if await store.size(MANIFEST) is not None:
         await store.delete(MANIFEST)
     return None
 
 
-async def _ask(members: MemberClient, endpoints: Sequence[Endpoint]) -> list[tuple[Endpoint, StatusResponse]]:
+async def _query_members(members: MemberClient, endpoints: Sequence[Endpoint]) -> list[tuple[Endpoint, StatusResponse]]:
     """Returns the status of each member that responds. Raises AttemptFailed if none does."""
-    found = await asyncio.gather(*(members.status(one) for one in endpoints), return_exceptions=True)
-    answers = [(one, said) for one, said in zip(endpoints, found, strict=True) if isinstance(said, StatusResponse)]
-    if not answers:
-        why = "; ".join(f"{one.ip}: {said}" for one, said in zip(endpoints, found, strict=True))
+    results = await asyncio.gather(*(members.status(endpoint) for endpoint in endpoints), return_exceptions=True)
+    responses = [
+        (endpoint, result)
+        for endpoint, result in zip(endpoints, results, strict=True)
+        if isinstance(result, StatusResponse)
+    ]
+    if not responses:
+        why = "; ".join(f"{endpoint.ip}: {result}" for endpoint, result in zip(endpoints, results, strict=True))
         raise AttemptFailed("NoMember", f"no member responded: {why or 'the cluster has no members'}")
-    return answers
+    return responses
 
 
-async def _leader(members: MemberClient, endpoints: Sequence[Endpoint]) -> StatusResponse:
-    return _leading(await _ask(members, endpoints))[1]
+async def _query_leader(members: MemberClient, endpoints: Sequence[Endpoint]) -> StatusResponse:
+    return _find_leader(await _query_members(members, endpoints))[1]
 
 
-def _leading(answers: list[tuple[Endpoint, StatusResponse]]) -> tuple[Endpoint, StatusResponse]:
-    leading = [pair for pair in answers if pair[1].role is Role.LEADER]
+def _find_leader(responses: list[tuple[Endpoint, StatusResponse]]) -> tuple[Endpoint, StatusResponse]:
+    leading = [pair for pair in responses if pair[1].role is Role.LEADER]
     if not leading:
         raise AttemptFailed(
             "NoLeader",
@@ -239,7 +250,7 @@ def _leading(answers: list[tuple[Endpoint, StatusResponse]]) -> tuple[Endpoint, 
     return max(leading, key=lambda pair: pair[1].term)
 
 
-def _agree(leader: StatusResponse) -> None:
+def _check_no_divergence(leader: StatusResponse) -> None:
     """Raises AttemptFailed if the members' states have diverged, because the correct state is then unknown."""
     others = sorted(node_id for node_id, peer in leader.peers.items() if peer.diverged)
     if others:
@@ -249,7 +260,7 @@ def _agree(leader: StatusResponse) -> None:
         )
 
 
-async def _reaches(members: MemberClient, endpoint: Endpoint, index: int) -> bool:
+async def _wait_for_index(members: MemberClient, endpoint: Endpoint, index: int) -> bool:
     """Returns True if the member applies the log up to `index` within CATCH_UP_SECONDS."""
     try:
         async with asyncio.timeout(CATCH_UP_SECONDS):

@@ -22,7 +22,7 @@ from ... import names
 from ...admin_client import MemberClient, url_of
 from ...state.observed import Endpoint
 from ..job_protocol import SECRETS, JobOrder, RestoreResult
-from .stored_backups import AttemptFailed, manifest
+from .stored_backups import AttemptFailed, find_manifest
 from .stores import BackupStore, StoreError
 
 PROGRAM = (sys.executable, "-c", "from oarlock.cli import main; main()")
@@ -69,32 +69,35 @@ async def restore(
             env={**os.environ, **trusted},
         )
         try:
-            told, said = await process.communicate()
+            stdout, stderr = await process.communicate()
         finally:
             if process.returncode is None:
                 process.kill()
     if process.returncode:
-        raise AttemptFailed("Refused", _why(said).replace(str(file), f"{store.location.rstrip('/')}/{name}"))
-    answer = BootstrapResponse.model_validate(json.loads(told))
-    if answer.restored is None:
-        raise AttemptFailed("Refused", f"{answer.node_id} bootstrapped a cluster without the backup")
-    return RestoreResult.model_validate(answer.restored.model_dump())
+        raise AttemptFailed("Refused", _parse_error(stderr).replace(str(file), f"{store.location.rstrip('/')}/{name}"))
+    response = BootstrapResponse.model_validate(json.loads(stdout))
+    if response.restored is None:
+        raise AttemptFailed("Refused", f"{response.node_id} bootstrapped a cluster without the backup")
+    return RestoreResult.model_validate(response.restored.model_dump())
 
 
 async def _fetch_backup(store: BackupStore, target: Path) -> str:
     """Downloads the snapshot that the manifest describes, and returns its name."""
-    taken = await manifest(store)
-    if taken is None:
+    backup_manifest = await find_manifest(store)
+    if backup_manifest is None:
         raise AttemptFailed(
             "NoBackup",
             f"{store.location} contains no valid manifest.json: specify the directory of a single backup, or name an "
             "etcd snapshot in spec.bootstrap.restore.file",
         )
-    if await _download(store, taken.file, taken.size_bytes, target) != (taken.size_bytes, taken.sha256):
+    if await _download(store, backup_manifest.file, backup_manifest.size_bytes, target) != (
+        backup_manifest.size_bytes,
+        backup_manifest.sha256,
+    ):
         raise AttemptFailed(
-            "Damaged", f"{store.location}/{taken.file} does not match its manifest: use a different backup"
+            "Damaged", f"{store.location}/{backup_manifest.file} does not match its manifest: use a different backup"
         )
-    return taken.file
+    return backup_manifest.file
 
 
 async def _fetch_file(store: BackupStore, name: str, target: Path) -> str:
@@ -123,9 +126,9 @@ async def _download(store: BackupStore, name: str, expected_bytes: int, target: 
     return size, digest.hexdigest()
 
 
-def _why(said: bytes) -> str:
+def _parse_error(stderr: bytes) -> str:
     """Returns the error in the last line of stderr. That line is JSON unless the program crashed."""
-    last = (said.decode(errors="replace").strip().splitlines() or ["no reason given"])[-1]
+    last = (stderr.decode(errors="replace").strip().splitlines() or ["no reason given"])[-1]
     try:
         return str(json.loads(last)["detail"])
     except (ValueError, LookupError, TypeError):

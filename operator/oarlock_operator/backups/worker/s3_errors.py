@@ -46,17 +46,18 @@ class S3Error:
 
 def parse(error: Exception) -> S3Error:
     text, _, debug = (str(error) or type(error).__name__).partition("\n\nDebug source:")
-    status = _first(r"status code: (\d{3})", text)
-    code, message = _first(r"<Code>(.*?)</Code>", text), html.unescape(_first(r"<Message>(.*?)</Message>", text))
+    status = _find_first_match(r"status code: (\d{3})", text)
+    code = _find_first_match(r"<Code>(.*?)</Code>", text)
+    message = html.unescape(_find_first_match(r"<Message>(.*?)</Message>", text))
     if not code:  # Only the debug text contains the cause of a failed connection.
-        cause = _first(r"(InvalidCertificate\(\s*\w+)", debug).replace("(", ": ") or _first(
+        cause = _find_first_match(r"(InvalidCertificate\(\s*\w+)", debug).replace("(", ": ") or _find_first_match(
             r'(?:message|error): "(.*?)"', debug
         )
         message = f"{text}: {cause}" if cause and cause not in text else text
     message = " ".join(message.split())[:MAX_CHARACTERS]
-    return S3Error(int(status or 0), code, message, _first(r"performing ([A-Z]+) ", text))
+    return S3Error(int(status or 0), code, message, _find_first_match(r"performing ([A-Z]+) ", text))
 
 
-def _first(pattern: str, text: str) -> str:
-    found = re.search(pattern, text, re.DOTALL)
-    return found[1] if found else ""
+def _find_first_match(pattern: str, text: str) -> str:
+    match = re.search(pattern, text, re.DOTALL)
+    return match[1] if match else ""

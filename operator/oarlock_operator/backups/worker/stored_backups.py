@@ -30,7 +30,7 @@ class AttemptFailed(Exception):
         self.reason = reason
 
 
-async def manifest(store: BackupStore) -> BackupManifest | None:
+async def find_manifest(store: BackupStore) -> BackupManifest | None:
     """Returns the directory's manifest, or None if it is missing or invalid. Raises StoreError."""
     size = await store.size(MANIFEST)
     return None if size is None else await read_manifest(store, size)
@@ -49,103 +49,106 @@ async def read_manifest(store: BackupStore, size: int) -> BackupManifest | None:
 def snapshot_name(order: JobOrder) -> str:
     """Returns a new, unique file name. The name contains a tag that identifies the backup's owner."""
     owner = order.owned_by
-    return f"{secrets.token_hex(8)}{f'-{_tag(owner)}' if owner else ''}.snapshot"
+    return f"{secrets.token_hex(8)}{f'-{_compute_owner_tag(owner)}' if owner else ''}.snapshot"
 
 
-def _tag(owner: BackupOwner) -> str:
+def _compute_owner_tag(owner: BackupOwner) -> str:
     return hashlib.sha256(f"{owner.namespace}/{owner.cluster}/{owner.backup}".encode()).hexdigest()[:12]
 
 
-def _snapshots(names: list[str]) -> list[str]:
+def _select_snapshots(names: list[str]) -> list[str]:
     return [name for name in names if name.endswith(".snapshot")]
 
 
-def check_owner(order: JobOrder, store: BackupStore, taken: BackupManifest) -> None:
+def check_owner(order: JobOrder, store: BackupStore, backup_manifest: BackupManifest) -> None:
     """Raises AttemptFailed if the owner in the manifest differs from the owner in the Job's instructions."""
-    if taken.owned_by not in (None, order.owned_by):
-        raise AttemptFailed(NOT_OWNER, f"{store.location} belongs to {taken.owned_by}, so it was left unchanged")
+    if backup_manifest.owned_by not in (None, order.owned_by):
+        raise AttemptFailed(
+            NOT_OWNER, f"{store.location} belongs to {backup_manifest.owned_by}, so it was left unchanged"
+        )
 
 
-async def own_files(order: JobOrder, store: BackupStore) -> list[str]:
+async def list_own_files(order: JobOrder, store: BackupStore) -> list[str]:
     """Returns the names of the files in the backup's directory.
 
     Raises AttemptFailed if a snapshot's file name shows that it belongs to a different RaftBackup.
     """
     names, owner = await store.names(), order.owned_by
     for name in names:
-        if (tagged := _TAGGED.match(name)) and (owner is None or tagged[1] != _tag(owner)):
+        if (tagged := _TAGGED.match(name)) and (owner is None or tagged[1] != _compute_owner_tag(owner)):
             raise AttemptFailed(
                 NOT_OWNER, f"{store.location} contains a different RaftBackup's snapshot, so it was left unchanged"
             )
     return names
 
 
-async def delete(order: JobOrder, store: BackupStore) -> None:
+async def delete_backup(order: JobOrder, store: BackupStore) -> None:
     """Deletes a backup. Raises AttemptFailed or StoreError.
 
     The manifest is deleted first, so that an interrupted deletion leaves nothing that looks like a complete backup.
     """
     try:
-        if (taken := await manifest(store)) is not None:
-            check_owner(order, store, taken)
+        if (backup_manifest := await find_manifest(store)) is not None:
+            check_owner(order, store, backup_manifest)
     except StoreError:  # The manifest may be archived. The snapshot's name also identifies the owner.
-        if not _snapshots(await store.names()):
+        if not _select_snapshots(await store.names()):
             raise
-    for name in sorted(await own_files(order, store), key=lambda name: name != MANIFEST):
+    for name in sorted(await list_own_files(order, store), key=lambda name: name != MANIFEST):
         await store.delete(name)
 
 
-async def find(order: JobOrder, store: BackupStore) -> JobOutcome:
+async def find_backup(order: JobOrder, store: BackupStore) -> JobOutcome:
     """Looks up a backup and checks that its snapshot has the right size. Raises AttemptFailed or StoreError."""
-    directory, taken = order.directory, None
+    directory, backup_manifest = order.directory, None
     if not directory:
-        directory, taken = await _newest(order, store)
-        store = store.below(directory) if taken is not None else store
+        directory, backup_manifest = await _find_newest(order, store)
+        store = store.below(directory) if backup_manifest is not None else store
     else:
-        taken = await manifest(store)
-    if taken is None:
+        backup_manifest = await find_manifest(store)
+    if backup_manifest is None:
         return JobOutcome(location=store.location, not_found=True)
-    if await store.size(taken.file) != taken.size_bytes:
+    if await store.size(backup_manifest.file) != backup_manifest.size_bytes:
         raise AttemptFailed(
-            "Damaged", f"{store.location} has a manifest, but its snapshot {taken.file} is missing or truncated"
+            "Damaged",
+            f"{store.location} has a manifest, but its snapshot {backup_manifest.file} is missing or truncated",
         )
-    return JobOutcome(location=store.location, directory=directory, taken=taken)
+    return JobOutcome(location=store.location, directory=directory, taken=backup_manifest)
 
 
-async def _newest(order: JobOrder, store: BackupStore) -> tuple[str, BackupManifest | None]:
+async def _find_newest(order: JobOrder, store: BackupStore) -> tuple[str, BackupManifest | None]:
     """Returns the owner's newest backup. Directory names start with the creation time, so they sort by age."""
-    wanted = order.owned_by
-    if wanted is None:
+    desired = order.owned_by
+    if desired is None:
         raise AttemptFailed("Invalid", "a request to find a backup must specify a directory or an owner")
-    names = [f"{wanted.cluster}/{name}" for name in reversed(await store.below(wanted.cluster).directories())]
+    names = [f"{desired.cluster}/{name}" for name in reversed(await store.below(desired.cluster).directories())]
     elsewhere: tuple[str, BackupManifest | None] = "", None
     for start in range(0, len(names), CONCURRENT_READS):
         batch = names[start : start + CONCURRENT_READS]
-        manifests = await asyncio.gather(*(_candidate(order, wanted, store.below(name)) for name in batch))
-        for name, taken in zip(batch, manifests, strict=True):
-            owner = taken.owned_by if taken is not None else None
-            if owner is not None and wanted in (owner, owner.model_copy(update={"backup": ""})):
-                return name, taken
-            if order.any_namespace and not elsewhere[0] and owner is not None and owner.backup == wanted.backup:
-                elsewhere = name, taken
+        manifests = await asyncio.gather(*(_read_candidate(order, desired, store.below(name)) for name in batch))
+        for name, backup_manifest in zip(batch, manifests, strict=True):
+            owner = backup_manifest.owned_by if backup_manifest is not None else None
+            if owner is not None and desired in (owner, owner.model_copy(update={"backup": ""})):
+                return name, backup_manifest
+            if order.any_namespace and not elsewhere[0] and owner is not None and owner.backup == desired.backup:
+                elsewhere = name, backup_manifest
     return elsewhere
 
 
-async def _candidate(order: JobOrder, wanted: BackupOwner, store: BackupStore) -> BackupManifest | None:
-    """Reads one directory's manifest during the search for the backup of the owner `wanted`.
+async def _read_candidate(order: JobOrder, desired: BackupOwner, store: BackupStore) -> BackupManifest | None:
+    """Reads one directory's manifest during the search for the backup of the owner `desired`.
 
     A manifest can be unreadable, for example because it was moved to an archive storage class. The function then checks
     the owner tags in the names of the snapshot files. It returns None if the tags rule out this directory, and raises
     StoreError otherwise.
     """
     try:
-        return await manifest(store)
+        return await find_manifest(store)
     except StoreError:
-        snapshots = _snapshots(await store.names())
+        snapshots = _select_snapshots(await store.names())
         tags = {tagged[1] for name in snapshots if (tagged := _TAGGED.match(name))}
         if snapshots and not tags:  # Earlier releases recorded no owner, so their backups never match.
             return None
-        several_owners_match = order.any_namespace or not wanted.backup
-        if several_owners_match or not tags or _tag(wanted) in tags:
+        several_owners_match = order.any_namespace or not desired.backup
+        if several_owners_match or not tags or _compute_owner_tag(desired) in tags:
             raise
         return None

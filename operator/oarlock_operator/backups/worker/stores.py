@@ -76,15 +76,17 @@ class BackupStore(Protocol):
     async def delete(self, name: str) -> None: ...
 
 
-def store(destination: Destination, directory: str, environment: Mapping[str, str], claim: str = CLAIM) -> BackupStore:
+def open_store(
+    destination: Destination, directory: str, environment: Mapping[str, str], claim: str = CLAIM
+) -> BackupStore:
     """Returns the store for a directory in the destination. Raises StoreError."""
     if destination.s3 is not None:
         return Bucket(destination.s3, directory, environment)
     if destination.persistent_volume_claim is None:
         raise StoreError("the backup has no destination")
-    place = destination.persistent_volume_claim
-    below = "/".join(filter(None, (place.path.strip("/"), directory)))
-    return Folder(Path(claim) / below, f"pvc://{place.claim_name}/{below}")
+    claim_destination = destination.persistent_volume_claim
+    below = "/".join(filter(None, (claim_destination.path.strip("/"), directory)))
+    return Folder(Path(claim) / below, f"pvc://{claim_destination.claim_name}/{below}")
 
 
 class Folder:
@@ -109,7 +111,7 @@ class Folder:
         except FileExistsError:
             raise ObjectExists(f"{self.location}/{name} already exists") from None
         except OSError as error:
-            raise self._failed(error) from error
+            raise self._convert_error(error) from error
 
     async def create(self, name: str, data: bytes) -> None:
         async def once() -> AsyncIterator[bytes]:
@@ -123,7 +125,7 @@ class Folder:
         except FileNotFoundError:
             return None
         except OSError as error:
-            raise self._failed(error) from error
+            raise self._convert_error(error) from error
 
     async def read(self, name: str, size: int) -> AsyncIterator[bytes]:
         try:
@@ -131,7 +133,7 @@ class Folder:
                 while chunk := await asyncio.to_thread(file.read, PART_BYTES):
                     yield chunk
         except OSError as error:
-            raise self._failed(error) from error
+            raise self._convert_error(error) from error
 
     async def names(self) -> list[str]:
         try:
@@ -139,7 +141,7 @@ class Folder:
         except FileNotFoundError:
             return []
         except OSError as error:
-            raise self._failed(error) from error
+            raise self._convert_error(error) from error
 
     async def directories(self) -> list[str]:
         names = await self.names()
@@ -147,21 +149,21 @@ class Folder:
 
     async def walk(self) -> AsyncIterator[tuple[str, int | None]]:
         await self.names()  # This raises StoreError if the top directory cannot be listed.
-        for found in await asyncio.to_thread(self._files):
-            yield found
+        for file in await asyncio.to_thread(self._list_files):
+            yield file
 
-    def _files(self) -> list[tuple[str, int | None]]:
+    def _list_files(self) -> list[tuple[str, int | None]]:
         errors: list[OSError] = []
-        found: list[tuple[str, int | None]] = []
+        sized_files: list[tuple[str, int | None]] = []
         for parent, directories, names in os.walk(self._path, onerror=errors.append):
             directories[:] = [name for name in directories if name not in FILE_SYSTEM_DIRECTORIES]
             for file in (Path(parent, name) for name in names):
                 try:
-                    found.append((os.path.relpath(file, self._path), file.stat().st_size))
+                    sized_files.append((os.path.relpath(file, self._path), file.stat().st_size))
                 except OSError as error:
                     errors.append(error)
-        unreadable = [one.filename for one in errors if not isinstance(one, FileNotFoundError)]
-        return found + [(os.path.relpath(path, self._path), None) for path in unreadable]
+        unreadable = [walk_error.filename for walk_error in errors if not isinstance(walk_error, FileNotFoundError)]
+        return sized_files + [(os.path.relpath(path, self._path), None) for path in unreadable]
 
     def path_of(self, name: str) -> Path:
         return self._path / name
@@ -177,7 +179,7 @@ class Folder:
         except FileNotFoundError:
             return
         except OSError as error:
-            raise self._failed(error) from error
+            raise self._convert_error(error) from error
 
     def _publish(self, partial: Path, name: str) -> None:
         if (self._path / name).exists():
@@ -185,7 +187,7 @@ class Folder:
         partial.rename(self._path / name)
         system.sync_directory(self._path)
 
-    def _failed(self, error: OSError) -> StoreError:
+    def _convert_error(self, error: OSError) -> StoreError:
         return StoreError(f"{self.location}: {error.strerror or error}")
 
 
@@ -197,11 +199,16 @@ def _sync(file: Any) -> None:
 class Bucket:
     """The objects under a bucket prefix. A failed or canceled upload is aborted, so that it leaves no parts behind."""
 
-    def __init__(self, place: S3Destination, directory: str, environment: Mapping[str, str]):
-        self._bucket, self._prefix = place.bucket, "/".join(filter(None, (place.prefix.strip("/"), directory)))
-        self.location = f"s3://{place.bucket}/{self._prefix}"
-        self._store = client(place, environment)
-        self._writer = client(place, environment, checksum_algorithm="SHA256") if place.checksums else self._store
+    def __init__(self, destination: S3Destination, directory: str, environment: Mapping[str, str]):
+        self._bucket = destination.bucket
+        self._prefix = "/".join(filter(None, (destination.prefix.strip("/"), directory)))
+        self.location = f"s3://{destination.bucket}/{self._prefix}"
+        self._store = create_s3_client(destination, environment)
+        self._writer = (
+            create_s3_client(destination, environment, checksum_algorithm="SHA256")
+            if destination.checksums
+            else self._store
+        )
 
     def below(self, directory: str) -> Bucket:
         """Returns the store for a subdirectory. It shares this store's connections."""
@@ -235,7 +242,7 @@ class Bucket:
             raise
         except (BaseError, OSError) as error:
             self._check_checksums(error)
-            raise self._failed(error) from error
+            raise self._convert_error(error) from error
 
     def _check_checksums(self, error: Exception) -> None:
         """Raises ChecksumsRejected if the error suggests that the store does not support checksums.
@@ -244,7 +251,7 @@ class Bucket:
         """
         if self._writer is not self._store and parse(error).rejects("checksum"):
             self._writer = self._store
-            raise ChecksumsRejected(str(self._failed(error))) from error
+            raise ChecksumsRejected(str(self._convert_error(error))) from error
 
     async def create(self, name: str, data: bytes) -> None:
         """Creates an object.
@@ -263,7 +270,7 @@ class Bucket:
         except AlreadyExistsError:
             raise ObjectExists(f"{self.location}/{name} already exists") from None
         except (BaseError, OSError) as error:
-            raise self._failed(error) from error
+            raise self._convert_error(error) from error
 
     async def size(self, name: str) -> int | None:
         """Returns the object's size.
@@ -278,7 +285,7 @@ class Bucket:
                 return None
             if parse(error).status == 416:  # An empty object has no first byte.
                 return 0
-            raise self._failed(error) from error
+            raise self._convert_error(error) from error
 
     async def read(self, name: str, size: int) -> AsyncIterator[bytes]:
         """Reads the object in parts, with one request each, so that a broken connection affects only one part."""
@@ -287,7 +294,7 @@ class Bucket:
                 end = min(size, start + PART_BYTES)
                 yield bytes(await obstore.get_range_async(self._store, self._key(name), start=start, end=end))
         except (BaseError, OSError) as error:
-            raise self._failed(error) from error
+            raise self._convert_error(error) from error
 
     async def walk(self) -> AsyncIterator[tuple[str, int | None]]:
         keys, last = 0, ""
@@ -299,7 +306,7 @@ class Bucket:
                         yield item["path"].removeprefix(self._key("")), item["size"]
             await self._check_paging(keys, last)
         except (BaseError, OSError) as error:
-            raise self._failed(error) from error
+            raise self._convert_error(error) from error
 
     async def names(self) -> list[str]:
         return sorted([path async for path, _ in self.walk()])
@@ -310,8 +317,8 @@ class Bucket:
             paths = [*listed["common_prefixes"], *(item["path"] for item in listed["objects"])]
             await self._check_paging(len(paths), max(paths, default=""))
         except (BaseError, OSError) as error:
-            raise self._failed(error) from error
-        return sorted(one.removeprefix(self._key("")) for one in listed["common_prefixes"])
+            raise self._convert_error(error) from error
+        return sorted(prefix.removeprefix(self._key("")) for prefix in listed["common_prefixes"])
 
     async def _check_paging(self, keys: int, last: str) -> None:
         """Raises StoreError if a listing of exactly one full page may be incomplete.
@@ -334,13 +341,13 @@ class Bucket:
             await obstore.delete_async(self._store, self._key(name))
         except (BaseError, OSError) as error:
             if not parse(error).no_such_object:
-                raise self._failed(error) from error
+                raise self._convert_error(error) from error
 
-    def _failed(self, error: Exception) -> StoreError:
+    def _convert_error(self, error: Exception) -> StoreError:
         return StoreError(f"{self.location}: {parse(error)}")
 
 
-def client(place: S3Destination, environment: Mapping[str, str], **settings: Any) -> S3Store:
+def create_s3_client(destination: S3Destination, environment: Mapping[str, str], **settings: Any) -> S3Store:
     """Returns an S3 client.
 
     Raises StoreError if there is no complete set of credentials. Without this check, obstore would fall back to the
@@ -363,20 +370,20 @@ def client(place: S3Destination, environment: Mapping[str, str], **settings: Any
     authority = Path(S3_SECRET) / "ca.crt"
     if authority.exists():
         options["root_certificate"] = authority.read_bytes()
-    if place.endpoint is not None:
-        host = f"://{place.bucket}." if place.virtual_hosted_style else "://"
-        settings["endpoint"] = place.endpoint.replace("://", host, 1)
+    if destination.endpoint is not None:
+        host = f"://{destination.bucket}." if destination.virtual_hosted_style else "://"
+        settings["endpoint"] = destination.endpoint.replace("://", host, 1)
     try:
         return S3Store(
-            place.bucket,
-            region=place.region,
+            destination.bucket,
+            region=destination.region,
             client_options=options,
             disable_bulk_delete=True,
-            virtual_hosted_style_request=place.virtual_hosted_style,
+            virtual_hosted_style_request=destination.virtual_hosted_style,
             **settings,
         )
     except (BaseError, ValueError) as error:
-        raise StoreError(f"the settings for the bucket {place.bucket} are not valid: {parse(error)}") from error
+        raise StoreError(f"the settings for the bucket {destination.bucket} are not valid: {parse(error)}") from error
 
 
 class _Interruptible:

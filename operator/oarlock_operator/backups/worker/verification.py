@@ -28,38 +28,40 @@ LOG_BYTES = 1 << 20  # The Pod's log also counts as ephemeral storage.
 EVICTION_SHARE = 0.15  # By default, the kubelet may evict Pods if less than this share of its disk is free.
 
 
-async def verify(store: BackupStore, taken: BackupManifest) -> str:
+async def verify(store: BackupStore, backup_manifest: BackupManifest) -> str:
     """Returns why the snapshot is unchecked, or "" if it is verified. Raises AttemptFailed or StoreError."""
     if isinstance(store, Folder):
-        await read_back(store, taken)
-        return await _check(store.path_of(taken.file), taken)
+        await read_back(store, backup_manifest)
+        return await _check_restorable(store.path_of(backup_manifest.file), backup_manifest)
     try:
-        if _fits(taken.size_bytes):
+        if _fits_in_scratch(backup_manifest.size_bytes):
             with tempfile.NamedTemporaryFile() as copy:
-                await read_back(store, taken, copy)
+                await read_back(store, backup_manifest, copy)
                 copy.flush()
-                return await _check(Path(copy.name), taken)
-        why = f"the Job has too little scratch space for {taken.size_bytes} bytes"
+                return await _check_restorable(Path(copy.name), backup_manifest)
+        why = f"the Job has too little scratch space for {backup_manifest.size_bytes} bytes"
     except OSError as error:
         why = f"the Job's scratch space cannot be used ({error.strerror})"
-    await read_back(store, taken)
+    await read_back(store, backup_manifest)
     return f"{why}; provide more space with spec.job.scratch"
 
 
-async def read_back(store: BackupStore, taken: BackupManifest, copy: IO[bytes] | None = None) -> None:
+async def read_back(store: BackupStore, backup_manifest: BackupManifest, copy: IO[bytes] | None = None) -> None:
     """Checks the snapshot's size and checksum. Raises AttemptFailed or StoreError, and OSError if `copy` fails."""
-    if await store.size(taken.file) != taken.size_bytes:
-        raise AttemptFailed("NotVerified", f"{store.location}/{taken.file} is missing or has the wrong size")
+    if await store.size(backup_manifest.file) != backup_manifest.size_bytes:
+        raise AttemptFailed("NotVerified", f"{store.location}/{backup_manifest.file} is missing or has the wrong size")
     digest = hashlib.sha256()
-    async for part in store.read(taken.file, taken.size_bytes):
+    async for part in store.read(backup_manifest.file, backup_manifest.size_bytes):
         digest.update(part)
         if copy is not None:
             await asyncio.to_thread(copy.write, part)
-    if digest.hexdigest() != taken.sha256:
-        raise AttemptFailed("NotVerified", f"{store.location}/{taken.file} does not match the data that was written")
+    if digest.hexdigest() != backup_manifest.sha256:
+        raise AttemptFailed(
+            "NotVerified", f"{store.location}/{backup_manifest.file} does not match the data that was written"
+        )
 
 
-def _fits(size_bytes: int) -> bool:
+def _fits_in_scratch(size_bytes: int) -> bool:
     """Returns True if a temporary file of this size neither fills the disk nor causes an eviction."""
     total, _, free = shutil.disk_usage(tempfile.gettempdir())
     if EPHEMERAL_VARIABLE in os.environ:
@@ -70,7 +72,7 @@ def _fits(size_bytes: int) -> bool:
     return size_bytes + LOG_BYTES <= min([free, *filter(None, limits)])
 
 
-async def _check(path: Path, taken: BackupManifest) -> str:
+async def _check_restorable(path: Path, backup_manifest: BackupManifest) -> str:
     process = await asyncio.create_subprocess_exec(*CHECKER, path, stdout=asyncio.subprocess.PIPE)
     try:
         printed, _ = await process.communicate()
@@ -81,5 +83,5 @@ async def _check(path: Path, taken: BackupManifest) -> str:
         return f"the checks ended with exit code {process.returncode}; see the Job's log and its memory limit"
     verdict, why = json.loads(printed)
     if verdict == "damaged":
-        raise AttemptFailed(NOT_RESTORABLE, f"the snapshot of {taken.source} cannot be restored: {why}")
+        raise AttemptFailed(NOT_RESTORABLE, f"the snapshot of {backup_manifest.source} cannot be restored: {why}")
     return str(why)[:MAX_REASON_CHARACTERS]

@@ -19,15 +19,15 @@ from oarlock.wire.token import token_id
 
 from ... import names
 from ...diagnosis.diagnose import Diagnosis
-from ...resources.admin_secret import NEXT, PREVIOUS, TOKEN, copied, request_of, tokens_in
-from ...resources.common import owned
+from ...resources.admin_secret import NEXT, PREVIOUS, TOKEN, is_copy_current, request_of, tokens_in
+from ...resources.common import is_owned
 from ...state.observed import MemberObservation, ObservedState
 from ..actions import Decision, Wait, WriteTokens
 
 REQUEST_LENGTH = 128
 
 
-def tokenless(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
+def wait_for_token(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     """Returns a `Wait` with `blocked=True` if Pods are running but the operator has no admin token."""
     running = [pod.name for pod in world.pods if pod.started]
     if world.token or not running:
@@ -48,47 +48,57 @@ def tokenless(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     )
 
 
-def rotate(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
+def rotate_token(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     """Returns the next step of a token rotation. A new rotation starts only after the current one has finished."""
     live = world.children.get(f"Secret/{names.admin_secret(world.cluster.name)}")
-    if live is None or not owned(live, world.cluster) or world.cluster.status.operation is not None:
+    if live is None or not is_owned(live, world.cluster) or world.cluster.status.operation is not None:
         return None
     tokens, request = tokens_in(live), request_of(live)
     if TOKEN not in tokens:
         return None
     now = tokens[TOKEN]
-    asked = world.cluster.annotations.get(names.ROTATE_ANNOTATION, "")[:REQUEST_LENGTH]
-    if (len(tokens) > 1 or asked not in ("", request)) and not copied(world, live):
+    requested_rotation = world.cluster.annotations.get(names.ROTATE_ANNOTATION, "")[:REQUEST_LENGTH]
+    if (len(tokens) > 1 or requested_rotation not in ("", request)) and not is_copy_current(world, live):
         return _wait("the copy of the admin Secret must be updated first")
     if PREVIOUS in tokens:
-        if away := _without(world, lambda known: known[:1] == [token_id(now)]):
-            return _wait(f"{away} must start sending the new token before the old token is removed")
-        return WriteTokens(live, {TOKEN: now}, asked, "every member sends the new token, so the old token is removed")
+        if lagging := _list_pods_without_token(world, lambda token_ids: token_ids[:1] == [token_id(now)]):
+            return _wait(f"{lagging} must start sending the new token before the old token is removed")
+        return WriteTokens(
+            live, {TOKEN: now}, requested_rotation, "every member sends the new token, so the old token is removed"
+        )
     if NEXT in tokens:
-        coming = tokens[NEXT]
-        if away := _without(world, lambda known: token_id(coming) in known):
-            return _wait(f"{away} must accept the new token before any member sends it")
-        both = {TOKEN: coming, PREVIOUS: now}
+        next_token = tokens[NEXT]
+        if lagging := _list_pods_without_token(world, lambda token_ids: token_id(next_token) in token_ids):
+            return _wait(f"{lagging} must accept the new token before any member sends it")
+        both = {TOKEN: next_token, PREVIOUS: now}
         return WriteTokens(live, both, request, "every member accepts the new token, so it becomes the active token")
-    if asked in ("", request):
+    if requested_rotation in ("", request):
         return None
-    return WriteTokens(live, {TOKEN: now, NEXT: ""}, request, f"a new admin token was requested ({asked})")
+    return WriteTokens(live, {TOKEN: now, NEXT: ""}, request, f"a new admin token was requested ({requested_rotation})")
 
 
-def _without(world: ObservedState, has: Callable[[list[str]], bool]) -> str:
+def _list_pods_without_token(world: ObservedState, has_tokens: Callable[[list[str]], bool]) -> str:
     """Lists the Pods whose member does not respond, or does not have the expected tokens.
 
-    `has` takes a member's token IDs and returns True if they are as expected. Each Pod's name is followed by the cause,
-    if it is known.
+    `has_tokens` takes a member's token IDs and returns True if they are as expected. Each Pod's name is followed by the
+    cause, if it is known.
     """
-    away = [seen for seen in world.seen if seen.status is None or not has(seen.status.tokens)]
-    return ", ".join(f"{seen.pod.name}{_why(seen)}" for seen in away)
+    lagging = [
+        observation
+        for observation in world.observations
+        if observation.status is None or not has_tokens(observation.status.tokens)
+    ]
+    return ", ".join(f"{observation.pod.name}{_explain_missing_token(observation)}" for observation in lagging)
 
 
-def _why(seen: MemberObservation) -> str:
-    if seen.status is None:
-        return f" ({seen.why})"
-    return "" if seen.status.tokens else f" (version {seen.status.version} cannot reload its token; update its image)"
+def _explain_missing_token(observation: MemberObservation) -> str:
+    if observation.status is None:
+        return f" ({observation.why})"
+    return (
+        ""
+        if observation.status.tokens
+        else f" (version {observation.status.version} cannot reload its token; update its image)"
+    )
 
 
 def _wait(why: str) -> Wait:

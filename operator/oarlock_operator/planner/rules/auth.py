@@ -19,111 +19,123 @@ from oarlock.wire.auth_models import TokenModel
 
 from ... import names
 from ...api.base import Manifest
-from ...diagnosis.diagnose import ClusterHealth, Diagnosis, answers
-from ...resources.client_secrets import digest, is_right, kept_token, taken, token_in
+from ...diagnosis.diagnose import ClusterHealth, Diagnosis, iter_statuses
+from ...resources.client_secrets import find_reusable_token, hash_token, is_name_taken, is_up_to_date, token_in
 from ...state.observed import Cluster, ObservedState
-from ...state.users import AuthStep, Issue, ObservedAuth, Revoke, Switch, User, WriteSecret
-from ..actions import IDLE, KeepRights, Wait
+from ...state.users import AuthStep, IssueToken, ObservedAuth, RevokeToken, SetAuth, User, WriteSecret
+from ..actions import IDLE, ReconcileAuth, Wait
 
 
-def reconcile_auth(world: ObservedState, diagnosis: Diagnosis, calm: Wait) -> KeepRights | Wait | None:
+def reconcile_auth(world: ObservedState, diagnosis: Diagnosis, wait: Wait) -> ReconcileAuth | Wait | None:
     """Returns the next step for `spec.auth` or for a RaftUser's token.
 
-    This rule runs only if the other planner rules have returned a `Wait` instead of an action. `calm` is that `Wait`.
+    This rule runs only if the other planner rules have returned a `Wait` instead of an action. `wait` is that `Wait`.
     If authentication is blocked and the cluster is otherwise idle, the result is a `Wait` that explains the cause.
     """
     auth = world.cluster.spec.auth
-    if auth is None or not may_ask(world, diagnosis):
+    if auth is None or not may_manage_tokens(world, diagnosis):
         return None
-    blocked = _outdated(world, diagnosis)
+    blocked = _report_outdated(world, diagnosis)
     if not blocked and world.access is not None:
-        step = next(_steps(world, diagnosis, world.access), None)
+        step = next(_plan_steps(world, diagnosis, world.access), None)
         if step is not None:
-            return KeepRights(*step, calm)
-        blocked = _hidden(world.cluster, world.access) or _name_taken(world.cluster, world.access)
-    if blocked is None or calm != IDLE or world.cluster.status.operation is not None:
+            return ReconcileAuth(*step, wait)
+        blocked = _report_hidden(world.cluster, world.access) or _report_name_taken(world.cluster, world.access)
+    if blocked is None or wait != IDLE or world.cluster.status.operation is not None:
         return None
     return blocked
 
 
-def may_ask(world: ObservedState, diagnosis: Diagnosis) -> bool:
+def may_manage_tokens(world: ObservedState, diagnosis: Diagnosis) -> bool:
     """Returns True if the operator may list and change the cluster's client tokens now.
 
     The cluster must have a leader and accept writes. The result is False while the cluster is paused or being deleted.
     """
-    latch, configuration = world.cluster.status.bootstrap, diagnosis.configuration
-    founded = latch is not None and bool(latch.cluster_id) and diagnosis.verdict is not ClusterHealth.SPLIT_IDENTITY
+    bootstrap, configuration = world.cluster.status.bootstrap, diagnosis.configuration
+    is_bootstrapped = (
+        bootstrap is not None and bool(bootstrap.cluster_id) and diagnosis.verdict is not ClusterHealth.SPLIT_IDENTITY
+    )
     writable = diagnosis.leader is not None and configuration is not None and not configuration.min_voters
-    return founded and writable and not (world.cluster.deleting or world.cluster.paused)
+    return is_bootstrapped and writable and not (world.cluster.deleting or world.cluster.paused)
 
 
-def accepted(cluster: Cluster, user: User) -> bool:
+def is_accepted(cluster: Cluster, user: User) -> bool:
     auth = cluster.spec.auth
     return auth is not None and user.namespace in (cluster.namespace, *auth.user_namespaces)
 
 
-def registered(user: User, live: Manifest | None, access: ObservedAuth) -> bool:
+def is_registered(user: User, live: Manifest | None, access: ObservedAuth) -> bool:
     """Returns True if the members know the token in the Secret `live`, with the permissions in the user's spec."""
-    known, secret = access.tokens.get(user.token_name), token_in(live, user)
-    return known is not None and bool(secret) and known.sha256 == digest(secret) and same_permissions(user, known)
+    token_info, secret = access.tokens.get(user.token_name), token_in(live, user)
+    return (
+        token_info is not None
+        and bool(secret)
+        and token_info.sha256 == hash_token(secret)
+        and has_same_permissions(user, token_info)
+    )
 
 
-def same_permissions(user: User, known: TokenModel) -> bool:
-    wanted = (user.spec.read, user.spec.write, user.spec.lock, user.spec.call)
-    have = (known.read, known.write, known.lock, known.call)
-    return not (known.admin or known.expires_at) and all(map(lambda a, b: set(a) == set(b), wanted, have))
+def has_same_permissions(user: User, token_info: TokenModel) -> bool:
+    desired = (user.spec.read, user.spec.write, user.spec.lock, user.spec.call)
+    granted = (token_info.read, token_info.write, token_info.lock, token_info.call)
+    return not (token_info.admin or token_info.expires_at) and all(map(lambda a, b: set(a) == set(b), desired, granted))
 
 
-def _steps(world: ObservedState, diagnosis: Diagnosis, access: ObservedAuth) -> Iterator[tuple[AuthStep, str]]:
+def _plan_steps(world: ObservedState, diagnosis: Diagnosis, access: ObservedAuth) -> Iterator[tuple[AuthStep, str]]:
     """Yields the pending authentication steps in order, each with a phrase that says why it is needed."""
-    yield from _switched(world, diagnosis, access)
-    users = [user for user in access.users or () if accepted(world.cluster, user) and not user.deleting]
+    yield from _plan_auth_switch(world, diagnosis, access)
+    users = [user for user in access.users or () if is_accepted(world.cluster, user) and not user.deleting]
     if access.users is not None:
-        wanted = {user.token_name for user in users} | access.unread
+        desired = {user.token_name for user in users} | access.unread
         for name in sorted(access.tokens):
-            if name.startswith(names.USER_TOKENS) and name not in wanted:
-                yield Revoke(name), f"token {name} does not belong to any RaftUser that may access this cluster"
+            if name.startswith(names.USER_TOKENS) and name not in desired:
+                yield RevokeToken(name), f"token {name} does not belong to any RaftUser that may access this cluster"
     for user in users:
         if user.key not in access.secrets or user.key in access.failures:
             continue
-        live, who = access.secrets[user.key], "/".join(user.key)
-        if taken(world.cluster, user, live):
+        live, user_name = access.secrets[user.key], "/".join(user.key)
+        if is_name_taken(world.cluster, user, live):
             continue
-        if not is_right(world, user, live):
-            why = f"the Secret of RaftUser {who} is missing or outdated"
-            yield WriteSecret(user, live, kept_token(live, user)), why
-        elif not registered(user, live, access):
-            yield Issue(user, digest(token_in(live, user))), f"the token of RaftUser {who} is new or has changed"
+        if not is_up_to_date(world, user, live):
+            why = f"the Secret of RaftUser {user_name} is missing or outdated"
+            yield WriteSecret(user, live, find_reusable_token(live, user)), why
+        elif not is_registered(user, live, access):
+            yield (
+                IssueToken(user, hash_token(token_in(live, user))),
+                f"the token of RaftUser {user_name} is new or has changed",
+            )
 
 
-def _switched(world: ObservedState, diagnosis: Diagnosis, access: ObservedAuth) -> Iterator[tuple[AuthStep, str]]:
+def _plan_auth_switch(
+    world: ObservedState, diagnosis: Diagnosis, access: ObservedAuth
+) -> Iterator[tuple[AuthStep, str]]:
     """Yields the steps that set up the administrator's token and enable or disable authentication."""
     cluster, auth, leader = world.cluster, world.cluster.spec.auth, diagnosis.leader
     on = leader is not None and leader.status is not None and leader.status.access_rights
     if auth is None or not auth.enabled:
         if on:
-            yield Switch(on=False), "spec.auth.enabled is false"
+            yield SetAuth(on=False), "spec.auth.enabled is false"
         return
-    if taken(cluster, None, access.admin):
+    if is_name_taken(cluster, None, access.admin):
         return
-    token = kept_token(access.admin, None)
-    if not is_right(world, None, access.admin):
+    token = find_reusable_token(access.admin, None)
+    if not is_up_to_date(world, None, access.admin):
         name = names.client_admin(cluster.name)
         yield WriteSecret(None, access.admin, token), f"Secret {name} is missing or outdated"
         return
-    known = access.tokens.get(names.ADMIN_TOKEN)
+    token_info = access.tokens.get(names.ADMIN_TOKEN)
     if not on:
-        yield Switch(on=True, sha256=digest(token)), "spec.auth.enabled is true"
-    elif known is None or known.sha256 != digest(token) or not known.admin or known.expires_at:
-        yield Switch(on=True, sha256=digest(token)), "the administrator's token is not registered with the members"
+        yield SetAuth(on=True, sha256=hash_token(token)), "spec.auth.enabled is true"
+    elif token_info is None or token_info.sha256 != hash_token(token) or not token_info.admin or token_info.expires_at:
+        yield SetAuth(on=True, sha256=hash_token(token)), "the administrator's token is not registered with the members"
 
 
-def _outdated(world: ObservedState, diagnosis: Diagnosis) -> Wait | None:
+def _report_outdated(world: ObservedState, diagnosis: Diagnosis) -> Wait | None:
     assert diagnosis.leader is not None
     leader = diagnosis.leader.status
     if leader is None or leader.cluster_version >= AUTH_SINCE:
         return None
-    versions = sorted({f"{status.name} ({status.version})" for _, status in answers(world)})
+    versions = sorted({f"{status.name} ({status.version})" for _, status in iter_statuses(world)})
     return Wait(
         "WaitingForVersion",
         "Authentication requires version 0.2 or newer on every member. Once all members run such a version, the leader "
@@ -133,14 +145,14 @@ def _outdated(world: ObservedState, diagnosis: Diagnosis) -> Wait | None:
     )
 
 
-def _hidden(cluster: Cluster, access: ObservedAuth) -> Wait | None:
+def _report_hidden(cluster: Cluster, access: ObservedAuth) -> Wait | None:
     if access.users is not None:
         return None
     return Wait("UsersHidden", f"{access.hidden} Until then, no RaftUser token is issued or revoked.", blocked=True)
 
 
-def _name_taken(cluster: Cluster, access: ObservedAuth) -> Wait | None:
-    if cluster.spec.auth is None or not cluster.spec.auth.enabled or not taken(cluster, None, access.admin):
+def _report_name_taken(cluster: Cluster, access: ObservedAuth) -> Wait | None:
+    if cluster.spec.auth is None or not cluster.spec.auth.enabled or not is_name_taken(cluster, None, access.admin):
         return None
     name = names.client_admin(cluster.name)
     return Wait(

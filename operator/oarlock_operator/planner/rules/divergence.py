@@ -9,7 +9,7 @@ from oarlock.cluster_versions import EXECUTES_SINCE
 from oarlock.wire.admin_models import StatusResponse
 
 from ... import names
-from ...diagnosis.diagnose import Diagnosis, differing, transfer_target
+from ...diagnosis.diagnose import Diagnosis, choose_transfer_target, list_diverged
 from ...state.observed import ObservedState
 from ..actions import Decision, Transfer, Wait
 from .rolling_update import roll_pods
@@ -25,13 +25,13 @@ def wait_while_diverged(world: ObservedState, diagnosis: Diagnosis) -> Decision 
       below cluster version 3. A new version of the state machine may then fix the cause of the divergence.
     """
     leader = diagnosis.leader
-    if leader is None or leader.status is None or not differing(diagnosis):
+    if leader is None or leader.status is None or not list_diverged(diagnosis):
         return None
     own = leader.status.node_id
-    if own in diagnosis.lost and (target := transfer_target(diagnosis, {own})):
+    if own in diagnosis.lost and (target := choose_transfer_target(diagnosis, {own})):
         return Transfer(leader.pod, target, f"{own} is the leader and is about to be replaced")
     update = roll_pods(world, diagnosis) if _all_members_execute(leader.status) else None
-    return update or Wait("StatesDiffer", sentence(diagnosis), blocked=True)
+    return update or Wait("StatesDiffer", describe_divergence(diagnosis), blocked=True)
 
 
 def _all_members_execute(leader: StatusResponse) -> bool:
@@ -45,24 +45,24 @@ def _all_members_execute(leader: StatusResponse) -> bool:
     return bool(leader.class_version) and leader.cluster_version < EXECUTES_SINCE
 
 
-def sentence(diagnosis: Diagnosis) -> str:
+def describe_divergence(diagnosis: Diagnosis) -> str:
     assert diagnosis.leader is not None
     assert diagnosis.leader.status is not None
-    leader, others = diagnosis.leader.status, ", ".join(differing(diagnosis))
-    said = (
+    leader, others = diagnosis.leader.status, ", ".join(list_diverged(diagnosis))
+    message = (
         f"The state of {others} differs from the state of the leader {leader.node_id}, although they applied the same "
         "log. If a majority agrees on one state, a diverged member is replaced within seconds. If this condition "
         "persists, "
     )
     if _all_members_execute(leader):
         return (
-            f"{said}a command of your state machine is not deterministic. Fix the command, raise the version of the "
+            f"{message}a command of your state machine is not deterministic. Fix the command, raise the version of the "
             "state machine class, and update the image. All members then adopt the leader's state. Until then, no "
             "member is added or removed."
         )
     path = "/v1/queries/NAME" if leader.class_version else "/v1/kv"
     return (
-        f"{said}keep all volumes and compare the members' data (GET {path}?consistency=stale on each member). Then "
+        f"{message}keep all volumes and compare the members' data (GET {path}?consistency=stale on each member). Then "
         f"replace the incorrect member by setting the annotation {names.REPLACE_ANNOTATION}=ID. Until then, no member "
         "is added, removed or updated."
     )

@@ -9,11 +9,11 @@ from __future__ import annotations
 
 from oarlock.wire.admin_models import State
 
-from ...diagnosis.diagnose import Diagnosis, answers, everybody, transfer_target
-from ...diagnosis.storage_class import outlived
+from ...diagnosis.diagnose import Diagnosis, choose_transfer_target, iter_members, iter_statuses
+from ...diagnosis.storage_class import needs_new_class
 from ...state.observed import ObservedState, quorum, voters_of
 from ..actions import Configure, Decision, Reset, Transfer, Wait
-from .volume_replacement import obstacle
+from .volume_replacement import find_obstacle
 
 
 def remove_lost(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
@@ -25,53 +25,54 @@ def remove_lost(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     configuration, leader = diagnosis.configuration, diagnosis.leader
     if configuration is None or leader is None or leader.status is None:
         return None
-    whole = len(configuration.voters) >= diagnosis.target and not configuration.learners
+    is_full_size = len(configuration.voters) >= diagnosis.target and not configuration.learners
     refusal: Wait | None = None
-    for victim, loss in sorted(diagnosis.losses.items(), key=lambda item: (item[1].given_up, item[0])):
-        if loss.given_up and not whole and victim in diagnosis.participating:
+    for leaving_id, loss in sorted(diagnosis.losses.items(), key=lambda item: (item[1].given_up, item[0])):
+        if loss.given_up and not is_full_size and leaving_id in diagnosis.participating:
             continue  # This member's data is needed until the previously removed member has been replaced.
-        wait = _may_not_go(world, diagnosis, victim)
+        wait = _wait_if_unsafe(world, diagnosis, leaving_id)
         if wait is not None:
             refusal = refusal or wait
             continue
-        if victim == leader.status.node_id:
+        if leaving_id == leader.status.node_id:
             return Transfer(
                 leader.pod,
-                transfer_target(diagnosis, {victim}),
-                f"{victim} is the leader, and its disk is lost: {loss.why}",
+                choose_transfer_target(diagnosis, {leaving_id}),
+                f"{leaving_id} is the leader, and its disk is lost: {loss.why}",
             )
         return Configure(
             leader=leader.pod,
-            voters=tuple(member for member in configuration.voters if member.id != victim),
-            learners=tuple(member for member in configuration.learners if member.id != victim),
+            voters=tuple(member for member in configuration.voters if member.id != leaving_id),
+            learners=tuple(member for member in configuration.learners if member.id != leaving_id),
             if_config=configuration.id,
-            why=f"the disk of {victim} is lost: {loss.why}",
+            why=f"the disk of {leaving_id} is lost: {loss.why}",
         )
     return refusal
 
 
-def _may_not_go(world: ObservedState, diagnosis: Diagnosis, victim: str) -> Wait | None:
+def _wait_if_unsafe(world: ObservedState, diagnosis: Diagnosis, leaving_id: str) -> Wait | None:
     assert diagnosis.configuration is not None
-    loss = diagnosis.losses[victim]
-    remaining = voters_of(diagnosis.configuration) - {victim}
+    loss = diagnosis.losses[leaving_id]
+    remaining = voters_of(diagnosis.configuration) - {leaving_id}
     staying = diagnosis.participating & remaining
     if not remaining or len(staying) < quorum(len(remaining)):
-        away = ", ".join(sorted(remaining - staying))
+        absent = ", ".join(sorted(remaining - staying))
         return Wait(
             "CannotReplace",
-            f"The disk of {victim} is lost ({loss.why}). The member cannot be removed safely because too few "
-            f"other voters are participating{f'. Waiting for {away} to participate again' if away else ''}.",
+            f"The disk of {leaving_id} is lost ({loss.why}). The member cannot be removed safely because too few "
+            f"other voters are participating{f'. Waiting for {absent} to participate again' if absent else ''}.",
         )
     if not loss.given_up:
         return None
-    volume = world.volume(world.ordinal(victim) or 0)
+    volume = world.volume(world.ordinal(leaving_id) or 0)
     if volume is not None and volume.terminating:
         ordinal_stays = volume.ordinal < diagnosis.target
-        if ordinal_stays and (why := obstacle(world, diagnosis, volume, victim)):
-            return Wait("PodCreationBlocked", f"PVC {volume.name} is being deleted while {victim} uses it. {why}")
-    elif away := ", ".join(sorted(remaining - staying)):
+        if ordinal_stays and (why := find_obstacle(world, diagnosis, volume, leaving_id)):
+            return Wait("PodCreationBlocked", f"PVC {volume.name} is being deleted while {leaving_id} uses it. {why}")
+    elif absent := ", ".join(sorted(remaining - staying)):
         return Wait(
-            "CannotReplace", f"{victim} is marked for replacement, but {away} must be healthy and participating first."
+            "CannotReplace",
+            f"{leaving_id} is marked for replacement, but {absent} must be healthy and participating first.",
         )
     return None
 
@@ -87,21 +88,23 @@ def reset_leftover(world: ObservedState, diagnosis: Diagnosis) -> Decision | Non
     configuration = diagnosis.configuration
     if configuration is None or not diagnosis.confirmed:
         return None
-    known = {member.id for member in everybody(configuration)}
-    for seen, status in answers(world):
-        if seen.pod.ordinal >= diagnosis.target or seen.pod.terminating or status.node_id in known:
+    member_ids = {member.id for member in iter_members(configuration)}
+    for observation, status in iter_statuses(world):
+        if observation.pod.ordinal >= diagnosis.target or observation.pod.terminating or status.node_id in member_ids:
             continue
-        volume = world.volume(seen.pod.ordinal)
-        if volume is not None and outlived(world, volume):
+        volume = world.volume(observation.pod.ordinal)
+        if volume is not None and needs_new_class(world, volume):
             continue  # Its volume is about to be replaced.
-        founded = world.cluster.status.bootstrap
-        lost = founded.recovered_from if founded is not None else ""
-        if founded is not None and lost and status.cluster_id == lost:
-            why = f"the member's old cluster lost its quorum and was recovered as {founded.cluster_id}"
-            return Reset(seen.pod, status.node_id, why, lost=lost)
+        bootstrap = world.cluster.status.bootstrap
+        lost = bootstrap.recovered_from if bootstrap is not None else ""
+        if bootstrap is not None and lost and status.cluster_id == lost:
+            why = f"the member's old cluster lost its quorum and was recovered as {bootstrap.cluster_id}"
+            return Reset(observation.pod, status.node_id, why, lost=lost)
         if status.copied_from and status.cluster_id:  # Such a member must be frozen before it can be reset.
             why = f"the member's volume was copied from {status.copied_from}"
-            return Reset(seen.pod, status.node_id, why, lost=status.cluster_id)
+            return Reset(observation.pod, status.node_id, why, lost=status.cluster_id)
         if status.state not in (State.IDLE, State.REPLAYING, State.DRAINING, State.FROZEN):
-            return Reset(seen.pod, status.node_id, f"{status.node_id} was removed, and node IDs are never reused")
+            return Reset(
+                observation.pod, status.node_id, f"{status.node_id} was removed, and node IDs are never reused"
+            )
     return None

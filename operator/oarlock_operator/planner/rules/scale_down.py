@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from oarlock.wire.admin_models import StatusResponse
 
-from ...diagnosis.diagnose import Diagnosis, everybody
+from ...diagnosis.diagnose import Diagnosis, iter_members
 from ...state.observed import ObservedState, voters_of
 from ..actions import Configure, Decision, Transfer, Wait
 
@@ -19,40 +19,42 @@ def remove_members(world: ObservedState, diagnosis: Diagnosis) -> Decision | Non
     configuration, leader = diagnosis.configuration, diagnosis.leader
     if configuration is None or leader is None or leader.status is None:
         return None
-    victims = {
+    leaving_ids = {
         member.id
-        for member in everybody(configuration)
+        for member in iter_members(configuration)
         if (ordinal := world.ordinal(member.id)) is not None and ordinal >= diagnosis.target
     }
-    if not victims:
+    if not leaving_ids:
         return None
-    staying = voters_of(configuration) - victims
-    coming = [member.id for member in configuration.learners if member.promote and member.id not in victims]
-    if coming and voters_of(configuration) & victims:
-        return Wait("CatchingUp", f"Waiting for {', '.join(coming)} to be promoted before other members are removed.")
+    staying = voters_of(configuration) - leaving_ids
+    joining_ids = [member.id for member in configuration.learners if member.promote and member.id not in leaving_ids]
+    if joining_ids and voters_of(configuration) & leaving_ids:
+        return Wait(
+            "CatchingUp", f"Waiting for {', '.join(joining_ids)} to be promoted before other members are removed."
+        )
     if not staying:
         return Wait(
             "CannotShrink",
             "The cluster cannot scale in, because none of the members that would remain is a voter.",
             blocked=True,
         )
-    if away := sorted(staying - diagnosis.participating):
+    if absent := sorted(staying - diagnosis.participating):
         return Wait(
             "WaitingForMembers",
-            f"{', '.join(away)} must be healthy and participating before other members are removed.",
+            f"{', '.join(absent)} must be healthy and participating before other members are removed.",
         )
-    if leader.status.node_id in victims:
-        target = _most_caught_up(leader.status, staying)
+    if leader.status.node_id in leaving_ids:
+        target = _find_most_caught_up(leader.status, staying)
         return Transfer(leader.pod, target, f"{leader.status.node_id} is the leader and is about to be removed")
     return Configure(
         leader=leader.pod,
         voters=tuple(member for member in configuration.voters if member.id in staying),
-        learners=tuple(member for member in configuration.learners if member.id not in victims),
+        learners=tuple(member for member in configuration.learners if member.id not in leaving_ids),
         if_config=configuration.id,
-        why=f"removing {', '.join(sorted(victims))}",
+        why=f"removing {', '.join(sorted(leaving_ids))}",
     )
 
 
-def _most_caught_up(leader: StatusResponse, staying: frozenset[str]) -> str:
+def _find_most_caught_up(leader: StatusResponse, staying: frozenset[str]) -> str:
     """Returns the voter with the highest match index. Ties are broken by node ID, so the plan is deterministic."""
     return max(sorted(staying), key=lambda id_: leader.peers[id_].match_index if id_ in leader.peers else -1)

@@ -11,33 +11,36 @@ from __future__ import annotations
 from oarlock.wire.admin_models import MemberModel, State
 
 from ... import names
-from ...diagnosis.diagnose import Diagnosis, everybody
-from ...diagnosis.disk_loss import condemned
-from ...diagnosis.pod_diagnostics import why_unreachable
-from ...diagnosis.storage_class import outlived
-from ...diagnosis.tls_migration import schemes
+from ...diagnosis.diagnose import Diagnosis, iter_members
+from ...diagnosis.disk_loss import explain_replacement
+from ...diagnosis.pod_diagnostics import explain_unreachable
+from ...diagnosis.storage_class import needs_new_class
+from ...diagnosis.tls_migration import collect_schemes
 from ...state.observed import MemberObservation, ObservedState
 from ..actions import Configure, Decision, Wait
-from .bootstrap import note_needed, untouched
-from .volume_replacement import obstacle
+from .bootstrap import adopt_unused_volume, record_volume_uid
+from .volume_replacement import find_obstacle
 
 
 def add_members(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     configuration, leader = diagnosis.configuration, diagnosis.leader
     if configuration is None or leader is None:
         return None
-    missing, ready = joining(world, diagnosis)
+    missing, ready = find_joining_pods(world, diagnosis)
     if not missing:
         return None
     if not ready:
-        return Wait("WaitingForPods", f"Waiting for {_words(world, diagnosis, missing)} before adding them as members.")
-    for seen in ready:
-        if world.volume(seen.pod.ordinal) is None:
-            return Wait("WaitingForPods", f"{seen.pod.name} has no PVC yet.")
-        if (first := untouched(world, seen) or note_needed(world, seen)) is not None:
+        return Wait(
+            "WaitingForPods",
+            f"Waiting for {_describe_pending_pods(world, diagnosis, missing)} before adding them as members.",
+        )
+    for observation in ready:
+        if world.volume(observation.pod.ordinal) is None:
+            return Wait("WaitingForPods", f"{observation.pod.name} has no PVC yet.")
+        if (first := adopt_unused_volume(world, observation) or record_volume_uid(world, observation)) is not None:
             return first
-    scheme = "https" if schemes(configuration) == {"https"} else "http"  # the same as the existing members
-    added = tuple(_member(world, seen, scheme) for seen in ready)
+    scheme = "https" if collect_schemes(configuration) == {"https"} else "http"  # the same as the existing members
+    added = tuple(_build_member(world, candidate, scheme) for candidate in ready)
     return Configure(
         leader=leader.pod,
         voters=tuple(configuration.voters),
@@ -47,21 +50,25 @@ def add_members(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     )
 
 
-def joining(world: ObservedState, diagnosis: Diagnosis) -> tuple[list[int], list[MemberObservation]]:
+def find_joining_pods(world: ObservedState, diagnosis: Diagnosis) -> tuple[list[int], list[MemberObservation]]:
     """Returns the ordinals that still need a member, and the Pods that will join in the next membership change."""
     configuration = diagnosis.configuration
     if configuration is None:
         return [], []
-    taken = {world.ordinal(member.id) for member in everybody(configuration)}
-    missing = [ordinal for ordinal in range(diagnosis.target) if ordinal not in taken]
-    ready = [seen for seen in (world.at(ordinal) for ordinal in missing) if seen is not None and _idle(world, seen)]
-    coming = len(configuration.voters) + sum(member.promote for member in configuration.learners)
-    if len(ready) < len(missing) and (coming + len(ready)) % 2 == 0:
+    member_ordinals = {world.ordinal(member.id) for member in iter_members(configuration)}
+    missing = [ordinal for ordinal in range(diagnosis.target) if ordinal not in member_ordinals]
+    ready = [
+        observation
+        for observation in (world.member_at(ordinal) for ordinal in missing)
+        if observation is not None and _is_idle(world, observation)
+    ]
+    future_voters = len(configuration.voters) + sum(member.promote for member in configuration.learners)
+    if len(ready) < len(missing) and (future_voters + len(ready)) % 2 == 0:
         ready = ready[:-1]
     return missing, ready
 
 
-def catching_up(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
+def wait_for_learners(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     """Returns a `Wait` while new learners await promotion. This keeps the later planner rules from running."""
     configuration = diagnosis.configuration
     learners = [member.id for member in configuration.learners if member.promote] if configuration else []
@@ -70,28 +77,32 @@ def catching_up(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     return Wait("CatchingUp", f"Waiting for {', '.join(learners)} to catch up with the leader and be promoted.")
 
 
-def _idle(world: ObservedState, seen: MemberObservation) -> bool:
+def _is_idle(world: ObservedState, observation: MemberObservation) -> bool:
     """Returns True if the member is Idle, and neither its Pod nor its PVC is about to be deleted."""
-    volume = world.volume(seen.pod.ordinal)
-    ending = seen.pod.terminating or (volume is not None and (volume.terminating or outlived(world, volume)))
-    return seen.status is not None and seen.status.state is State.IDLE and not ending
+    volume = world.volume(observation.pod.ordinal)
+    ending = observation.pod.terminating or (
+        volume is not None and (volume.terminating or needs_new_class(world, volume))
+    )
+    return observation.status is not None and observation.status.state is State.IDLE and not ending
 
 
-def _member(world: ObservedState, seen: MemberObservation, scheme: str) -> MemberModel:
-    assert seen.status is not None
-    peer, client = world.urls(seen.pod.name, scheme)
-    return MemberModel(id=seen.status.node_id, peer_url=peer, client_url=client, promote=True)
+def _build_member(world: ObservedState, observation: MemberObservation, scheme: str) -> MemberModel:
+    assert observation.status is not None
+    peer, client = world.urls(observation.pod.name, scheme)
+    return MemberModel(id=observation.status.node_id, peer_url=peer, client_url=client, promote=True)
 
 
-def _words(world: ObservedState, diagnosis: Diagnosis, ordinals: list[int]) -> str:
+def _describe_pending_pods(world: ObservedState, diagnosis: Diagnosis, ordinals: list[int]) -> str:
     words = []
     for ordinal in ordinals:
-        seen, volume, why_new = world.at(ordinal), world.volume(ordinal), condemned(world, ordinal)
+        observation = world.member_at(ordinal)
+        volume = world.volume(ordinal)
+        why_new = explain_replacement(world, ordinal)
         if volume is not None and why_new:
-            why = f"{why_new}. {obstacle(world, diagnosis, volume)}".strip(" .")
-        elif seen is None or seen.status is None:
-            why = why_unreachable(world, ordinal)
+            why = f"{why_new}. {find_obstacle(world, diagnosis, volume)}".strip(" .")
+        elif observation is None or observation.status is None:
+            why = explain_unreachable(world, ordinal)
         else:
-            why = f"{seen.status.state}"
+            why = f"{observation.status.state}"
         words.append(f"{names.pod(world.cluster.name, ordinal)} ({why})")
     return ", ".join(words)

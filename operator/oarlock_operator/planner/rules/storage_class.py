@@ -8,12 +8,12 @@ on the new PVC.
 
 from __future__ import annotations
 
-from ...diagnosis.diagnose import Diagnosis, transfer_target
-from ...diagnosis.storage_class import outlived, progress
+from ...diagnosis.diagnose import Diagnosis, choose_transfer_target
+from ...diagnosis.storage_class import describe_progress, needs_new_class
 from ...state.observed import ObservedState, voters_of
 from ..actions import Configure, Decision, Transfer, Wait
-from .rolling_update import unsettled
-from .volume_replacement import obstacle
+from .rolling_update import explain_unsettled
+from .volume_replacement import find_obstacle
 
 
 def change_storage_class(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
@@ -25,36 +25,36 @@ def change_storage_class(world: ObservedState, diagnosis: Diagnosis) -> Decision
         for member in configuration.voters
         if (ordinal := world.ordinal(member.id)) is not None
         and (volume := world.volume(ordinal)) is not None
-        and outlived(world, volume)
+        and needs_new_class(world, volume)
     }
     if not old:
         return None
-    if why := _not_now(world, diagnosis):
-        return Wait("WaitingForMembers", f"{progress(world)}. The next volume cannot be replaced yet: {why}.")
+    if why := _explain_delay(world, diagnosis):
+        return Wait("WaitingForMembers", f"{describe_progress(world)}. The next volume cannot be replaced yet: {why}.")
     own = leader.status.node_id
-    victim = max(old, key=lambda id_: (id_ != own, old[id_].ordinal))
-    if why := obstacle(world, diagnosis, old[victim], victim):
-        return Wait("WaitingForMembers", f"{progress(world)}. {why}")
-    if victim == own:
+    leaving_id = max(old, key=lambda id_: (id_ != own, old[id_].ordinal))
+    if why := find_obstacle(world, diagnosis, old[leaving_id], leaving_id):
+        return Wait("WaitingForMembers", f"{describe_progress(world)}. {why}")
+    if leaving_id == own:
         return Transfer(
             leader.pod,
-            transfer_target(diagnosis, {own}),
+            choose_transfer_target(diagnosis, {own}),
             f"{own} is the leader, and its volume is the last one to be replaced",
         )
     return Configure(
         leader=leader.pod,
-        voters=tuple(member for member in configuration.voters if member.id != victim),
+        voters=tuple(member for member in configuration.voters if member.id != leaving_id),
         learners=tuple(configuration.learners),
         if_config=configuration.id,
-        why=f"removing {victim} to replace its volume; {progress(world)}",
+        why=f"removing {leaving_id} to replace its volume; {describe_progress(world)}",
     )
 
 
-def _not_now(world: ObservedState, diagnosis: Diagnosis) -> str:
+def _explain_delay(world: ObservedState, diagnosis: Diagnosis) -> str:
     assert diagnosis.configuration is not None
     voters = voters_of(diagnosis.configuration)
     if len(voters) <= world.cluster.spec.replicas:
         return "a temporary extra member must become a voter first"
-    if away := sorted(voters - diagnosis.participating):
-        return f"{', '.join(away)} must be healthy and participating first"
-    return unsettled(world, diagnosis) or ""
+    if absent := sorted(voters - diagnosis.participating):
+        return f"{', '.join(absent)} must be healthy and participating first"
+    return explain_unsettled(world, diagnosis) or ""

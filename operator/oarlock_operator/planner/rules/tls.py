@@ -10,25 +10,25 @@ from oarlock.wire.admin_models import MemberModel
 
 from ... import names
 from ...diagnosis.diagnose import Diagnosis
-from ...diagnosis.tls_migration import schemes, wanted
+from ...diagnosis.tls_migration import collect_schemes, find_target_stage
 from ...state.observed import ObservedState
 from ...state.tls_stage import TlsStage
 from ..actions import Configure, Decision, Wait
-from ..certificates import MISSING, trouble
+from ..certificates import MISSING, find_problem
 
 
-def uncertified(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
+def wait_for_certificate(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     """Returns a `Wait` with `blocked=True` if the members' certificate is missing or unusable.
 
     Without this rule, the status would wrongly report that the cluster matches its spec.
     """
-    found = trouble(world)
-    return Wait(*found, blocked=True) if found is not None and found[0] == MISSING else None
+    problem = find_problem(world)
+    return Wait(*problem, blocked=True) if problem is not None and problem[0] == MISSING else None
 
 
-def readdress(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
-    configuration, leader, scheme = diagnosis.configuration, diagnosis.leader, wanted(world).scheme
-    if configuration is None or leader is None or schemes(configuration) == {scheme}:
+def update_member_urls(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
+    configuration, leader, scheme = diagnosis.configuration, diagnosis.leader, find_target_stage(world).scheme
+    if configuration is None or leader is None or collect_schemes(configuration) == {scheme}:
         return None
     current = world.cluster.status.operation
     if (current is not None and current.type != "ChangeURLs") or len(world.pods) != diagnosis.replicas:

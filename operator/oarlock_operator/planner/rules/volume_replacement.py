@@ -11,26 +11,26 @@ less fault tolerance until the Pod is back.
 from __future__ import annotations
 
 from ... import names
-from ...diagnosis.diagnose import Diagnosis, everybody
-from ...diagnosis.disk_loss import condemned
-from ...resources.pvc import ours
+from ...diagnosis.diagnose import Diagnosis, iter_members
+from ...diagnosis.disk_loss import explain_replacement
+from ...resources.pvc import is_managed
 from ...state.observed import ObservedState, Volume, voters_of
 from ..actions import Decision, DeleteVolume, RemovePod
 
 PROTECTION = "kubernetes.io/pvc-protection"
 
 
-def renew_disks(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
+def replace_volumes(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     """Returns the next step for the first volume that must be replaced. Blocked replacements are skipped."""
     configuration = diagnosis.configuration
     if configuration is None or not diagnosis.confirmed:
         return None
-    taken = {world.ordinal(member.id): member.id for member in everybody(configuration)}
+    members_by_ordinal = {world.ordinal(member.id): member.id for member in iter_members(configuration)}
     for ordinal in range(diagnosis.target):
-        volume, why = world.volume(ordinal), condemned(world, ordinal)
-        if volume is None or not why or obstacle(world, diagnosis, volume, taken.get(ordinal, "")):
+        volume, why = world.volume(ordinal), explain_replacement(world, ordinal)
+        if volume is None or not why or find_obstacle(world, diagnosis, volume, members_by_ordinal.get(ordinal, "")):
             continue
-        if ordinal in taken and not volume.pending:  # A PVC that was never bound holds no member's data.
+        if ordinal in members_by_ordinal and not volume.pending:  # A PVC that was never bound holds no member's data.
             continue
         if not volume.terminating:
             return DeleteVolume(volume, why)
@@ -40,7 +40,7 @@ def renew_disks(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     return None
 
 
-def obstacle(world: ObservedState, diagnosis: Diagnosis, volume: Volume, member: str = "") -> str:
+def find_obstacle(world: ObservedState, diagnosis: Diagnosis, volume: Volume, member: str = "") -> str:
     """Returns a message that explains why this volume cannot be replaced and what to do, or an empty string.
 
     `member` is the node ID of the member that uses this volume. The volume can be replaced only while all other voters
@@ -52,16 +52,16 @@ def obstacle(world: ObservedState, diagnosis: Diagnosis, volume: Volume, member:
             f"must remove it (see kubectl get pvc {volume.name} -o yaml). Until then, the operator does not disrupt "
             "any other member."
         )
-    if not ours(world.cluster, volume):
+    if not is_managed(world.cluster, volume):
         return f"PVC {volume.name} was created for another RaftCluster. Delete it manually if you do not need its data."
     pod = names.pod(world.cluster.name, volume.ordinal)
-    if world.around is None:
+    if world.surroundings is None:
         return f"The operator has not yet checked whether another Pod uses PVC {volume.name}."
-    if others := [name for name in world.around.mounts.get(volume.name, ()) if name != pod]:
+    if others := [name for name in world.surroundings.mounts.get(volume.name, ()) if name != pod]:
         return f"PVC {volume.name} is also used by Pod {', '.join(others)}. Delete that Pod."
     voters = voters_of(diagnosis.configuration) if diagnosis.configuration is not None else frozenset()
-    if away := sorted(voters - diagnosis.participating - {member}):
-        return f"{', '.join(away)} must be healthy and participating before PVC {volume.name} is replaced."
+    if absent := sorted(voters - diagnosis.participating - {member}):
+        return f"{', '.join(absent)} must be healthy and participating before PVC {volume.name} is replaced."
     return ""
 
 
@@ -74,17 +74,17 @@ def drop_volumes(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     configuration = diagnosis.configuration
     if not diagnosis.confirmed or configuration is None:
         return None
-    members = {world.ordinal(member.id) for member in everybody(configuration)}
+    members = {world.ordinal(member.id) for member in iter_members(configuration)}
     pods = {pod.ordinal for pod in world.pods}
     for volume in world.volumes:
-        ours = volume.cluster_uid == world.cluster.uid and not volume.terminating
+        is_managed = volume.cluster_uid == world.cluster.uid and not volume.terminating
         beyond = volume.ordinal >= max(diagnosis.replicas, world.live_replicas or 0)
-        if ours and beyond and volume.ordinal not in members | pods and (why := _to_drop(world, volume)):
+        if is_managed and beyond and volume.ordinal not in members | pods and (why := _explain_deletion(world, volume)):
             return DeleteVolume(volume, why)
     return None
 
 
-def _to_drop(world: ObservedState, volume: Volume) -> str:
+def _explain_deletion(world: ObservedState, volume: Volume) -> str:
     """Returns why an unused volume should be deleted, or an empty string if it is retained."""
     if world.cluster.spec.storage.retention.when_scaled == "Delete":
         return "its member was removed, and storage.retention.whenScaled is Delete"

@@ -7,7 +7,7 @@ other logs.
 
 from __future__ import annotations
 
-from ...diagnosis.copies import foreign_pods
+from ...diagnosis.copies import list_foreign_pods
 from ...diagnosis.diagnose import Diagnosis
 from ...state.observed import ObservedState
 from ..actions import Wait
@@ -23,7 +23,7 @@ def await_request(world: ObservedState, diagnosis: Diagnosis) -> Wait | None:
 
 def copied_message(world: ObservedState, diagnosis: Diagnosis) -> str:
     text = f"This cluster is a copy of {diagnosis.copied_from}. It serves no clients and does not join the original."
-    if pods := ", ".join(pod.name for pod in foreign_pods(world)):
+    if pods := ", ".join(pod.name for pod in list_foreign_pods(world)):
         return f"{text} The operator will replace the copied Pods once their init containers have finished: {pods}."
     cluster = world.cluster
     return (
