@@ -10,11 +10,11 @@ from pydantic import BaseModel, ConfigDict
 from oarlock.wire.admin_models import Role, State
 
 
-class _Answer(BaseModel):
+class _Response(BaseModel):
     model_config = ConfigDict(extra="ignore", frozen=True)
 
 
-class ClientStatusResponse(_Answer):
+class ClientStatusResponse(_Response):
     """The status that a member reports to any client."""
 
     state: State
@@ -32,7 +32,7 @@ class ClientStatusResponse(_Answer):
     revision: int
 
 
-class ClusterMember(_Answer):
+class ClusterMember(_Response):
     id: str
     client_url: str
     peer_url: str
@@ -40,7 +40,7 @@ class ClusterMember(_Answer):
     leader: bool
 
 
-class ClusterResponse(_Answer):
+class ClusterResponse(_Response):
     """The cluster's membership as this member knows it.
 
     `configuration_id` identifies the configuration's log entry, in the form `<term>.<index>`.

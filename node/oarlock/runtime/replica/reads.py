@@ -25,7 +25,7 @@ from oarlock.runtime.errors import RequestError, overloaded
 from oarlock.runtime.replica.forwarding import PendingWrite
 
 Group = list[tuple[Any, float]]  # (waiter, arrival time)
-NO_ONE_YET = "\0"  # No member has this ID.
+NO_REJECTION = "\0"  # No member has this ID.
 # Leader-only requests get this many extra slots beyond the limit on waiting reads, so reads cannot block keepalives.
 RESERVED_LEADER_REQUESTS = 8192
 
@@ -65,7 +65,7 @@ class Reads:
         self.queued: deque[tuple[Any, float]] = deque()
         # by context: (reads, time sent, leader at that time)
         self._in_flight: dict[int, tuple[Group, float, NodeId]] = {}
-        self._rejected_by: NodeId = NO_ONE_YET
+        self._rejected_by: NodeId = NO_REJECTION
         self._waiting: list[tuple[int, int, Group]] = []  # a heap, ordered by the index that must be applied
         self._next_context = first_context
         self._count = 0
@@ -104,7 +104,7 @@ class Reads:
         If `index` is not applied yet, the reads wait until it is, and only the leader-only requests are returned. An
         `index` of -1 means that the read index request was rejected, so all of its waiters are requeued.
         """
-        group, _, leader = self._in_flight.pop(context, ([], 0.0, NO_ONE_YET))
+        group, _, leader = self._in_flight.pop(context, ([], 0.0, NO_REJECTION))
         if index < 0:
             if leader == self._core.leader:
                 self._rejected_by = leader
@@ -129,7 +129,7 @@ class Reads:
         After a leader rejects a read index request, the member stops sending requests to that leader. This call ends
         that pause.
         """
-        self._rejected_by = NO_ONE_YET
+        self._rejected_by = NO_REJECTION
         for context, (group, sent_at, _) in reversed(list(self._in_flight.items())):
             if now - sent_at > timeout_seconds:
                 del self._in_flight[context]

@@ -37,7 +37,7 @@ from oarlock.storage.recovery import RecoveredLog as LogRecovered
 from oarlock.storage.snapshots import SnapshotStore
 from oarlock.storage.wal import Wal, random_nonce
 
-PLAIN_CHUNK_BYTES = 1 << 20
+COPY_CHUNK_BYTES = 1 << 20
 TRIAL_STATE = "trial.mdb"  # the temporary state file for the trial replay of calls from before cluster version 3
 
 
@@ -364,7 +364,7 @@ def copy_state(source: Path, destination: Path) -> None:
         if not system.copy_in_kernel(src.fileno(), dst.fileno(), size):
             src.seek(0)
             dst.seek(0)
-            shutil.copyfileobj(src, dst, PLAIN_CHUNK_BYTES)
+            shutil.copyfileobj(src, dst, COPY_CHUNK_BYTES)
             if dst.tell() != size:
                 raise OSError(f"{source} has {size} bytes, but {dst.tell()} bytes were copied")
 
