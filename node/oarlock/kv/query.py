@@ -86,7 +86,7 @@ def get(trees: Trees, key: bytes, revision: int | None = None, changes: int | No
     FutureRevision.
     """
     return version_from(
-        trees, key, b"" if revision is None else _seek_suffix(readable_metadata(trees), revision, changes)
+        trees, key, b"" if revision is None else _seek_suffix(readable_metadata(trees, revision), revision, changes)
     )
 
 
@@ -149,7 +149,7 @@ def range_page(
     """
     if not 0 < limit <= MAX_PAGE_KEYS:
         raise ValueError(f"the limit must be between 1 and {MAX_PAGE_KEYS:,}, but it is {limit}")
-    metadata = readable_metadata(trees)
+    metadata = readable_metadata(trees, revision)
     if revision is None:
         revision = metadata.revision
     at_revision = _seek_suffix(metadata, revision, changes)
@@ -202,18 +202,20 @@ def value_at(trees: Trees, tree_key: bytes, key: bytes) -> bytes:
     return record_value(record, key)
 
 
-def readable_metadata(trees: Trees) -> StoreMetadata:
-    """Returns the store's metadata, with `floor` set to the oldest revision that can be read through `trees`.
+def readable_metadata(trees: Trees, revision: int | None) -> StoreMetadata:
+    """Returns the store's metadata, with the `floor` that applies to a read of `revision` through `trees`.
 
-    For `PinnedTrees`, that revision can be lower than the compaction revision.
+    For `PinnedTrees`, that floor can be lower than the compaction revision.
     """
     metadata = read_metadata(trees)
-    return replace(metadata, floor=oldest_intact_revision(trees)) if isinstance(trees, PinnedTrees) else metadata
+    if revision is not None and revision <= metadata.floor and isinstance(trees, PinnedTrees):
+        return replace(metadata, floor=oldest_intact_revision(trees))
+    return metadata
 
 
 def check_revision(trees: Trees, revision: int) -> None:
     """Raises Compacted or FutureRevision if the store cannot be read at `revision`."""
-    _check_readable(readable_metadata(trees), revision)
+    _check_readable(readable_metadata(trees, revision), revision)
 
 
 def _seek_suffix(metadata: StoreMetadata, revision: int, changes: int | None) -> bytes:

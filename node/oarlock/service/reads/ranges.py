@@ -57,8 +57,8 @@ class Ranges:
 
     def reader(self, revision: int, disconnect: WaitForDisconnect, *, outlasts_pin: bool = False) -> PinnedReader:
         """Returns a reader. While it is open, compaction cannot delete `revision` or any later revision."""
-        self._counts.use_state(self._node.environment)
         pin = self._node.pins.hold(revision)
+        self._counts.use_state(pin.environment)
         return PinnedReader(pin, self._queue, self.sort_memory, disconnect, outlasts_pin=outlasts_pin)
 
     def select(self, view: View, query: RangeQuery) -> Selection:

@@ -66,7 +66,8 @@ class PinnedReader:
 
     def __exit__(self, *_: object) -> None:
         self._pin.release()
-        self.sort_memory.__exit__()
+        if self.sort_memory.size_bytes:
+            self.sort_memory.__exit__()
         self._client.__exit__()
 
     def trees(self) -> AbstractContextManager[Trees]:
