@@ -49,7 +49,7 @@ def random_command(rng: random.Random, driver: Driver) -> Operation:
         place = rng.choice(queue_of(trees, name, 9) or [None])
         found = get_lease(trees, lease)
         # The API changes the TTL only of a lease that was made for the lock.
-        own = place is not None and getattr(get_lease(trees, place.lease), "alone", False)
+        own = place is not None and getattr(get_lease(trees, place.lease), "single_key", False)
     token = place.token if place is not None else 0
     write = rng.choice([PutKey(key, b"", lease, ttl_ms), DeleteKeys(key), DeleteKeys(key[:2], prefix=True)])
     exists = (Compare(rng.choice(KEYS), Target.VERSION, Operator.GT, 0),)

@@ -78,7 +78,7 @@ class Rpc:
     """One call of a method of etcd's API. It implements `api.rpc.Listener` and `service.consensus.Callback`.
 
     A handler's task is not canceled when the client disconnects, because the handler may have to undo its work. The
-    handler learns of the disconnect when `Rpc.room` or `Rpc.requests` raises Disconnected.
+    handler learns of the disconnect when `Rpc.wait_until_writable` or `Rpc.requests` raises Disconnected.
     """
 
     __slots__ = (

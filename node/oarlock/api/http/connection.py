@@ -240,7 +240,7 @@ class BoundedProtocol(HttpToolsProtocol):
         """Handles a half-close. The client may still be reading, so every complete request gets its response first."""
         last = self._close_after_responses()
         if last is not None:
-            return UNTIL_CLOSED not in last.scope
+            return UNTIL_CLOSED not in last.scope and self.scheme != "https"  # asyncio cannot half-close TLS.
         in_body = self.active is not None and not self.active.response_complete
         if in_body or (self.head_since is not None and self.scope is not None):
             self.end("cut_short", malformed("the client closed its sending side before the request was complete"))
