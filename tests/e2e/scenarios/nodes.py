@@ -88,4 +88,5 @@ async def test_member_is_replaced_when_its_node_is_permanently_deleted(
             await asyncio.to_thread(kube.stop_node, n)
             await asyncio.to_thread(kube.kubectl, "delete", "node", f"kt-{n}")
     kube.start_node(n)  # for whoever comes next: it registers anew, its old disks belong to nobody
-    until(f"kt-{n} Ready", lambda: (node := kube.find("node", f"kt-{n}")) and is_ready(node), 90)
+    # If the registration is slow, the kubelet backs off for about two minutes before it creates its CSINode.
+    until(f"kt-{n} Ready", lambda: (node := kube.find("node", f"kt-{n}")) and is_ready(node), 210)

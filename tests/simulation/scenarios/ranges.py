@@ -40,10 +40,10 @@ class ReleasedSession(ForgetfulSession):
 
     __slots__ = ()
 
-    def coordinate(self, operation: Operation, context: ApplyContext) -> Any:
-        if isinstance(operation, (RangeTxn, Begin)):
-            return Result(Status.INVALID, self._revision)
-        return super().coordinate(operation, context)
+    def apply(self, payload: bytes, context: ApplyContext) -> Any:
+        if isinstance(decode_operation(payload), (RangeTxn, Begin)):
+            return self.result(Status.INVALID)
+        return super().apply(payload, context)
 
 
 class ReleasedKv(ForgetfulKv):
