@@ -64,7 +64,8 @@ class LiveBoard:
         return recorder
 
     async def do(self, command: str, /, **arguments: Any) -> None:
-        (await self.member.client.post(f"/v1/commands/{command}", json=arguments)).raise_for_status()
+        response = await self.member.client.post(f"/v1/commands/{command}", json=arguments)
+        assert response.is_success, response.text
 
     async def query(self, query: str, /, **arguments: Any) -> Any:
         response = await self.member.client.post(f"/v1/queries/{query}", json=arguments)
