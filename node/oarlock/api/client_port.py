@@ -14,7 +14,6 @@ from oarlock.api.etcd.gateway.app import Gateway
 from oarlock.api.framework.lazy_app import LazyApp
 from oarlock.api.framework.middleware import RequestGuard
 from oarlock.api.http.asgi import CERTIFICATE_NAME, App, Receive, Scope, Send, respond_problem
-from oarlock.api.http.base_app import CALLER_KEY, RawApp
 from oarlock.api.http.browser_writes import browser_write_error
 from oarlock.api.http.counters import OTHER, HttpCounts
 from oarlock.api.http.errors import ApiError, to_problem
@@ -23,6 +22,7 @@ from oarlock.api.http.request_headers import is_cross_origin, parse_headers
 from oarlock.api.kv.app import RESOURCES, KvApp
 from oarlock.api.kv.keys import PREFIX
 from oarlock.api.machine_app import MachineApp, is_machine_path
+from oarlock.api.routing.base_app import CALLER_KEY, RawApp
 from oarlock.api.rpc import Code
 from oarlock.runtime.auth_gate import UNKNOWN
 from oarlock.runtime.client_lifecycle import WAIT, Kind

@@ -19,12 +19,12 @@ from oarlock.api.admin.status import client_status_response, cluster_response
 from oarlock.api.admin.tokens import TOKEN_TAGS, TokenAdmin, add_token_routes, client_caller
 from oarlock.api.framework.app_factory import BINARY_SCHEMA, STRICT_QUERY, json_response, make_app
 from oarlock.api.http.asgi import CACHE_CONTROL
-from oarlock.api.http.base_app import CALLER_KEY
 from oarlock.api.http.errors import ApiError, Headers
 from oarlock.api.http.limits import Limits
 from oarlock.api.openapi.kv import KV_TAGS, add_kv_paths
 from oarlock.api.openapi.machine import MACHINE_TAGS, add_machine_paths
 from oarlock.api.overview.collector import OverviewCollector
+from oarlock.api.routing.base_app import CALLER_KEY
 from oarlock.runtime.errors import stopping
 from oarlock.runtime.node import Node
 from oarlock.service.auth import ANONYMOUS, check_still_valid

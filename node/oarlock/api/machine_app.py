@@ -20,11 +20,9 @@ from msgspec import Struct
 from oarlock.api import machine_state, permissions
 from oarlock.api.command_options import COMMAND_OPTIONS, command_options
 from oarlock.api.http.asgi import Scope, disconnect_of, until_disconnected
-from oarlock.api.http.base_app import RawApp
 from oarlock.api.http.connection import UNTIL_CLOSED
 from oarlock.api.http.counters import HttpCounts
 from oarlock.api.http.errors import ApiError, bad_request
-from oarlock.api.http.event_stream import ProgressMessage, heartbeat_of, open_stream
 from oarlock.api.http.fast_path import FastRequest, PreparedCall, Response, is_small
 from oarlock.api.http.header_bytes import UNCACHED_JSON
 from oarlock.api.http.json_body import check_duplicate_keys
@@ -32,7 +30,9 @@ from oarlock.api.http.limits import Limits
 from oarlock.api.http.request_headers import RequestHeaders
 from oarlock.api.http.request_values import MAX_PARAMETERS, freshness_of
 from oarlock.api.query_stream import QueryStream, stream_type
+from oarlock.api.routing.base_app import RawApp
 from oarlock.api.routing.dispatch import Endpoint, Request, bind_routes, index_endpoints, method_not_allowed
+from oarlock.api.routing.event_stream import ProgressMessage, heartbeat_of, open_stream
 from oarlock.api.routing.parameters import CONSISTENCY, IDEMPOTENCY, MIN_REVISION
 from oarlock.api.routing.route import QueryCheck, Route, Success, json_of, stream_of
 from oarlock.codec import InvalidArguments

@@ -13,8 +13,8 @@ from typing import Final
 
 from oarlock.api.http.asgi import Scope
 from oarlock.api.http.errors import ApiError, Headers
-from oarlock.api.http.event_stream import NDJSON, PIECE_BYTES, EventStream
 from oarlock.api.http.response_writer import ResponseStream
+from oarlock.api.routing.event_stream import NDJSON, PIECE_BYTES, EventStream
 from oarlock.service.live.subscriptions import QueryResult
 from oarlock.service.long_operations import Disconnected
 

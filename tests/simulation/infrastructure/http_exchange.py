@@ -27,8 +27,8 @@ if TYPE_CHECKING:
     from tests.simulation.infrastructure.process import Process
 
     from oarlock.api.http.asgi import Message
-    from oarlock.api.http.base_app import RawApp
     from oarlock.api.http.errors import Headers
+    from oarlock.api.routing.base_app import RawApp
 
 TURN_SECONDS = (0.0, 0.01)  # a busy member's
 

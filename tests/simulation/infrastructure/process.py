@@ -21,11 +21,11 @@ from tests.simulation.infrastructure.network import Client, Network
 from tests.simulation.infrastructure.scheduler import RATES, Loop, Violated, World
 
 from oarlock.api.etcd.adapter import EtcdAdapter
-from oarlock.api.http.base_app import RawApp
 from oarlock.api.http.counters import HttpCounts
 from oarlock.api.http.limits import Limits
 from oarlock.api.kv.app import KvApp
 from oarlock.api.machine_app import MachineApp
+from oarlock.api.routing.base_app import RawApp
 from oarlock.kv import retention
 from oarlock.kv.encoding import DIGEST_MODULUS
 from oarlock.kv.machine import KvMachine, KvSession

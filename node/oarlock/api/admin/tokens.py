@@ -15,9 +15,9 @@ from fastapi.responses import Response
 from starlette.requests import Request
 
 from oarlock.api.framework.app_factory import json_response, with_timeout
-from oarlock.api.http.base_app import CALLER_KEY
 from oarlock.api.http.errors import ApiError
 from oarlock.api.http.limits import Limits
+from oarlock.api.routing.base_app import CALLER_KEY
 from oarlock.machine import Result, Status
 from oarlock.machine.auth import (
     NO_SECRET,

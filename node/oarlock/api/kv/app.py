@@ -11,7 +11,6 @@ from urllib.parse import quote, urlencode
 
 from oarlock.api import permissions
 from oarlock.api.http.asgi import Scope
-from oarlock.api.http.base_app import RawApp
 from oarlock.api.http.counters import HttpCounts
 from oarlock.api.http.errors import ApiError, bad_request
 from oarlock.api.http.fast_path import FastRequest, PreparedCall, has_no_body, is_small
@@ -20,6 +19,7 @@ from oarlock.api.http.request_headers import RequestHeaders
 from oarlock.api.http.request_values import decode_base64, parse_query, unescape
 from oarlock.api.kv import browsing, elections, keys, leases, listing, locks, txn, watch
 from oarlock.api.kv.keys import PREFIX
+from oarlock.api.routing.base_app import RawApp
 from oarlock.api.routing.dispatch import Endpoint, bind_routes, index_endpoints, method_not_allowed
 from oarlock.api.routing.route import Route
 from oarlock.runtime.node import Node

@@ -9,12 +9,12 @@ from typing import Final, Literal
 from msgspec import UNSET, Struct, UnsetType
 
 from oarlock.api.http.asgi import disconnect_of
-from oarlock.api.http.base_app import RawApp
 from oarlock.api.http.fast_path import Response
 from oarlock.api.http.json_values import OptionalText, text_fields
 from oarlock.api.http.request_values import MAX_REVISION, checked_key, number
 from oarlock.api.http.responses import json_response
 from oarlock.api.kv.parameters import checked_prefix
+from oarlock.api.routing.base_app import RawApp
 from oarlock.api.routing.dispatch import Request
 from oarlock.api.routing.parameters import LIMIT, page_limit
 from oarlock.api.routing.route import Route, Success, json_of, query_parameter

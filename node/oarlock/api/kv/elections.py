@@ -10,9 +10,7 @@ import msgspec
 from msgspec import UNSET, Struct
 
 from oarlock.api.http.asgi import disconnect_of
-from oarlock.api.http.base_app import RawApp
 from oarlock.api.http.errors import too_large
-from oarlock.api.http.event_stream import EventStream, ProgressMessage, heartbeat_of, open_stream
 from oarlock.api.http.fast_path import Response
 from oarlock.api.http.json_body import decode_body
 from oarlock.api.http.json_values import OptionalText, text_fields
@@ -30,7 +28,9 @@ from oarlock.api.kv.locks import (
     queue_response,
     token_of,
 )
+from oarlock.api.routing.base_app import RawApp
 from oarlock.api.routing.dispatch import Request
+from oarlock.api.routing.event_stream import EventStream, ProgressMessage, heartbeat_of, open_stream
 from oarlock.api.routing.parameters import CONSISTENCY, HEARTBEAT
 from oarlock.api.routing.route import QueryCheck, Route, Success, json_of, stream_of
 from oarlock.service.store import Store

@@ -11,7 +11,6 @@ import msgspec
 from msgspec import Struct
 
 from oarlock.api.http.asgi import Receive, Scope, until_disconnected
-from oarlock.api.http.base_app import RawApp
 from oarlock.api.http.connection import UNTIL_CLOSED
 from oarlock.api.http.errors import ApiError, bad_request
 from oarlock.api.http.fast_path import PreparedCall, Response
@@ -32,6 +31,7 @@ from oarlock.api.http.request_values import (
 from oarlock.api.http.responses import json_response, no_content
 from oarlock.api.kv.parameters import checked_prefix, conditions_of, lease_option
 from oarlock.api.kv.responses import LEASE_LINE, DeleteResponse, KeyResponse, PutResponse, item_json, put_response
+from oarlock.api.routing.base_app import RawApp
 from oarlock.api.routing.dispatch import Request
 from oarlock.api.routing.parameters import CONSISTENCY, FENCE, IDEMPOTENCY, MIN_REVISION, REVISION
 from oarlock.api.routing.route import (

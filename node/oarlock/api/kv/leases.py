@@ -6,7 +6,6 @@ from typing import Final
 
 from msgspec import UNSET, Struct, UnsetType
 
-from oarlock.api.http.base_app import RawApp
 from oarlock.api.http.fast_path import PreparedCall, Response
 from oarlock.api.http.json_body import decode_body
 from oarlock.api.http.json_values import OptionalText, json_seconds, text_list_fields
@@ -14,6 +13,7 @@ from oarlock.api.http.request_headers import RequestHeaders
 from oarlock.api.http.request_values import freshness_of
 from oarlock.api.http.responses import json_response, no_content
 from oarlock.api.kv.parameters import parse_lease, parse_ttl_ms
+from oarlock.api.routing.base_app import RawApp
 from oarlock.api.routing.dispatch import Request
 from oarlock.api.routing.parameters import CONSISTENCY, IDEMPOTENCY, MIN_REVISION
 from oarlock.api.routing.route import QueryCheck, Route, Success, json_of, path_parameter, query_parameter

@@ -11,14 +11,14 @@ import msgspec
 from msgspec import UNSET, Struct
 
 from oarlock.api.http.asgi import JSON, NO_STORE, UNBUFFERED, Send, disconnect_of, respond
-from oarlock.api.http.base_app import RawApp
 from oarlock.api.http.errors import Headers, bad_request, problem_body, to_problem
-from oarlock.api.http.event_stream import NDJSON
 from oarlock.api.http.json_values import OptionalText
 from oarlock.api.http.request_values import MAX_REVISION, flag, freshness_of, number
 from oarlock.api.kv.parameters import checked_prefix
 from oarlock.api.kv.responses import KeyResponse, item_json
+from oarlock.api.routing.base_app import RawApp
 from oarlock.api.routing.dispatch import Request
+from oarlock.api.routing.event_stream import NDJSON
 from oarlock.api.routing.parameters import CONSISTENCY, MIN_REVISION, REVISION
 from oarlock.api.routing.route import Route, Success, json_of, query_parameter
 from oarlock.kv import Page

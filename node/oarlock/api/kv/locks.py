@@ -14,10 +14,8 @@ import msgspec
 from msgspec import UNSET, Struct
 
 from oarlock.api.http.asgi import disconnect_of
-from oarlock.api.http.base_app import RawApp
 from oarlock.api.http.connection import UNTIL_CLOSED
 from oarlock.api.http.errors import bad_request, lock_held
-from oarlock.api.http.event_stream import heartbeat_of
 from oarlock.api.http.fast_path import Response
 from oarlock.api.http.header_bytes import ETAG_LINE, UNCACHED_JSON
 from oarlock.api.http.json_body import decode_body
@@ -25,7 +23,9 @@ from oarlock.api.http.json_values import OptionalText, json_seconds, text_fields
 from oarlock.api.http.request_values import freshness_of, parse_query
 from oarlock.api.http.responses import json_response, no_content
 from oarlock.api.kv.parameters import parse_lease, parse_ttl_ms
+from oarlock.api.routing.base_app import RawApp
 from oarlock.api.routing.dispatch import Request
+from oarlock.api.routing.event_stream import heartbeat_of
 from oarlock.api.routing.parameters import CONSISTENCY, HEARTBEAT, IDEMPOTENCY
 from oarlock.api.routing.route import (
     QueryCheck,

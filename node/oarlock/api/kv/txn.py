@@ -8,7 +8,6 @@ from typing import Annotated, Final
 from msgspec import UNSET, Meta, Raw, Struct, UnsetType
 
 from oarlock.api.http.asgi import disconnect_of
-from oarlock.api.http.base_app import RawApp
 from oarlock.api.http.errors import ApiError, bad_request, problem_body, to_problem
 from oarlock.api.http.fast_path import Response
 from oarlock.api.http.json_body import decode_body
@@ -17,6 +16,7 @@ from oarlock.api.http.request_headers import fence_of
 from oarlock.api.http.responses import json_response
 from oarlock.api.kv.responses import DeleteResponse, KeyResponse, PutResponse, item_json, put_response
 from oarlock.api.kv.txn_parser import Body, If, Then, parse
+from oarlock.api.routing.base_app import RawApp
 from oarlock.api.routing.dispatch import Request
 from oarlock.api.routing.parameters import FENCE, IDEMPOTENCY
 from oarlock.api.routing.route import QueryCheck, Route, Success, json_of, reference_to

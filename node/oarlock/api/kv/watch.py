@@ -6,13 +6,13 @@ from collections.abc import Mapping
 from typing import Final
 
 from oarlock.api.http.asgi import until_disconnected
-from oarlock.api.http.base_app import RawApp
 from oarlock.api.http.errors import bad_request
-from oarlock.api.http.event_stream import ProgressMessage, heartbeat_of, open_stream
 from oarlock.api.http.request_values import MAX_REVISION, checked_key, decode_base64, flag, number
 from oarlock.api.kv.parameters import checked_prefix
 from oarlock.api.kv.watch_stream import ChangeMessage, WatchStream
+from oarlock.api.routing.base_app import RawApp
 from oarlock.api.routing.dispatch import Request
+from oarlock.api.routing.event_stream import ProgressMessage, heartbeat_of, open_stream
 from oarlock.api.routing.parameters import HEARTBEAT
 from oarlock.api.routing.route import Route, Success, header_parameter, query_parameter, stream_of
 from oarlock.service.store import Store

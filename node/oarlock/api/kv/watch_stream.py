@@ -11,9 +11,9 @@ from collections.abc import Iterator
 import msgspec
 from msgspec import UNSET, Struct, UnsetType
 
-from oarlock.api.http.event_stream import PIECE_BYTES, EventStream
 from oarlock.api.http.json_values import OptionalText, text_fields
 from oarlock.api.kv.responses import KeyResponse, item_json
+from oarlock.api.routing.event_stream import PIECE_BYTES, EventStream
 from oarlock.service.watch.events import Event, EventBatch
 
 

@@ -1,1 +1,1 @@
-"""Defines how a raw ASGI route is declared. Each declaration is in the module of its handler."""
+"""Provides the common parts of the raw ASGI applications: route declarations, dispatch and event streams."""

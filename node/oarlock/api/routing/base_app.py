@@ -55,7 +55,7 @@ _POSITION_LINES: Final = b"oarlock-revision: %d\r\noarlock-term: %d\r\noarlock-l
 
 HEADERS_KEY: Final = "oarlock.headers"
 """The ASGI scope key for the parsed headers of a fast-path request. Later requests with identical headers reuse the
-parsed headers (see header_cache.py)."""
+parsed headers (see http/header_cache.py)."""
 
 CALLER_KEY: Final = "oarlock.caller"
 """The ASGI scope key for the caller of a FastAPI route. It is set only while authentication is enabled."""
@@ -210,7 +210,7 @@ class RawApp:
         """
         await read_body(receive, self.limits.max_body_bytes, self._bodies)
 
-    # -- the fast path (fast_path.py) -------------------------------------------------------------------------------
+    # -- the fast path (http/fast_path.py) --------------------------------------------------------------------------
 
     def has_fast_path(self, scope: Scope) -> bool:
         """Returns True if `serve_fast` can serve this request once its body has arrived."""
