@@ -37,8 +37,8 @@ class OutsideNamespace:
 class ObservedCluster:
     """A RaftCluster and its related objects.
 
-    `statuses` holds each member's status, keyed by Pod name. If a running Pod returned no status, `silent` holds the
-    reason.
+    `statuses` holds each member's status, keyed by Pod name. If a running Pod returned no status, `query_errors` holds
+    the reason.
     """
 
     cluster: ReadOnlyManifest

@@ -124,7 +124,7 @@ class Schedule:
 
 @dataclass(frozen=True, slots=True)
 class Job:
-    """A Job. `ended` is "Complete", "Failed" or empty. `waits` explains why the Job's Pod is not running."""
+    """A Job. `ended` is "Complete", "Failed" or empty. `why_waiting` explains why the Job's Pod is not running."""
 
     manifest: Manifest = field(repr=False)
     owner: str  # the owner's UID

@@ -102,7 +102,8 @@ BackupStep: TypeAlias = CreateObject | EndJob | EndPod | AnnotateBackup | HoldBa
 def plan_backup(view: ObservedBackups, backup: Backup, image: str, *, queued: bool = False) -> BackupStep | None:
     """Returns the next step for a RaftBackup.
 
-    `queued` is True if its Job cannot start yet, because too many Jobs use the same destination (see `queue`).
+    `queued` is True if its Job cannot start yet, because too many Jobs use the same destination (see
+    `find_queued_backups`).
     """
     if backup.deleting:
         return _plan_removal(view, backup, image, queued=queued)

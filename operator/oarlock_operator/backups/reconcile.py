@@ -60,7 +60,7 @@ STEP_LABELS: dict[type, str] = {
 class BackupReconciler:
     """Reconciles the backups of one namespace.
 
-    `ask` takes the IP address of a Job's Pod and returns the Job's progress, or None if the request fails.
+    `fetch_progress` takes the IP address of a Job's Pod and returns the Job's progress, or None if the request fails.
     """
 
     def __init__(

@@ -58,7 +58,7 @@ def build_event(cluster: Cluster, change: StatusChange, now: datetime) -> Manife
 
 
 def describe_action(action: Action | TakeSnapshot | ReconcileAuth) -> list[StatusChange]:
-    """Returns the events for a completed action. Status change events come from `cluster_status.status_changes`."""
+    """Returns the events for a completed action. Status change events come from `list_status_changes`."""
     match action:
         case WriteOperation(operation=None, before=before) if before is not None:
             return [StatusChange(f"{before.type}Finished", action_descriptions.describe_action(action))]

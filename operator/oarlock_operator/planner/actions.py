@@ -183,7 +183,7 @@ class TakeSnapshot:
 class ReconcileAuth:
     """Make one authentication change that `spec.auth` or a RaftUser requires.
 
-    This step runs only if the other planner rules have returned a `Wait` instead of an action. `calm` is that `Wait`.
+    This step runs only if the other planner rules have returned a `Wait` instead of an action. `wait` is that `Wait`.
     The Progressing condition keeps reporting that `Wait` during this step.
     """
 

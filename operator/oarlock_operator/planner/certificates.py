@@ -63,8 +63,8 @@ class MakeCa:
 class WriteCertificate:
     """Write the members' certificate. `live` is the existing Secret to replace, if there is one.
 
-    `shown` holds the certificate and key to write. If `shown` is None, the CA `signer` issues a new certificate for the
-    host names in `hosts`.
+    `key_pair` holds the certificate and key to write. If `key_pair` is None, the CA `signer` issues a new certificate
+    for the host names in `hosts`.
     """
 
     live: Manifest | None = field(repr=False)
@@ -93,7 +93,7 @@ def plan_step(world: ObservedState) -> MakeCa | WriteCertificate | None:
     """Returns the step that generates a CA or writes the members' certificate.
 
     Returns None if nothing needs to change, or if no certificate can be issued. In the second case, the function
-    `trouble` reports the cause.
+    `find_problem` reports the cause.
     """
     cluster, now = world.cluster, datetime.fromtimestamp(world.now, UTC)
     if not needs_certificate(world):

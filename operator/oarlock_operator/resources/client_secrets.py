@@ -2,7 +2,7 @@
 
 In this module, a `user` of None stands for the administrator. A token's name is the part before its last dot.
 
-* Only the function `login` determines the content of these Secrets.
+* Only the function `build_connection_data` determines the content of these Secrets.
 * The operator generates a token only once. If someone replaces it in the Secret with a different token of the same
   name, the operator registers that token with the members.
 * The operator manages a Secret if the matching RaftCluster or RaftUser owns it. It also manages a Secret that has no

@@ -31,8 +31,9 @@ def build_metadata_patch(cluster: Cluster, volume: Volume, member: str = "", *, 
     recorded node ID is kept. `new` means that the volume has never held data.
 
     The manifest repeats the current size, because server-side apply removes a previously applied field if it is
-    omitted. The PVC is expanded in a separate request (`grown`). If the expansion were part of this manifest, its
-    rejection would also block the change of the owner reference, which decides whether the data outlives the cluster.
+    omitted. The PVC is expanded in a separate request (`build_expansion_patch`). If the expansion were part of this
+    manifest, its rejection would also block the change of the owner reference, which decides whether the data outlives
+    the cluster.
     """
     if not is_managed(cluster, volume) or volume.terminating or not volume.manifest:
         return None
