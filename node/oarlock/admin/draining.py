@@ -17,7 +17,7 @@ from oarlock.wire.admin_models import Drain, DrainResponse, StatusResponse, Tran
 
 DRAIN_SECONDS: Final = 10.0  # The removal waits at most this long for the member's clients to leave.
 TTL_SECONDS: Final = 60.0  # If this process is killed, the member accepts clients again after this time.
-RECENT_CONTACT_SECONDS: Final = 1.0
+RECENT_CONTACT_SECONDS: Final = 2.0  # twice the longest heartbeat interval that a RaftCluster allows
 
 
 @contextlib.contextmanager

@@ -85,7 +85,7 @@ async def recover_cluster(action: Recover, world: ObservedState, kube: Kube, mem
     step_results = await run_steps(freeze(request_id, lost, urls), world, members)
     # The members' logs also list members that left long ago. In a copied cluster, they also list the members of the
     # original cluster. Such members have no Pod here, so a failure to freeze them is ignored. If the recovery still
-    # needs one of them, `judge` reports that member as missing.
+    # needs one of them, `decide` reports that member as missing.
     local_failures = {url: failure for url, failure in step_results.failures.items() if _pod_at(url, world) is not None}
     step_results = step_results._replace(failures=local_failures)
     configurations = [
