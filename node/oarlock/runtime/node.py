@@ -279,7 +279,7 @@ class Node(NodeState):
         """Fails the readiness probe and transfers leadership. The member continues to serve every request."""
         self.stop_requested = True
         if self.driver is not None:
-            await transfer_leadership(self.driver, HANDOVER_SECONDS)
+            await transfer_leadership(self.driver, max(HANDOVER_SECONDS, self.settings.election_timeout_seconds))
 
     async def stop(self) -> None:
         """Shuts the member down cleanly.

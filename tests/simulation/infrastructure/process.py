@@ -118,6 +118,7 @@ class Process:
         self.commands: SimulatedCommandThread | None = None  # only with a custom state machine
         self.command_delay: Callable[[], float] = lambda: 0.0  # draws the duration of a round of commands
         self.newer = False
+        self.election_timeout_seconds = 1.0
         self.machine: Callable[[Process], StateMachine] = store
         self.port = PORT  # of its peer URL
         self.refused_start: Exception | None = None
@@ -212,6 +213,7 @@ class Process:
             client_url=f"http://{self.name}:2379",
             token=TOKEN,
             pod_uid=f"pod-{next(self._pods)}",
+            election_timeout_seconds=self.election_timeout_seconds,
             snapshot_entries=60,
             snapshot_wal_bytes=48 << 10,
             segment_bytes=16 << 10,
