@@ -105,7 +105,8 @@ class Counters:
         Section.COMMANDS,
         "oarlock_commands_refused_total",
         "counter",
-        "Number of commands that were rejected without being applied.",
+        "Number of commands that were rejected without being applied, for example because there was no leader or no"
+        " disk space. Invalid requests, missing permissions and failed conditions are not counted.",
         unit="commands",
     )
     reads: int = metric_field(

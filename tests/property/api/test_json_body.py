@@ -22,7 +22,7 @@ from oarlock.api.kv.keys import CompactBody
 from oarlock.api.kv.leases import GrantBody
 from oarlock.api.kv.locks import LockBody, TokenBody, lock_request
 from oarlock.api.kv.txn import BatchBody
-from oarlock.api.kv.txn_parser import Body, parse
+from oarlock.api.kv.txn_parser import Body, parse, parse_batch
 from oarlock.service.context import RequestContext
 from oarlock.service.errors import ServiceError
 from oarlock.service.txn.formats import PREFIX_FORMAT
@@ -43,8 +43,7 @@ def read_txn(body: bytes) -> None:
 
 
 def read_batch(body: bytes) -> None:
-    for one in decode_body(body, BatchBody).operations:
-        parse(Body(then=[one]), Limits())
+    parse_batch(decode_body(body, BatchBody).operations, Limits())
 
 
 def read_others(body: bytes) -> None:

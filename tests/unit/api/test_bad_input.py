@@ -318,3 +318,8 @@ async def test_metrics_port_rejects_unknown_routes_and_methods(
 ) -> None:
     answer = await member.ops.request(method, path)
     problem(answer, status, {404: "no_such_route", 405: "method_not_allowed"}[status])
+
+
+async def test_an_invalid_operation_of_a_batch_is_named_by_its_position(member: RunningMember) -> None:
+    response = await member.client.post("/v1/batch", json={"operations": [{"delete": "a"}, {"put": "b"}]})
+    assert (response.status_code, response.json()["detail"]) == (400, "operations[1]: a put needs a value")

@@ -91,3 +91,13 @@ async def test_every_operation_has_a_tag_a_summary_and_a_description(
 async def test_admin_port_has_no_documentation_of_its_own(tmp_path: Path, path: str) -> None:
     async with running_member(tmp_path / "data", bootstrap=False) as member:
         assert (await member.peer.get(path)).status_code == 404
+
+
+async def test_a_generated_client_can_send_the_defaults_and_expects_no_body_for_head(tmp_path: Path) -> None:
+    async with running_member(tmp_path / "data") as member:
+        paths = (await member.client.get("/openapi.json")).json()["paths"]
+        for path in ("/v1/kv", "/v1/leases", "/v1/locks", "/v1/browse"):
+            schemas = {parameter["name"]: parameter["schema"] for parameter in paths[path]["get"]["parameters"]}
+            defaults = {name: schema["default"] for name, schema in schemas.items() if "default" in schema}
+            assert (await member.client.get(path, params=defaults)).status_code == 200, path
+    assert not any("content" in response for response in paths["/v1/kv/{key}"]["head"]["responses"].values())

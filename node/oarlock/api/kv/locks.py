@@ -213,7 +213,7 @@ NAME_B64 = query_parameter(
 )
 """Every route with the parameter `NAME` accepts this parameter instead of that path segment."""
 
-TOKEN = header_parameter("If-Match", 'The fencing token, in quotes, such as `"42"`.')
+TOKEN = header_parameter("If-Match", 'The fencing token, in quotes, such as `"42"`.', required=True)
 WAITING = (
     IDEMPOTENCY,
     HEARTBEAT,

@@ -15,7 +15,7 @@ from oarlock.api.http.json_values import OptionalText, text_fields
 from oarlock.api.http.request_headers import fence_of
 from oarlock.api.http.responses import json_response
 from oarlock.api.kv.responses import DeleteResponse, KeyResponse, PutResponse, item_json, put_response
-from oarlock.api.kv.txn_parser import Body, If, Then, parse
+from oarlock.api.kv.txn_parser import Body, If, Then, parse, parse_batch
 from oarlock.api.routing.base_app import RawApp
 from oarlock.api.routing.dispatch import Request
 from oarlock.api.routing.parameters import FENCE, IDEMPOTENCY
@@ -111,7 +111,7 @@ class TxnRoutes:
         operations = decode_body(await self._app.read_body(request), BatchBody, {"operations": Then}).operations
         if len(operations) > MAX_BATCH_OPERATIONS:
             raise bad_request(f"a batch can have at most {MAX_BATCH_OPERATIONS} operations")
-        steps = [step for operation in operations for step in parse(Body(then=[operation]), self._app.limits).then]
+        steps = parse_batch(operations, self._app.limits)
         context = request.headers.write_context(fences=False)
         results: Sequence[PutResult | DeleteResult | Exception]
         try:

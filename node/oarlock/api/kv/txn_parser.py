@@ -26,8 +26,8 @@ Text: TypeAlias = str | dict[str, str]
 class If(Struct, forbid_unknown_fields=True):
     """A comparison in a transaction. Set `key` or `prefix`, and exactly one of `exists`, `value`, `version`,
     `mod_revision`, `create_revision` and `lease`. A bare value tests for equality. To select one of the operators `eq`,
-    `ne`, `gt` and `lt`, use an object such as `{"gt": 3}`. `exists` does not accept an operator. Fields ending in
-    `_b64` contain base64."""
+    `ne`, `gt` and `lt`, use an object such as `{"gt": 3}`. `exists` does not accept an operator. An empty `lease`
+    means that the key has no lease. Fields ending in `_b64` contain base64."""
 
     key: str | UnsetType = UNSET
     key_b64: str | UnsetType = UNSET
@@ -82,6 +82,12 @@ def parse(body: Body, limits: Limits) -> TxnRequest:
     return _Parser(limits).parse_transaction(body, "")
 
 
+def parse_batch(operations: list[Then], limits: Limits) -> list[TxnStep]:
+    """Converts the operations of a batch. Raises the same errors as `parse`."""
+    parser = _Parser(limits)
+    return [parser.parse_step(operation, f"operations[{number}]") for number, operation in enumerate(operations)]
+
+
 class _Parser:
     def __init__(self, limits: Limits) -> None:
         self._limits = limits
@@ -96,8 +102,8 @@ class _Parser:
             )
         return TxnRequest(
             tuple([self._parse_compare(clause, f"{path}if[{number}]") for number, clause in enumerate(body.compares)]),
-            tuple([self._parse_step(clause, f"{path}then[{number}]") for number, clause in enumerate(body.then)]),
-            tuple([self._parse_step(clause, f"{path}else[{number}]") for number, clause in enumerate(body.otherwise)]),
+            tuple([self.parse_step(clause, f"{path}then[{number}]") for number, clause in enumerate(body.then)]),
+            tuple([self.parse_step(clause, f"{path}else[{number}]") for number, clause in enumerate(body.otherwise)]),
         )
 
     def _parse_compare(self, condition: If, path: str) -> RangeCompare:
@@ -124,7 +130,7 @@ class _Parser:
         value = decode_base64(expected.encode(), f"{path}.{name}") if name == "value_b64" else expected.encode()
         return RangeCompare(key, end, Target.VALUE, operator, value)
 
-    def _parse_step(self, operation: Then, path: str) -> TxnStep:
+    def parse_step(self, operation: Then, path: str) -> TxnStep:
         kinds = [kind for kind in _KINDS if _is_set(operation, kind) or _is_set(operation, f"{kind}_b64")]
         if len(kinds) != 1:
             raise bad_request(f"{path}: specify exactly one of the operations {', '.join(_KINDS)}")

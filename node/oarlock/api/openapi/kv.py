@@ -46,8 +46,12 @@ def _merge_into_listing(listing: Route, named: Route) -> Route:
     """Describes two routes as one, because OpenAPI allows only one operation for each method and path."""
     (page,), (single,) = listing.responses, named.responses
     content = {media_type: (*types, *single.content[media_type]) for media_type, types in page.content.items()}
+    # A generated client would send a default value with every request, which the listing rejects.
     options = [
-        parameter._replace(description=f"Requires `name_b64`. {parameter.description}")
+        parameter._replace(
+            description=f"Requires `name_b64`. {parameter.description}",
+            schema={keyword: value for keyword, value in parameter.schema.items() if keyword != "default"},
+        )
         for parameter in named.parameters
         if parameter is not NAME
     ]

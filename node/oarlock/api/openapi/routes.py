@@ -20,6 +20,7 @@ from oarlock.api.routing.route import (
 )
 from oarlock.wire.problem import Problem
 
+_HEAD_ERROR = {"description": "An error. The response to a HEAD request has no body."}
 _STREAM_DESCRIPTION = (
     "One message of the stream, which is a line of JSON or the `data` of a server-sent event. If an error ends the"
     " stream, the last message is a `Problem`."
@@ -55,7 +56,7 @@ def _describe_route(route: Route) -> Schema:
             {"name": name, "in": location, "required": required, "schema": schema, "description": description}
             for location, name, schema, description, required in route.parameters
         ],
-        "responses": {**responses, "default": PROBLEM_RESPONSE},
+        "responses": {**responses, "default": _HEAD_ERROR if route.method == "HEAD" else PROBLEM_RESPONSE},
     }
     if route.body is not None:
         operation["requestBody"] = {"content": _describe_content(route.body)}

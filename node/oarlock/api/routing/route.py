@@ -55,8 +55,8 @@ def query_parameter(name: str, schema: Schema, description: str, *, required: bo
     return Parameter("query", name, schema, description, required)
 
 
-def header_parameter(name: str, description: str) -> Parameter:
-    return Parameter("header", name, {"type": "string"}, description)
+def header_parameter(name: str, description: str, *, required: bool = False) -> Parameter:
+    return Parameter("header", name, {"type": "string"}, description, required)
 
 
 class Success(NamedTuple):
