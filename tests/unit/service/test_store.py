@@ -11,6 +11,7 @@ from tests.unit.service.support import put, stays_connected
 from oarlock.kv.commands import DeleteRange, Operator, RangeCompare, RangePut, Target
 from oarlock.kv.key_ranges import ONE_KEY, end_of_prefix
 from oarlock.machine.permissions import Permissions
+from oarlock.runtime.errors import RequestError
 from oarlock.service.auth import Caller
 from oarlock.service.consensus import Consensus
 from oarlock.service.context import RequestContext
@@ -104,6 +105,16 @@ async def test_a_comparison_without_writes_is_logged_only_for_a_retry(store, ide
     request = TxnRequest((RangeCompare(b"a", ONE_KEY, Target.VERSION, Operator.GT, 0),), ())
     branch, _ = await transact(store, RequestContext(idempotency_key=idempotency_key), request)
     assert (branch.succeeded, environment.applied.index) == (False, index + entries)
+
+
+async def test_only_a_transaction_with_a_put_is_rejected_while_space_is_low(store, monkeypatch):
+    monkeypatch.setattr(store.consensus.node.driver.replica.reports, "cluster_low_on_space", lambda: True)
+    for key, step in (("read", RangeQuery(b"a")), ("delete", DeleteRange(b"a"))):
+        branch, _ = await transact(store, RequestContext(idempotency_key=key), TxnRequest((), (step,)))
+        assert branch.succeeded
+    with pytest.raises(RequestError) as rejection:
+        await transact(store, RequestContext(), TxnRequest((), (), (RangePut(b"a", b""),)))
+    assert rejection.value.code == "out_of_space"
 
 
 async def test_a_held_lock_names_its_holder(store):

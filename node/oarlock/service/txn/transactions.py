@@ -163,8 +163,7 @@ class Transactions:
             return read_metadata(trees).floor
 
     async def _propose(self, context: RequestContext, plan: TxnPlan) -> TxnResult:
-        only_deletes = plan.deletions and not plan.puts
-        applied = _check_status(await self._consensus.propose(context, plan.payload, grows=not only_deletes))
+        applied = _check_status(await self._consensus.propose(context, plan.payload, grows=plan.puts > 0))
         result = await self._decode(plan, numbers_of(applied.body), applied.revision)
         context.took_effect = result.changed
         return result
