@@ -9,7 +9,7 @@ import asyncio
 import gc
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 import httpx
@@ -67,7 +67,9 @@ async def running_member(
     machine: StateMachine | None = None,
 ) -> AsyncIterator[RunningMember]:
     failures: list[str] = []
-    node = await Node.start(settings(directory), machine or KvMachine(), failures.append)
+    # A leader steps down if a sync outlasts the election timeout, which would change the term in the middle of a test.
+    patient = replace(settings(directory), election_timeout_seconds=1.0)
+    node = await Node.start(patient, machine or KvMachine(), failures.append)
     limits = limits or Limits()
     counts = HttpCounts()
 
