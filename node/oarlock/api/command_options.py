@@ -23,7 +23,7 @@ COMMAND_OPTIONS = (
     query_parameter(
         "last_attempt",
         {"type": "boolean"},
-        "Set this on your last retry of the command. Even a `not_yet` result is then stored under the idempotency"
+        "Set this on your last attempt of the command. Even a `not_yet` result is then stored under the idempotency"
         " key. If an earlier attempt was delayed and arrives afterward, it gets this result and cannot take effect.",
     ),
 )
