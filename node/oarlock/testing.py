@@ -43,9 +43,8 @@ M = TypeVar("M", bound=Machine)
 P = ParamSpec("P")
 R = TypeVar("R")
 
-ENDLESS_SECONDS = (
-    3600.0  # An unlimited wait ends after this much simulated time, so that a test fails and does not hang.
-)
+# An unlimited wait ends after this much simulated time, so that a test fails and does not hang.
+ENDLESS_SECONDS = 3600.0
 
 
 class _ErrorRecordingMachine(TypedMachine):

@@ -118,7 +118,7 @@ PROGRESS_PORT = 2382
 
 MANAGER = "oarlock-operator"
 STATUS_MANAGER = "oarlock-operator-status"
-BOOTSTRAP_MANAGER = "oarlock-operator-latch"
+BOOTSTRAP_MANAGER = "oarlock-operator-latch"  # Existing objects store this name in their managedFields.
 OPERATION_MANAGER = "oarlock-operator-operation"
 REFRESH_MANAGER = "oarlock-operator-refresh"
 VOLUME_MANAGER = "oarlock-operator-volume"

@@ -108,8 +108,8 @@ async def test_required_final_backup_blocks_cluster_deletion_until_it_is_turned_
     asked["finalBackupDestination"] = {"s3": S3}
     await real.kube.create(manifest(real, names.API_VERSION, names.KIND, spec=asked))
     await passes.reconcile(woken=True)
-    latch = {"bootstrap": {"seed": "demo-0", "nodeID": "demo-0-a", "clusterID": "c"}}
-    await real.kube.apply(manifest(real, names.API_VERSION, names.KIND, status=latch), subresource="status")
+    recorded_status = {"bootstrap": {"seed": "demo-0", "nodeID": "demo-0-a", "clusterID": "c"}}
+    await real.kube.apply(manifest(real, names.API_VERSION, names.KIND, status=recorded_status), subresource="status")
     labels = {names.CLUSTER_LABEL: "demo"}
     spec = {"containers": [{"name": "oarlock", "image": "a:1"}]}
     await real.kube.create(manifest(real, "v1", "Pod", "demo-0", metadata={"labels": labels}, spec=spec))

@@ -139,11 +139,13 @@ async def test_spec_and_status_are_written_independently(port: Port) -> None:
 async def test_operation_status_is_removed_only_by_its_own_field_manager(port: Port) -> None:
     """A status without the latch does not take the latch away; its own manager does."""
     await port.kube.create(cluster(port))
-    latch = {"operation": {"type": "ScaleOut", "target": "5", "step": "a", "startedTime": "2026-01-01T00:00:00Z"}}
-    await port.kube.apply(cluster(port, status=latch), manager=names.OPERATION_MANAGER, subresource="status")
+    operation_status = {
+        "operation": {"type": "ScaleOut", "target": "5", "step": "a", "startedTime": "2026-01-01T00:00:00Z"}
+    }
+    await port.kube.apply(cluster(port, status=operation_status), manager=names.OPERATION_MANAGER, subresource="status")
     said = cluster(port, status={"leader": "demo-0"})
     both = await port.kube.apply(said, manager=names.STATUS_MANAGER, subresource="status")
-    assert both["status"] == {"leader": "demo-0", **latch}
+    assert both["status"] == {"leader": "demo-0", **operation_status}
     cleared = await port.kube.apply(cluster(port, status={}), manager=names.OPERATION_MANAGER, subresource="status")
     assert cleared["status"] == {"leader": "demo-0"}
 

@@ -111,7 +111,7 @@ def world(
     said: dict[int, StatusResponse | None] = {o: answer(o, config, leader) for o in ordinals}
     said |= {o: answer(o, None, None) for o in idle}
     said |= answers or {}
-    latch = BootstrapStatus(seed="demo-0", node_id=node_id(0), cluster_id=CLUSTER_ID if founded else "")
+    bootstrap_status = BootstrapStatus(seed="demo-0", node_id=node_id(0), cluster_id=CLUSTER_ID if founded else "")
     live = live if live is not None else max(said) + 1
     changed = {o: pod(o, **{"revision": REVISION, **(pods or {}).get(o, {})}) for o in sorted(said) if o not in gone}
     cluster = Cluster(
@@ -121,7 +121,7 @@ def world(
         generation=1,
         resource_version="7",
         spec=Spec.model_validate({"replicas": spec, "storage": storage or {}, "image": image}),
-        status=Status(bootstrap=latch if founded else None, **(status or {})),
+        status=Status(bootstrap=bootstrap_status if founded else None, **(status or {})),
     )
     template = statefulset.build_template(cluster.with_spec(image=live_image or image), "")
     sts = {

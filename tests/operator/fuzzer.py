@@ -92,9 +92,9 @@ class Scenario:
         self.counts["evictions"] += what.startswith("evict ")
         self.counts["started drains"] += what.startswith("drain ")
         self.counts["ended drains"] += what.startswith("end drain ")
-        latch = self.sim.objects.get((names.KIND, NAME), {}).get("status", {}).get("operation") or {}
-        begun = (latch.get("type"), latch.get("target"))
-        if begun != self.operation and (kind := KINDS.get(str(latch.get("type")))):
+        recorded_intent = self.sim.objects.get((names.KIND, NAME), {}).get("status", {}).get("operation") or {}
+        begun = (recorded_intent.get("type"), recorded_intent.get("target"))
+        if begun != self.operation and (kind := KINDS.get(str(recorded_intent.get("type")))):
             self.counts[kind] += 1
         self.operation = begun
 

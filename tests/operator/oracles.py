@@ -220,10 +220,10 @@ def bootstraps(sim: Sim, operator_view: OperatorView, disk: Disk, request: admin
     _may_act(operator_view)
     if any(other.cluster_id for uid, other in sim.disks.items() if _exists(sim, uid)):
         raise Oracle("I6: founds a cluster beside an old disk")
-    latch = sim.objects.get((names.KIND, NAME), {}).get("status", {}).get("bootstrap", {})
-    if latch.get("requestID") != request.request_id or latch.get("nodeID") != disk.node_id:
+    recorded_intent = sim.objects.get((names.KIND, NAME), {}).get("status", {}).get("bootstrap", {})
+    if recorded_intent.get("requestID") != request.request_id or recorded_intent.get("nodeID") != disk.node_id:
         raise Oracle("I19: founds a cluster that the latch does not name")
-    if latch.get("clusterID"):
+    if recorded_intent.get("clusterID"):
         raise Oracle("I6: founds a cluster that was founded before")
 
 
@@ -267,8 +267,8 @@ def steps(operator_view: OperatorView) -> None:
 
 def recovers(sim: Sim, disk: Disk, group: Group) -> None:
     """True: a cluster goes on from one disk, and nobody else may go on beside it (rule 37)."""
-    latch = sim.objects.get((names.KIND, NAME), {}).get("status", {}).get("recovery") or {}
-    if latch.get("clusterID") != group.cluster_id or latch.get("outcome"):
+    recorded_intent = sim.objects.get((names.KIND, NAME), {}).get("status", {}).get("recovery") or {}
+    if recorded_intent.get("clusterID") != group.cluster_id or recorded_intent.get("outcome"):
         raise Oracle("I19: recovers a cluster that the latch does not name")
     if not sim.requests:
         raise Oracle("N27: recovers a cluster, and nobody has asked for it")

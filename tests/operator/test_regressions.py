@@ -70,9 +70,11 @@ async def test_cluster_restored_from_a_backup_is_never_bootstrapped_empty() -> N
     status = sim.objects[(names.KIND, NAME)]["status"]
     assert not sim.groups
     assert {c["type"]: c["reason"] for c in status["conditions"]}["Progressing"] == "Restoring"
-    latch = status["bootstrap"]
-    request = BootstrapRequest(request_id=latch["requestID"], cluster_id=latch["requestedClusterID"], min_voters=3)
-    await FakeMembers(sim).bootstrap(Endpoint(sim.address(latch["seed"]), token_of(sim)), request)
+    bootstrap_status = status["bootstrap"]
+    request = BootstrapRequest(
+        request_id=bootstrap_status["requestID"], cluster_id=bootstrap_status["requestedClusterID"], min_voters=3
+    )
+    await FakeMembers(sim).bootstrap(Endpoint(sim.address(bootstrap_status["seed"]), token_of(sim)), request)
     await sim.run(30, reconciler)
     group = sim.group()
     assert group is not None

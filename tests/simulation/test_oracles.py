@@ -50,7 +50,7 @@ def found_by(oracle: str) -> pytest.RaisesExc[Violated]:
 
 
 def acknowledged(one: Scenario, kind: str = "put") -> Operation:
-    """One that changed something, or saw something. The scenario goes on until there is one."""
+    """Runs the scenario until an operation has changed or read a key, and returns that operation."""
 
     def fitting() -> list[Operation]:
         done = [

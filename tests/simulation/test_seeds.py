@@ -125,7 +125,7 @@ def test_same_seed_gives_the_same_run_in_any_process() -> None:
 
 
 def test_interrupt_stops_every_process_and_removes_temporary_disks() -> None:
-    """What Ctrl-C sends, in the middle of scenarios that would go on for minutes."""
+    """Sends SIGINT during scenarios that would otherwise run for minutes."""
     program = [sys.executable, "-m", "tests.simulation", "--seeds", "9", "--events", "9000000"]
     process = subprocess.Popen(program, cwd=ROOT, stderr=subprocess.PIPE, start_new_session=True)
     children = Path(f"/proc/{process.pid}/task/{process.pid}/children")

@@ -137,9 +137,8 @@ class Calls:
             return self._submit(node, command, wait, _Timer(max(self._lifecycle.timeout, command.until - timer.now())))
 
         async def sleep(woken: asyncio.Future[None], deadline: float) -> bool:
-            if (
-                command.until - timer.now() <= self._lifecycle.timeout
-            ):  # The wait is no longer than any other call may take.
+            if command.until - timer.now() <= self._lifecycle.timeout:
+                # The wait is no longer than any other call may take.
                 return await _sleep(woken, deadline)
             try:
                 with self._lifecycle.until_draining(lambda: None if woken.done() else woken.set_result(None)):

@@ -36,9 +36,8 @@ QUEUES = "queues"
 LEASE_TREES = (LEASES, LEASE_ORDER, LEASE_KEYS, QUEUES)
 
 MAX_LEASE_ID: Final = (1 << 64) - 1
-MAX_CHECKED_KEYS: Final = (
-    256  # `may_use_lease` checks at most this many keys of a lease against the caller's permissions.
-)
+# `may_use_lease` checks at most this many keys of a lease against the caller's permissions.
+MAX_CHECKED_KEYS: Final = 256
 MAX_LEASES: Final = 100_000
 """The maximum number of leases. It is fixed by the cluster version, because all members must use the same limit."""
 
@@ -52,9 +51,8 @@ class LeaseRecord(NamedTuple):
     order: int
     ttl_ms: int
     remaining_ms: int = 0  # the checkpointed TTL that the next leader grants, or 0 for the full `ttl_ms`
-    single_key: bool = (
-        False  # True if the lease was created for a key. Such a lease is deleted when it loses its last key.
-    )
+    # True if the lease was created for a key. Such a lease is deleted when it loses its last key.
+    single_key: bool = False
 
 
 class LeaseMetadata(NamedTuple):

@@ -114,7 +114,7 @@ class NodeState:
         self.drain = ClientDrain(self.loop, self.notify_changed)
         self.changed = asyncio.Event()  # set and replaced whenever the leader, the configuration or the state changes
         self.on_applied: list[Callable[[], None]] = []  # called after entries have been applied
-        self.pins = Pins(lambda: self.environment, host.monotonic)
+        self.pins = Pins(lambda: self.active_driver().environment, host.monotonic)
 
         identity = directory.identity
         self.auth = AuthGate(identity.access_at, lambda: self.driver)

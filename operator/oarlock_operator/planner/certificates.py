@@ -30,10 +30,8 @@ from ..state.observed import Cluster, ObservedState, read_key_pair
 from ..state.tls_stage import TlsStage
 
 CA_DAYS, CA_RENEW_BEFORE = 3 * 365, timedelta(days=365)
-CERTIFICATE_DAYS, RENEW_BEFORE = (
-    90,
-    timedelta(days=30),
-)  # a certificate's lifetime, and how long before expiry it is renewed
+CERTIFICATE_DAYS = 90  # the lifetime of a certificate
+RENEW_BEFORE = timedelta(days=30)  # how long before its expiry a certificate is renewed
 MISSING = "CertificateMissing"
 # If a certificate expires this soon, its renewal is overdue and the status reports it.
 EXPIRY_WARNING = timedelta(days=14)

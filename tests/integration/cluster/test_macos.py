@@ -137,4 +137,5 @@ def test_dev_serves_and_its_members_stop_when_it_is_killed(tmp_path: Path) -> No
         dev.kill()
         dev.wait()
     until(lambda: not is_listening(port) and not is_listening(port + 10), "the members to stop")
-    assert all((tmp_path / "dev" / name / "clean-stop").exists() for name in ("m1", "m2"))
+    # A member closes its client port before it syncs its state.
+    until(lambda: all((tmp_path / "dev" / name / "clean-stop").exists() for name in ("m1", "m2")), "two clean stops")

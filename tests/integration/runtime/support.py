@@ -121,7 +121,7 @@ class Store:
         """A round, and what it proposed is applied."""
         driver = self.node.driver
         assert driver is not None
-        async with asyncio.timeout(PATIENCE):  # a write that is under way would look like a disk that hangs
+        async with asyncio.timeout(PATIENCE):  # A write in progress would look like a hung disk.
             while driver.core._state.durability.pending_since is not None:  # noqa: ASYNC110
                 await asyncio.sleep(0.001)
         self.clock.ahead += seconds

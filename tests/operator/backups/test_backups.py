@@ -247,8 +247,8 @@ async def test_new_cluster_is_restored_from_a_backup_once_its_seed_is_chosen() -
     cluster["spec"]["bootstrap"] = {"restore": {**PLACE, "keyPrefix": "app/"}}
     await live(sim, 5)
     assert not sim.of("Job"), "nobody knows yet who begins"
-    latch = {"seed": "demo-0", "nodeID": "demo-0-a", "requestID": "r", "requestedClusterID": "c"}
-    cluster["status"] = {"bootstrap": latch}
+    bootstrap_status = {"seed": "demo-0", "nodeID": "demo-0-a", "requestID": "r", "requestedClusterID": "c"}
+    cluster["status"] = {"bootstrap": bootstrap_status}
     await sim.passes().reconcile(woken=True)
     (first,) = sim.of("Job")
     cluster["spec"]["bootstrap"]["restore"]["keyPrefix"] = ""
@@ -257,8 +257,8 @@ async def test_new_cluster_is_restored_from_a_backup_once_its_seed_is_chosen() -
     await live(sim, 20, until=lambda: cluster["status"].get("restore", {}).get("reason") == "Restored")
     assert sim.began == ["r"]
     assert first["metadata"]["uid"] not in {job["metadata"]["uid"] for job in sim.of("Job")}
-    assert (cluster["status"]["restore"]["keys"], cluster["status"]["bootstrap"]) == (3, latch)
-    latch["clusterID"] = "c+1"
+    assert (cluster["status"]["restore"]["keys"], cluster["status"]["bootstrap"]) == (3, bootstrap_status)
+    bootstrap_status["clusterID"] = "c+1"
     await live(sim, 30)
     assert sim.began == ["r"]
 
@@ -271,12 +271,12 @@ async def test_restore_result_is_reported_if_the_cluster_starts_before_the_job_e
     sim.add_cluster()
     cluster = sim.objects[names.KIND, "demo"]
     cluster["spec"]["bootstrap"] = {"restore": PLACE}
-    latch = {"seed": "demo-0", "nodeID": "demo-0-a", "requestID": "r", "requestedClusterID": "c"}
-    cluster["status"] = {"bootstrap": latch}
+    bootstrap_status = {"seed": "demo-0", "nodeID": "demo-0-a", "requestID": "r", "requestedClusterID": "c"}
+    cluster["status"] = {"bootstrap": bootstrap_status}
     await live(sim, 20, until=lambda: cluster["status"].get("restore", {}).get("reason") == "Restoring")
     while not sim.began:
         sim.work()
-    latch["clusterID"] = "c+1"
+    bootstrap_status["clusterID"] = "c+1"
     if lost:
         sim.remove(("Job", "demo-restore"))
     await sim.passes().reconcile(woken=True)

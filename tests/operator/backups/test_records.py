@@ -290,8 +290,11 @@ async def test_a_recreated_cluster_with_data_waits_for_its_final_backup() -> Non
 @pytest.mark.parametrize("adopted", [True, False])
 async def test_a_recreated_cluster_restores_again_only_without_its_volumes(adopted: bool) -> None:
     sim = kubernetes()
-    latch = {"seed": "demo-0", "nodeID": "a"} | ({"clusterID": "c", "adopted": True} if adopted else {})
-    sim.objects[CLUSTER] |= {"spec": {"bootstrap": {"restore": BACKUP["destination"]}}, "status": {"bootstrap": latch}}
+    bootstrap_status = {"seed": "demo-0", "nodeID": "a"} | ({"clusterID": "c", "adopted": True} if adopted else {})
+    sim.objects[CLUSTER] |= {
+        "spec": {"bootstrap": {"restore": BACKUP["destination"]}},
+        "status": {"bootstrap": bootstrap_status},
+    }
     await live(sim, 8)
     assert len(sim.began) == (not adopted)
 

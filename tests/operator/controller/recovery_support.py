@@ -22,7 +22,7 @@ def founded(sim: Sim) -> dict[str, Any]:
     return dict(sim.objects[(names.KIND, NAME)]["status"]["bootstrap"])
 
 
-def latch(sim: Sim) -> dict[str, Any]:
+def recovery_status(sim: Sim) -> dict[str, Any]:
     return dict(sim.objects[(names.KIND, NAME)]["status"].get("recovery") or {})
 
 

@@ -6,7 +6,7 @@ import base64
 from dataclasses import replace
 
 import pytest
-from tests.operator.controller.recovery_support import ask, founded, frozen, latch, running, voters
+from tests.operator.controller.recovery_support import ask, founded, frozen, recovery_status, running, voters
 from tests.operator.fake import tls, velero
 from tests.operator.fake.api_server import token_of
 from tests.operator.fake.cluster import NAME, NAMESPACE, Crash, Sim
@@ -32,7 +32,7 @@ async def recovered(sim: Sim, before: str, replicas: int = 3) -> None:
     """Asks for the recovery, and checks that the result is a new cluster which the operator manages."""
     ask(sim)
     operator = await sim.run(50)
-    assert latch(sim)["outcome"] == "Recovered"
+    assert recovery_status(sim)["outcome"] == "Recovered"
     assert founded(sim)["recoveredFrom"] == before != founded(sim)["clusterID"]
     assert told(sim, "Available").reason == "QuorumHealthy"
     assert told(sim, "Progressing").reason == "Idle"
@@ -166,7 +166,7 @@ async def test_a_recovery_of_restored_volumes_waits_for_a_member_that_does_not_r
     assert not frozen(sim)
     sim.down.clear()
     await sim.run(40)
-    assert latch(sim)["outcome"] == "Recovered"
+    assert recovery_status(sim)["outcome"] == "Recovered"
 
 
 async def test_a_single_restored_volume_of_three_can_be_recovered() -> None:
@@ -185,7 +185,7 @@ async def test_a_recovered_cluster_is_adopted_although_a_retained_volume_has_the
     await sim.run(15)
     ask(sim)
     await sim.run(50)
-    assert latch(sim)["outcome"] == "Recovered"
+    assert recovery_status(sim)["outcome"] == "Recovered"
     for ordinal in (3, 4):
         sim.bind(sim.objects[("PersistentVolumeClaim", names.claim(NAME, ordinal))], "node-0")
     cluster_id = founded(sim)["clusterID"]

@@ -14,7 +14,7 @@ import pytest
 from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
 from tests.operator import oracles
-from tests.operator.controller.recovery_support import ask, founded, frozen, latch, running, voters
+from tests.operator.controller.recovery_support import ask, founded, frozen, recovery_status, running, voters
 from tests.operator.fake.cluster import NAME, Crash, Oracle, Sim
 from tests.operator.planner.support import told
 
@@ -40,7 +40,7 @@ async def test_cluster_is_recovered_from_its_last_disk_once_per_request() -> Non
     assert voters(sim) == [0, 1, 2]
     assert told(sim, "Available").reason == "QuorumHealthy"
     assert founded(sim)["recoveredFrom"] == before != founded(sim)["clusterID"]
-    assert latch(sim)["outcome"] == "Recovered"
+    assert recovery_status(sim)["outcome"] == "Recovered"
     events = {event["reason"] for (kind, _), event in sim.objects.items() if kind == "Event"}
     assert {"RecoveryStarted", "ClusterRecovered", "RecoveryFinished"} <= events
 
@@ -50,7 +50,7 @@ async def test_cluster_is_recovered_from_its_last_disk_once_per_request() -> Non
     assert told(sim, "Available").reason == "QuorumLost", "the annotation stands there still, and was carried out"
     sim.annotate(names.RECOVER_ANNOTATION, None)
     await sim.run(3, operator)
-    assert not latch(sim)
+    assert not recovery_status(sim)
     ask(sim)
     await sim.run(40, operator)
     assert voters(sim) == [0, 1, 2]
@@ -61,7 +61,7 @@ async def test_an_annotation_that_was_copied_from_another_cluster_does_nothing()
     sim, operator = await lost(3)
     sim.annotate(names.RECOVER_ANNOTATION, "uid-of-another")
     await sim.run(10, operator)
-    assert not latch(sim)
+    assert not recovery_status(sim)
     assert not frozen(sim)
 
 
@@ -69,7 +69,7 @@ async def test_recovery_request_is_not_needed_while_a_quorum_exists() -> None:
     sim, operator = await running()
     ask(sim)
     await sim.run(5, operator)
-    assert latch(sim)["outcome"] == "NotNeeded"
+    assert recovery_status(sim)["outcome"] == "NotNeeded"
     for ordinal in (1, 2):
         sim.empty_disk(ordinal)
     await sim.run(10, operator)
@@ -109,7 +109,7 @@ async def test_recovery_is_not_needed_once_the_missing_members_return() -> None:
     before = founded(sim)
     sim.down.clear()
     await sim.run(10, operator)
-    assert latch(sim)["outcome"] == "NotNeeded"
+    assert recovery_status(sim)["outcome"] == "NotNeeded"
     assert founded(sim) == before
 
 
@@ -125,7 +125,7 @@ async def test_withdrawn_request_unfreezes_the_frozen_members() -> None:
     sim.now += 60
     await sim.run(40, sim.reconciler("operator-2"))
     assert not frozen(sim)
-    assert not latch(sim)
+    assert not recovery_status(sim)
     assert told(sim, "Available").reason == "QuorumLost"
 
 
@@ -138,12 +138,12 @@ async def test_paused_or_hibernated_cluster_is_not_recovered(annotation: str) ->
         sim.edit(hibernated=True)
     ask(sim)
     await sim.run(10, operator)
-    assert not latch(sim)
+    assert not recovery_status(sim)
 
 
 async def recovered(sim: Sim, operator: Reconciler) -> None:
     for _ in range(80):
-        if latch(sim).get("outcome"):
+        if recovery_status(sim).get("outcome"):
             return
         await sim.run(1, operator)
 
@@ -162,7 +162,7 @@ async def test_recovery_completes_after_an_operator_crash_at_any_step() -> None:
         else:
             break
         assert voters(sim) == [0, 1, 2, 3], steps
-        assert latch(sim)["outcome"] == "Recovered", steps
+        assert recovery_status(sim)["outcome"] == "Recovered", steps
     assert steps > 10
 
 

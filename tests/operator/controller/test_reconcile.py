@@ -250,9 +250,9 @@ async def test_recreated_cluster_adopts_its_volumes() -> None:
     await sim.run()
     assert sim.group() is old
     assert not [call for call in sim.calls if call.startswith("bootstrap")]
-    latch = status(sim).bootstrap
-    assert latch is not None
-    assert latch.adopted
+    bootstrap_status = status(sim).bootstrap
+    assert bootstrap_status is not None
+    assert bootstrap_status.adopted
     assert voters(sim) == [0, 1, 2]
     assert pods(sim) == 3
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from tests.operator.backups.store_support import PLACE, Members, taken
 from tests.operator.backups.support import BACKUP, CLUSTER, last, live, settled, whole
-from tests.operator.controller.recovery_support import ask, founded, frozen, latch, running, voters
+from tests.operator.controller.recovery_support import ask, founded, frozen, recovery_status, running, voters
 from tests.operator.fake.backups import BackupSim
 from tests.operator.planner.support import told
 from tests.support.backup_files import intact_backup
@@ -37,10 +37,10 @@ async def test_a_cluster_is_recovered_four_times(survivors: tuple[int, ...]) -> 
         ask(sim)
         await sim.run(40, operator)
         assert (voters(sim), frozen(sim), told(sim, "Available").reason) == ([0, 1, 2], [], "QuorumHealthy")
-        assert (latch(sim)["outcome"], latch(sim)["clusterID"]) == ("Recovered", clusters[-1])
+        assert (recovery_status(sim)["outcome"], recovery_status(sim)["clusterID"]) == ("Recovered", clusters[-1])
         assert (founded(sim)["recoveredFrom"], founded(sim)["seed"]) == (clusters[-1], f"demo-{survivor}")
         clusters.append(founded(sim)["clusterID"])
-        requests.add(latch(sim)["requestID"])
+        requests.add(recovery_status(sim)["requestID"])
         sim.annotate(names.RECOVER_ANNOTATION, None)
         await sim.run(3, operator)
     assert len(set(clusters)) - 1 == len(requests) == len(survivors)

@@ -85,9 +85,9 @@ async def test_bad_image_is_rolled_back_and_a_corrected_image_is_rolled_out(size
     await sim.run(50, reconciler)
     assert images(sim) == ["a:2"] * size
     assert progressing(sim) == ("False", "Idle")
-    latch = status(sim).rollout
-    assert latch is not None
-    assert (latch.good_image, latch.failed_hash) == ("a:1", "")
+    recorded_intent = status(sim).rollout
+    assert recorded_intent is not None
+    assert (recorded_intent.good_image, recorded_intent.failed_hash) == ("a:1", "")
 
 
 async def test_bad_image_is_tried_again_after_a_manual_revert() -> None:
@@ -263,8 +263,8 @@ async def test_status_operation_records_each_operation_while_it_is_in_progress()
     seen: list[str] = []
 
     def watch(what: str) -> None:
-        latch = sim.objects[(names.KIND, NAME)]["status"].get("operation")
-        now = latch["type"] if latch else ""
+        recorded_intent = sim.objects[(names.KIND, NAME)]["status"].get("operation")
+        now = recorded_intent["type"] if recorded_intent else ""
         if what.split()[0] in ("bootstrap", "configure", "reset", "evict") or "Pod/" in what:
             assert now, f"{what} without an operation"
         if not seen or seen[-1] != now:

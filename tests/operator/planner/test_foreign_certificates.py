@@ -6,6 +6,7 @@ from datetime import timedelta
 from typing import Any
 
 import pytest
+import structlog
 from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 from cryptography.hazmat.primitives.serialization import PrivateFormat
@@ -25,8 +26,10 @@ SERVER_ONLY = x509.ExtendedKeyUsage([x509.OID_SERVER_AUTH])
 
 
 @pytest.fixture
-def quiet() -> None:
+def quiet():
     quiet_logs()
+    yield
+    structlog.reset_defaults()  # Later tests in this process may check log events.
 
 
 def new_sim(replicas: int = 3) -> Sim:

@@ -104,11 +104,11 @@ def idle_world(**changes: Any) -> ObservedState:
 
 def test_bootstrap_intent_is_recorded_before_the_request_is_sent() -> None:
     """Invariant 19: the intent is written, on the version it was decided on, before the act."""
-    latch = decide(idle_world())
-    assert isinstance(latch, WriteBootstrap)
-    assert latch.resource_version == "7"
-    assert latch.intent.node_id == node_id(0)
-    assert latch.intent.min_voters == 3
+    bootstrap_action = decide(idle_world())
+    assert isinstance(bootstrap_action, WriteBootstrap)
+    assert bootstrap_action.resource_version == "7"
+    assert bootstrap_action.intent.node_id == node_id(0)
+    assert bootstrap_action.intent.min_voters == 3
 
 
 def test_bootstrap_intent_is_rewritten_when_the_seed_has_a_new_disk() -> None:

@@ -178,11 +178,11 @@ def test_state_copied_from_a_snapshot_is_not_independent_evidence(copied_from_le
 def test_copied_state_counts_as_evidence_if_it_once_matched_the_outlier() -> None:
     """The same after a snapshot that was right: it has a state of its own again once both have told the same."""
     copied = states(since=500, i500="x", i512="x", i768="x")
-    own, astray = states(i512="x", i768="x"), states(i512="x", i768="z")
-    assert found(own, {B: copied, C: astray}, configuration("abc")).outliers == {C: Outlier(768, "x")}
+    own, diverged_hashes = states(i512="x", i768="x"), states(i512="x", i768="z")
+    assert found(own, {B: copied, C: diverged_hashes}, configuration("abc")).outliers == {C: Outlier(768, "x")}
     later = states(since=600, i600="x", i768="x")  # no index where it was alike: c may have been wrong before
-    assert found(own, {B: later, C: astray}, configuration("abc")).outliers == {}
-    assert found(own, {B: later, C: astray}, configuration("abc")).differing == {C: 768}
+    assert found(own, {B: later, C: diverged_hashes}, configuration("abc")).outliers == {}
+    assert found(own, {B: later, C: diverged_hashes}, configuration("abc")).differing == {C: 768}
 
 
 def test_outlier_is_named_only_if_the_agreeing_members_are_a_live_quorum() -> None:

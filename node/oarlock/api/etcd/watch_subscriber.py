@@ -58,9 +58,8 @@ class EtcdSubscriber:
         self._stream, self._output, self._watch_id = stream, stream.output, watch_id
         self._id_field = pb.WatchResponse(watch_id=watch_id).SerializeToString()
         self._with_previous, self._fragment = request.prev_kv, request.fragment
-        self.revision_without_previous = (
-            0  # The events of this revision have no previous versions, even if the sweep has not reached them.
-        )
+        # The events of this revision have no previous versions, even if the sweep has not reached them.
+        self.revision_without_previous = 0
         self.sent_events = False  # The stream resets this flag in each progress interval.
         # The client would resume after this revision, or after a later one that it has seen in a progress response.
         self.delivered = (request.start_revision or stream.node.revision) - 1

@@ -133,9 +133,8 @@ class BoundedProtocol(HttpToolsProtocol):
         self.active: RequestResponseCycle | None = None
         self.fast_app: FastPathApp | None = cast(FastPathApp, config.app) if hasattr(config.app, "serve_fast") else None
         self.on_drained: Callable[[], None] | None = None  # Notifies a response stream that writing can resume.
-        self.incomplete_request: RequestResponseCycle | None = (
-            None  # A fast-path request whose body is still incomplete.
-        )
+        # A fast-path request whose body is still incomplete.
+        self.incomplete_request: RequestResponseCycle | None = None
         self.fast_writer: ResponseWriter | None = None  # The writer of the last fast-path request.
         self.cache_misses = 0  # The number of consecutive header cache misses.
         self.certificate_name: str | None = None

@@ -159,9 +159,8 @@ class RawApp:
         """
         authorization = headers.get(b"authorization")
         caller = self.authenticator.find(authorization, certificate_name)
-        if caller is None and (
-            authorization is not None or certificate_name
-        ):  # The token may have been issued a moment ago.
+        if caller is None and (authorization is not None or certificate_name):
+            # The token may have been issued a moment ago.
             await self.consensus.read_barrier()
             caller = self.authenticator.find(authorization, certificate_name)
         if caller is None:

@@ -28,9 +28,8 @@ from oarlock.errors import WrongEndpoint
 
 app = typer.Typer(help="Save, inspect and export backups.", no_args_is_help=True)
 
-FIRST_BYTE_SECONDS = (
-    300.0  # The timeout for the first byte. It is long, because the member may first copy a large store.
-)
+# The timeout for the first byte. It is long, because the member may first copy a large store.
+FIRST_BYTE_SECONDS = 300.0
 
 
 @app.callback()

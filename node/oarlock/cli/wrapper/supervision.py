@@ -167,9 +167,8 @@ class Supervisor:
             self._handle_exit(self._exit_code, first=was_running)
         if stop is not None:
             self._handle_stop(*stop)
-        elif (
-            group_signals & _NEEDS_TERMINAL and self._groups
-        ):  # the command catches the signal, but its children may not
+        elif group_signals & _NEEDS_TERMINAL and self._groups:
+            # the command catches the signal, but its children may not
             self._grant_terminal(self._groups[0])
         elif self._stop_requested and self._exit_code is not None and self._groups:
             self._suspend(SIGTSTP)
