@@ -74,12 +74,12 @@ async def test_member_without_free_file_descriptors_resumes_when_some_are_availa
         member = made.members["a"]
         assert member.process is not None
         pid, url = member.process.pid, f"{member.client_url}/v1/kv"
-        assert (await client.put(f"{url}/before", content=value)).status_code == 201
+        assert (await client.put(f"{url}/0", content=value)).status_code == 201
         limits = resource.prlimit(pid, resource.RLIMIT_NOFILE)
         resource.prlimit(pid, resource.RLIMIT_NOFILE, (3, limits[1]))
         try:
             async with asyncio.timeout(60):
-                number = 0
+                number = 1  # Even the first put can fail, if the log is still preallocating its next segment.
                 while (await client.put(f"{url}/{number}", content=value)).status_code == 201:
                     number += 1  # until the log needs a new segment
             assert any(line["event"] == "open_files_exhausted" for line in member.log_lines())
@@ -87,7 +87,8 @@ async def test_member_without_free_file_descriptors_resumes_when_some_are_availa
             resource.prlimit(pid, resource.RLIMIT_NOFILE, limits)
         await made.ready("a")
         assert (await made.http.put(f"{url}/after", content=value)).status_code == 201
-        assert (await made.http.get(f"{url}/{number - 1}")).content == value
+        for acknowledged in range(number):
+            assert (await made.http.get(f"{url}/{acknowledged}")).content == value, f"put {acknowledged} was lost"
         assert (await made.http.post(f"{member.peer_url}/admin/snapshot")).status_code == 200
         assert made.complaints() == []
 

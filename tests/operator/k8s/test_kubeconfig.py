@@ -23,7 +23,7 @@ from oarlock_operator.settings import CannotStart
 
 PLUGIN = """#!/bin/sh
 n=$(($(cat {count}) + 1))
-echo $n > {count}
+echo $n > {count}.$$ && mv {count}.$$ {count} # The test may read the file at any time.
 echo '{{"apiVersion": "client.authentication.k8s.io/v1", "kind": "ExecCredential", "status": {{"token": "'$n'"}}}}'
 """
 
