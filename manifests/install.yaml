@@ -290,6 +290,17 @@ spec:
                   have no console, and ignore this field. Disabling or re-enabling
                   the console starts a rolling update.
                 type: boolean
+              dnsCacheSeconds:
+                description: Number of seconds for which clients may cache the DNS
+                  record of a Pod. A rolling update restarts a member only when clients
+                  have had this time, and at least 30 more seconds, to reconnect to
+                  another member. If unset, the time is 30 seconds. Set this field
+                  to 0 to skip the wait if no client uses Pod names or etcd's endpoint
+                  sync.
+                format: int32
+                maximum: 3600
+                minimum: 0
+                type: integer
               electionTimeoutMilliseconds:
                 description: Election timeout T in milliseconds. A follower starts
                   an election if it receives nothing from the leader for a random

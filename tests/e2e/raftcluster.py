@@ -194,12 +194,13 @@ Found = Callable[..., RaftCluster]
 
 
 def manifest(name: str, namespace: str = "default", **spec: object) -> Object:
-    """Three members on small volumes, unless `spec` says otherwise."""
+    """Three members on small volumes, unless `spec` says otherwise. The value None omits a field."""
+    spec = {"replicas": 3, "minReadySeconds": 2, "dnsCacheSeconds": 0, "storage": {"size": "320Mi"}, **spec}
     return {
         "apiVersion": "oarlock.dev/v1alpha1",
         "kind": "RaftCluster",
         "metadata": {"name": name, "namespace": namespace},
-        "spec": {"replicas": 3, "minReadySeconds": 2, "storage": {"size": "320Mi"}, **spec},
+        "spec": {name: value for name, value in spec.items() if value is not None},
     }
 
 

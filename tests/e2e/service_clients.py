@@ -1,9 +1,9 @@
-"""Runs the workloads of tests/etcd/restarts through a RaftCluster's Service."""
+"""Runs the workloads of tests/etcd/restarts through a RaftCluster's Service, or with its Pod names."""
 
 from __future__ import annotations
 
 import contextlib
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 
 from tests.e2e.raftcluster import RaftCluster
 from tests.etcd.restarts import workloads
@@ -13,17 +13,22 @@ PAUSE_SECONDS = 0.2  # The workloads share the host with Kubernetes and with the
 
 
 @contextlib.asynccontextmanager
-async def undisturbed_clients(cluster: RaftCluster, prefix: str) -> AsyncIterator[workloads.Workloads]:
+async def undisturbed_clients(
+    cluster: RaftCluster, prefix: str, *, hosts: Sequence[str] = (), sync_seconds: int = 0
+) -> AsyncIterator[workloads.Workloads]:
     """Fails if a client sees a failed call, an ended watch or a lost lock during the block.
 
-    Like a Pod, each client resolves the Service's name with the cluster's DNS server. It gets its own resolv.conf in a
-    private mount namespace, and an empty environment so that it uses no proxy.
+    The clients connect to `hosts` in the cluster's namespace, or by default to the Service. Like a Pod, each client
+    resolves names with the cluster's DNS server. It gets its own resolv.conf in a private mount namespace, and an empty
+    environment so that it uses no proxy.
     """
     resolver = cluster.kube.state / "clients.resolv.conf"
     resolver.write_text(f"nameserver {network.parse(cluster.kube.ip_families)[0].node(0)}\n")
     script = 'mount --bind "$0" /etc/resolv.conf && exec env -i "$@"'
     wrapper = ("unshare", "--mount", "--propagation=private", "sh", "-c", script, str(resolver))
-    endpoint = f"http://{cluster.name}.{cluster.namespace}.svc.cluster.local:2379"
-    settings = workloads.Settings([endpoint], f"clients/{prefix}", pause_seconds=PAUSE_SECONDS)
+    endpoints = [f"http://{host}.{cluster.namespace}.svc.cluster.local:2379" for host in hosts or [cluster.name]]
+    settings = workloads.Settings(
+        endpoints, f"clients/{prefix}", pause_seconds=PAUSE_SECONDS, sync_seconds=sync_seconds
+    )
     async with workloads.undisturbed(settings, wrapper=wrapper) as clients:
         yield clients

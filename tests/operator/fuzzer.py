@@ -75,6 +75,7 @@ class Scenario:
         policy = self.dice.choice(("Retain", "Delete"))
         retention = {"whenDeleted": self.dice.choice(("Retain", "Delete")), "whenScaled": policy}
         spec = {"minReadySeconds": self.dice.choice((0, 5, 30)), "storage": {"size": "1Gi", "retention": retention}}
+        spec["dnsCacheSeconds"] = 30 if self.seed % 8 == 5 else 0
         self.sim = Chaos(self.dice.choice((1, 2, 3, 3, 3, 5)), seed=self.seed, spec=spec)
         self.sim.network_disks = self.dice.random() < 0.3
         self.sim.max_drain_delay = 10.0

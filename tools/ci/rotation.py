@@ -34,6 +34,7 @@ SCENARIOS = {
     "scaling, operator killed": ("tests/e2e/scenarios/scaling.py", "-k", "killed"),
     "rolling": ("tests/e2e/scenarios/rolling_update.py", "-k", "plain"),
     "rolling, operator killed": ("tests/e2e/scenarios/rolling_update.py", "-k", "killed"),
+    "Pod names": ("tests/e2e/scenarios/pod_names.py",),
     "volumes": ("tests/e2e/scenarios/volumes.py", "-k", "not killed"),
     "volumes, operator killed": ("tests/e2e/scenarios/volumes.py", "-k", "killed"),
     "disks on purpose": ("tests/e2e/scenarios/storage.py",),

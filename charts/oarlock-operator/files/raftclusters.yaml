@@ -169,6 +169,15 @@ spec:
                 maximum: 3600
                 minimum: 0
                 type: integer
+              dnsCacheSeconds:
+                maximum: 3600
+                minimum: 0
+                type: integer
+                description: Number of seconds for which clients may cache the DNS record of a Pod. A rolling update restarts
+                  a member only when clients have had this time, and at least 30 more seconds, to reconnect to another member.
+                  If unset, the time is 30 seconds. Set this field to 0 to skip the wait if no client uses Pod names or etcd's
+                  endpoint sync.
+                format: int32
               etcdMetrics:
                 type: boolean
                 description: If true, the members also export etcd's most important metrics under their etcd names. The PodMonitor

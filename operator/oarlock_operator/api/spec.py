@@ -337,6 +337,7 @@ class Usage:
 
 RECORDED, NOT_RECORDED = Usage(), Usage(recorded=False)
 
+DEFAULT_DNS_CACHE_SECONDS = 30  # the TTL in kubeadm's CoreDNS configuration
 DEFAULT_ELECTION_TIMEOUT_MS = 1000
 SPEC_RULES = [
     {
@@ -404,6 +405,19 @@ class Spec(Model):
             json_schema_extra={"format": "int32"},
         ),
     ] = 30
+    dns_cache_seconds: Annotated[
+        int | None,
+        RECORDED,
+        Field(
+            ge=0,
+            le=3600,
+            description="Number of seconds for which clients may cache the DNS record of a Pod. A rolling update "
+            "restarts a member only when clients have had this time, and at least 30 more seconds, to reconnect to "
+            f"another member. If unset, the time is {DEFAULT_DNS_CACHE_SECONDS} seconds. Set this field to 0 to skip "
+            "the wait if no client uses Pod names or etcd's endpoint sync.",
+            json_schema_extra={"format": "int32"},
+        ),
+    ] = None
     etcd_metrics: Annotated[
         bool | None,
         Usage(variable="OARLOCK_ETCD_METRICS", omit=False),

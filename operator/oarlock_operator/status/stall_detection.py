@@ -157,7 +157,12 @@ def _choose_deadline_seconds(world: ObservedState, diagnosis: Diagnosis, conditi
     )
     if copying or condition.reason == "Restoring":
         return COPYING_SECONDS
-    return STUCK_SECONDS + (world.cluster.spec.min_ready_seconds if condition.reason == "RollingUpdate" else 0)
+    spec = world.cluster.spec
+    # STUCK_SECONDS already allows for the default DNS cache.
+    pause_seconds = max(
+        spec.min_ready_seconds if condition.reason == "RollingUpdate" else 0, spec.dns_cache_seconds or 0
+    )
+    return STUCK_SECONDS + pause_seconds
 
 
 def _inherited_seconds(world: ObservedState, diagnosis: Diagnosis, condition: ConditionValue) -> float:

@@ -84,14 +84,14 @@ async def test_a_release_is_upgraded(
 ) -> None:
     """A cluster that names no image gets the new operator's. Members of both versions serve beside each other."""
     way.install()
-    cluster = found(name, minReadySeconds=15)
+    cluster = found(name, minReadySeconds=15, dnsCacheSeconds=None)
     assert images(cluster) == {f"oarlock/node:{release}"}
     before = {member["nodeID"] for member in cluster.get()["status"]["members"]}
     goal = lambda: rolled(cluster, f"oarlock/node:{NOW}")  # noqa: E731
     async with trial(cluster, logs, cluster.name) as tried:
         async with tried.disturbance(f"upgrade from {release}", goal, kill=kill) as upgrade:
             await asyncio.to_thread(way.upgrade)
-            await asyncio.to_thread(until, "both versions run", lambda: len(images(cluster)) == 2, 90)
+            await asyncio.to_thread(until, "both versions run", lambda: len(images(cluster)) == 2, 150)
         if kill is None:
             # All clients, not the slowest: the API server takes up the definitions on the members' cores, meanwhile.
             assert upgrade.longest_gap < ELECTION_TIMEOUT_SECONDS, "the clients waited for an election"

@@ -29,6 +29,7 @@ type settings struct {
 	CAFile        string   `json:"ca_file"`
 	RequireLeader bool     `json:"require_leader"`
 	PauseSeconds  float64  `json:"pause_seconds"`
+	SyncSeconds   int      `json:"sync_seconds"`
 }
 
 // A workload has the state that all activities share.
@@ -78,6 +79,7 @@ func must(err error) {
 // connect returns a new client. Each activity has its own, so that a load balancer spreads them over the members.
 func (w *workload) connect() *clientv3.Client {
 	config := clientv3.Config{Endpoints: w.Endpoints, DialTimeout: callTimeout}
+	config.AutoSyncInterval = time.Duration(w.SyncSeconds) * time.Second
 	if w.Token != "" {
 		config.Username, config.Password = "admin", w.Token
 	}

@@ -37,6 +37,7 @@ class Settings:
     ca_file: str = ""
     require_leader: bool = False
     pause_seconds: float = 0.02  # This is the pause between puts. The other activities wait for a multiple of it.
+    sync_seconds: int = 0  # If set, the Go client replaces its endpoints with the result of MemberList this often.
 
 
 @dataclass(frozen=True)

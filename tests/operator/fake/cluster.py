@@ -100,6 +100,7 @@ class Sim:
         full = {
             "replicas": replicas,
             "minReadySeconds": 2,
+            "dnsCacheSeconds": 0,
             "storage": {"size": "1Gi", "retention": retention},
             **(spec or {}),
         }

@@ -305,7 +305,7 @@ def test_crd_has_the_released_spec_fields_and_columns() -> None:
     schema = version["schema"]["openAPIV3Schema"]["properties"]
     # A released field must never disappear.
     assert set(schema["spec"]["properties"]) >= {
-        *("replicas", "hibernated", "image", "storage", "resources", "minReadySeconds"),
+        *("replicas", "hibernated", "image", "storage", "resources", "minReadySeconds", "dnsCacheSeconds"),
         *("etcdMetrics", "commandTimeoutSeconds"),
         *("keepRevisions", "console"),
         *("pod", "service", "tls", "snapshots", "auth", "bootstrap", "job", "finalBackup", "finalBackupDestination"),

@@ -24,6 +24,7 @@ from oarlock.wire.admin_models import State
 from ...api.spec import Resources
 from ...api.status import OperationStatus, RolloutStatus
 from ...diagnosis.diagnose import Diagnosis, list_blocked_claims
+from ...diagnosis.pod_names import explain_stale_names
 from ...state.observed import MemberObservation, ObservedState, Pod, quorum, voters_of
 from .. import pod_templates
 from ..actions import Decision, RemovePod, Transfer, Wait, WriteOperation, WriteRollout
@@ -266,6 +267,8 @@ def _plan_next_pod(world: ObservedState, diagnosis: Diagnosis, pods: list[Pod]) 
         return _wait(world, f"{pod.name} cannot be restarted: {why}")
     if voters == 2 and left < 1:
         return _wait(world, f"{pod.name} cannot be restarted until the other voter participates")
+    if stale_names := explain_stale_names(world, pod.ordinal):
+        return _wait(world, stale_names)
     if pod.uid != leader.pod.uid or voters == 1:
         return RemovePod(
             pod, f"{pod.name} is being restarted; {_describe_progress(world)}", _describe_outage(voters, pod)

@@ -9,6 +9,7 @@ on the new PVC.
 from __future__ import annotations
 
 from ...diagnosis.diagnose import Diagnosis, choose_transfer_target
+from ...diagnosis.pod_names import explain_stale_names
 from ...diagnosis.storage_class import describe_progress, needs_new_class
 from ...state.observed import ObservedState, voters_of
 from ..actions import Configure, Decision, Transfer, Wait
@@ -35,6 +36,8 @@ def change_storage_class(world: ObservedState, diagnosis: Diagnosis) -> Decision
     leaving_id = max(old, key=lambda id_: (id_ != own, old[id_].ordinal))
     if why := find_obstacle(world, diagnosis, old[leaving_id], leaving_id):
         return Wait("WaitingForMembers", f"{describe_progress(world)}. {why}")
+    if stale_names := explain_stale_names(world, old[leaving_id].ordinal):
+        return Wait("WaitingForMembers", f"{describe_progress(world)}. {stale_names}.")
     if leaving_id == own:
         return Transfer(
             leader.pod,
