@@ -625,6 +625,224 @@ spec:
                 maximum: 3600
                 minimum: 0
                 type: integer
+              networkPolicy:
+                description: Settings for the members' NetworkPolicy. If unset, the
+                  client port is open to every source. A change does not restart any
+                  member.
+                properties:
+                  clientsFrom:
+                    description: Sources that may connect to the client port (2379).
+                      If unset, every source may connect. The members, the operator,
+                      the cluster's Jobs, and Pods in the cluster's namespace with
+                      the label oarlock.dev/client-of=NAME may always connect. An
+                      empty list admits no other source.
+                    items:
+                      properties:
+                        ipBlock:
+                          description: IP addresses to admit.
+                          properties:
+                            cidr:
+                              description: Address range, such as 192.0.2.0/24.
+                              maxLength: 49
+                              pattern: ^[0-9A-Fa-f:.]+/[0-9]{1,3}$
+                              type: string
+                            except:
+                              description: Parts of the range that are not admitted.
+                              items:
+                                maxLength: 49
+                                pattern: ^[0-9A-Fa-f:.]+/[0-9]{1,3}$
+                                type: string
+                              type: array
+                          required:
+                          - cidr
+                          type: object
+                        namespaceSelector:
+                          description: Namespaces whose Pods are admitted. The selector
+                            {} selects all namespaces.
+                          properties:
+                            matchExpressions:
+                              description: Requirements that must all be met.
+                              items:
+                                properties:
+                                  key:
+                                    description: Key of the label.
+                                    type: string
+                                  operator:
+                                    description: How the label is compared.
+                                    enum:
+                                    - In
+                                    - NotIn
+                                    - Exists
+                                    - DoesNotExist
+                                    type: string
+                                  values:
+                                    description: Values for the operators In and NotIn.
+                                    items:
+                                      type: string
+                                    type: array
+                                required:
+                                - key
+                                - operator
+                                type: object
+                              type: array
+                            matchLabels:
+                              additionalProperties:
+                                type: string
+                              description: Labels that must all be present.
+                              type: object
+                          type: object
+                        podSelector:
+                          description: Pods to admit. Without namespaceSelector, it
+                            selects Pods in the cluster's namespace.
+                          properties:
+                            matchExpressions:
+                              description: Requirements that must all be met.
+                              items:
+                                properties:
+                                  key:
+                                    description: Key of the label.
+                                    type: string
+                                  operator:
+                                    description: How the label is compared.
+                                    enum:
+                                    - In
+                                    - NotIn
+                                    - Exists
+                                    - DoesNotExist
+                                    type: string
+                                  values:
+                                    description: Values for the operators In and NotIn.
+                                    items:
+                                      type: string
+                                    type: array
+                                required:
+                                - key
+                                - operator
+                                type: object
+                              type: array
+                            matchLabels:
+                              additionalProperties:
+                                type: string
+                              description: Labels that must all be present.
+                              type: object
+                          type: object
+                      type: object
+                    maxItems: 64
+                    type: array
+                    x-kubernetes-validations:
+                    - message: each source must have either an ipBlock, or at least
+                        one of podSelector and namespaceSelector
+                      rule: self.all(source, has(source.ipBlock) != (has(source.podSelector)
+                        || has(source.namespaceSelector)))
+                  enabled:
+                    default: true
+                    description: Whether the operator maintains the NetworkPolicy
+                      NAME-members. If false, the operator deletes its policy and
+                      ignores clientsFrom and metricsFrom.
+                    type: boolean
+                  metricsFrom:
+                    description: Sources that may connect to the metrics port (2381).
+                      If unset, Pods in all namespaces may connect. An empty list
+                      admits no source. The kubelet's probes are not affected.
+                    items:
+                      properties:
+                        ipBlock:
+                          description: IP addresses to admit.
+                          properties:
+                            cidr:
+                              description: Address range, such as 192.0.2.0/24.
+                              maxLength: 49
+                              pattern: ^[0-9A-Fa-f:.]+/[0-9]{1,3}$
+                              type: string
+                            except:
+                              description: Parts of the range that are not admitted.
+                              items:
+                                maxLength: 49
+                                pattern: ^[0-9A-Fa-f:.]+/[0-9]{1,3}$
+                                type: string
+                              type: array
+                          required:
+                          - cidr
+                          type: object
+                        namespaceSelector:
+                          description: Namespaces whose Pods are admitted. The selector
+                            {} selects all namespaces.
+                          properties:
+                            matchExpressions:
+                              description: Requirements that must all be met.
+                              items:
+                                properties:
+                                  key:
+                                    description: Key of the label.
+                                    type: string
+                                  operator:
+                                    description: How the label is compared.
+                                    enum:
+                                    - In
+                                    - NotIn
+                                    - Exists
+                                    - DoesNotExist
+                                    type: string
+                                  values:
+                                    description: Values for the operators In and NotIn.
+                                    items:
+                                      type: string
+                                    type: array
+                                required:
+                                - key
+                                - operator
+                                type: object
+                              type: array
+                            matchLabels:
+                              additionalProperties:
+                                type: string
+                              description: Labels that must all be present.
+                              type: object
+                          type: object
+                        podSelector:
+                          description: Pods to admit. Without namespaceSelector, it
+                            selects Pods in the cluster's namespace.
+                          properties:
+                            matchExpressions:
+                              description: Requirements that must all be met.
+                              items:
+                                properties:
+                                  key:
+                                    description: Key of the label.
+                                    type: string
+                                  operator:
+                                    description: How the label is compared.
+                                    enum:
+                                    - In
+                                    - NotIn
+                                    - Exists
+                                    - DoesNotExist
+                                    type: string
+                                  values:
+                                    description: Values for the operators In and NotIn.
+                                    items:
+                                      type: string
+                                    type: array
+                                required:
+                                - key
+                                - operator
+                                type: object
+                              type: array
+                            matchLabels:
+                              additionalProperties:
+                                type: string
+                              description: Labels that must all be present.
+                              type: object
+                          type: object
+                      type: object
+                    maxItems: 64
+                    type: array
+                    x-kubernetes-validations:
+                    - message: each source must have either an ipBlock, or at least
+                        one of podSelector and namespaceSelector
+                      rule: self.all(source, has(source.ipBlock) != (has(source.podSelector)
+                        || has(source.namespaceSelector)))
+                type: object
               pod:
                 description: Settings for the members' Pods. A change starts a rolling
                   update.
@@ -684,6 +902,137 @@ spec:
                     x-kubernetes-list-map-keys:
                     - name
                     x-kubernetes-list-type: map
+                  extraContainers:
+                    description: Additional containers (sidecars) for the members'
+                      Pods, with any field of a container in a Pod spec. A Pod receives
+                      traffic from the client Service only while all of its containers
+                      are ready.
+                    items:
+                      description: A container, as in a Pod spec. The schema lists
+                        only the fields that the operator checks or reads.
+                      properties:
+                        env:
+                          description: Environment variables of the container.
+                          items:
+                            properties:
+                              name:
+                                description: Name of the environment variable.
+                                maxLength: 253
+                                minLength: 1
+                                type: string
+                            required:
+                            - name
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                          maxItems: 128
+                          type: array
+                          x-kubernetes-list-map-keys:
+                          - name
+                          x-kubernetes-list-type: map
+                        image:
+                          description: Image of the container.
+                          maxLength: 512
+                          minLength: 1
+                          type: string
+                        name:
+                          description: Name of the container.
+                          maxLength: 63
+                          pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                          type: string
+                          x-kubernetes-validations:
+                          - message: the container name oarlock is reserved for the
+                              member
+                            rule: '!(self == ''oarlock'')'
+                        ports:
+                          description: Ports of the container. The operator's NetworkPolicy
+                            does not admit traffic to them.
+                          items:
+                            properties:
+                              containerPort:
+                                description: Number of the port.
+                                maximum: 65535
+                                minimum: 1
+                                type: integer
+                                x-kubernetes-validations:
+                                - message: the ports 2379, 2380 and 2381 are reserved
+                                    for the member
+                                  rule: '!(self in [2379, 2380, 2381])'
+                              name:
+                                description: Name of the port.
+                                maxLength: 15
+                                minLength: 1
+                                type: string
+                                x-kubernetes-validations:
+                                - message: the port names client, peer and ops are
+                                    reserved for the member
+                                  rule: '!(self in [''client'', ''peer'', ''ops''])'
+                              protocol:
+                                default: TCP
+                                description: Protocol of the port.
+                                enum:
+                                - TCP
+                                - UDP
+                                - SCTP
+                                type: string
+                            required:
+                            - containerPort
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                          maxItems: 16
+                          type: array
+                          x-kubernetes-list-map-keys:
+                          - containerPort
+                          - protocol
+                          x-kubernetes-list-type: map
+                        volumeMounts:
+                          description: Volume mounts of the container. Declare the
+                            volumes in spec.pod.volumes.
+                          items:
+                            properties:
+                              mountPath:
+                                description: Path in the container at which the volume
+                                  is mounted.
+                                maxLength: 512
+                                type: string
+                              name:
+                                description: Name of the volume to mount.
+                                maxLength: 63
+                                type: string
+                              readOnly:
+                                description: Whether the volume is mounted read-only.
+                                type: boolean
+                            required:
+                            - name
+                            - mountPath
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                          maxItems: 32
+                          type: array
+                          x-kubernetes-list-map-keys:
+                          - mountPath
+                          x-kubernetes-list-type: map
+                          x-kubernetes-validations:
+                          - message: only the member may write to the volume data,
+                              so a mount of that volume must set readOnly to true
+                            rule: '!(self.exists(mount, mount.name == ''data'' &&
+                              !(has(mount.readOnly) && mount.readOnly)))'
+                      required:
+                      - name
+                      - image
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                    maxItems: 8
+                    type: array
+                    x-kubernetes-list-map-keys:
+                    - name
+                    x-kubernetes-list-type: map
+                    x-kubernetes-validations:
+                    - message: two containers cannot use the same port number or port
+                        name
+                      rule: '!(self.exists(a, has(a.ports) && self.exists(b, a.name
+                        != b.name && has(b.ports) && a.ports.exists(p, b.ports.exists(q,
+                        p.containerPort == q.containerPort && p.protocol == q.protocol
+                        || has(p.name) && has(q.name) && p.name == q.name)))))'
                   imagePullSecrets:
                     description: Secrets for pulling the members' image.
                     items:
@@ -790,8 +1139,9 @@ spec:
                           type: string
                           x-kubernetes-validations:
                           - message: 'these volume names are reserved for the operator:
-                              data, token, tmp, certificate'
-                            rule: '!(self in [''data'', ''token'', ''tmp'', ''certificate''])'
+                              data, token, tmp, certificate, oarlock-client-ca'
+                            rule: '!(self in [''data'', ''token'', ''tmp'', ''certificate'',
+                              ''oarlock-client-ca''])'
                       required:
                       - name
                       type: object
@@ -2787,7 +3137,7 @@ rules:
     verbs: [get, list, create, patch, delete]
   - apiGroups: [networking.k8s.io]
     resources: [networkpolicies]
-    verbs: [get, create, patch]
+    verbs: [get, create, patch, delete]
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
     verbs: [get, create, update]

@@ -78,6 +78,9 @@ def _convert_field(path: str, field: Schema) -> Schema:
         schema |= _object({key: _convert_field(f"{path}.{key}", child) for key, child in field["properties"].items()})
     elif "additionalProperties" in field:
         schema["additionalProperties"] = field["additionalProperties"]
+    elif "items" in field and path.startswith("networkPolicy."):
+        # The API server may drop a misspelled field of a selector, which would then select everything.
+        schema["items"] = _convert_field(f"{path}[]", field["items"])
     elif "items" in field:
         schema["items"] = {keyword: field["items"][keyword] for keyword in KEYWORDS if keyword in field["items"]}
     elif field.get("x-kubernetes-int-or-string"):

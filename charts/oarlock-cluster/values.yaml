@@ -86,12 +86,17 @@ logLevel: null
 
 # Settings for the members' Pods, as in spec.pod of a RaftCluster. The supported fields are labels, annotations,
 # nodeSelector, tolerations, affinity, topologySpreadConstraints, priorityClassName, serviceAccountName,
-# imagePullSecrets, securityContext, containerSecurityContext, env, volumes and volumeMounts.
+# imagePullSecrets, securityContext, containerSecurityContext, env, volumes, volumeMounts and extraContainers.
 pod: {}
 
 # Settings for the client Service: type (ClusterIP, NodePort or LoadBalancer), annotations, ipFamilyPolicy and
 # appProtocol. To create an additional Service for each member, set the same fields under perPod.
 service: {}
+
+# Settings for the members' NetworkPolicy, as in spec.networkPolicy of a RaftCluster. `clientsFrom` and `metricsFrom`
+# list the sources that may connect to the client port and the metrics port. If `clientsFrom` is unset, the client port
+# is open to every source. Set `enabled` to false to use only your own policies.
+networkPolicy: {}
 
 # The backup to restore into a new cluster, as in spec.bootstrap of a RaftCluster. This value is ignored after the
 # cluster has been bootstrapped.

@@ -32,7 +32,7 @@ rbac:
   # operator detect that an unresponsive member's disk was lost together with its Node. If false, you must report such a
   # loss yourself with the oarlock.dev/replace annotation.
   readNodes: true
-  # When to grant `delete` on Secrets, ConfigMaps, NetworkPolicies and Leases. On OpenShift, the operator needs this
+  # When to grant `delete` on Secrets, ConfigMaps and Leases. On OpenShift, the operator needs this
   # permission to change the owner of these objects, which it does when it adopts restored or orphaned objects. With
   # Auto, the permission is granted if Helm detects OpenShift. With Always, it is granted unconditionally. With Never,
   # it is not granted.

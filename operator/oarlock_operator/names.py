@@ -86,6 +86,8 @@ BACKUP_LABEL = f"{GROUP}/backup"
 """On a Job and its Pods: the name of the RaftBackup that the Job belongs to."""
 BACKUP_OF_LABEL = f"{GROUP}/backup-of"
 """On the Pod of a backup Job: the name of the RaftCluster, whose NetworkPolicy admits Pods with this label."""
+CLIENT_OF_LABEL = f"{GROUP}/client-of"
+"""On any Pod: the name of a RaftCluster in its namespace, whose NetworkPolicy admits the Pod to the client port."""
 SCHEDULE_LABEL = f"{GROUP}/schedule"
 """On a RaftBackup: the name of the RaftBackupSchedule that created it."""
 SCHEDULED_ANNOTATION = f"{GROUP}/scheduled-at"
@@ -112,6 +114,7 @@ FINAL_LABEL = f"{GROUP}/final-backup-of"
 """On a final RaftBackup: the UID of the RaftCluster that is being deleted. The deletion waits for this backup to be
 verified."""
 
+MEMBER_CONTAINER = "oarlock"
 CLIENT_PORT, PEER_PORT, OPS_PORT = 2379, 2380, 2381
 PROGRESS_PORT = 2382
 """The port on which a backup Job reports its progress."""

@@ -25,11 +25,35 @@ LABELS = ({}, {"team": "2027"}, {"example.com/" + "k" * 63: "v" * 63, "on": "", 
 ANNOTATIONS = ({}, {"prometheus.io/port": "1"}, {"note": "a: b\n# c", "argocd.argoproj.io/sync-options": "Prune=false"})
 POD_SECURITY = ({}, {"runAsUser": 1000680000, "fsGroup": 1000680000}, {"runAsUser": 0})
 PULL_SECRETS = ([], [{"name": "2027"}])
+SOURCES = (
+    [],
+    [{"podSelector": {}}, {"ipBlock": {"cidr": "192.0.2.0/24", "except": ["192.0.2.0/28"]}}],
+    [
+        {
+            "namespaceSelector": {
+                "matchLabels": {},
+                "matchExpressions": [{"key": "on", "operator": "In", "values": ["1"]}],
+            }
+        }
+    ],
+)
+SIDECAR = {  # The API server normalizes or defaults most of these values.
+    "name": "agent",
+    "image": "agent:1",
+    "imagePullPolicy": "",
+    "env": [{"name": "EMPTY", "value": ""}],
+    "ports": [{"name": "agent", "containerPort": 9000}],
+    "resources": {"requests": {"cpu": 0.5, "memory": "1024Mi"}},
+    "readinessProbe": {"tcpSocket": {"port": 9000}, "timeoutSeconds": 0},
+    "volumeMounts": [{"name": "data", "mountPath": "/data", "readOnly": True}],
+}
 EXAMPLES: dict[str, tuple[Any, ...]] = {
     **dict.fromkeys(("labels", "podLabels", "monitorLabels", "nodeSelector"), LABELS),
     **dict.fromkeys(("annotations", "podAnnotations"), ANNOTATIONS),
     **dict.fromkeys(("securityContext", "podSecurityContext"), POD_SECURITY),
     **dict.fromkeys(("imagePullSecrets", "pullSecrets"), PULL_SECRETS),
+    **dict.fromkeys(("clientsFrom", "metricsFrom"), SOURCES),
+    "extraContainers": ([], [SIDECAR]),
     "containerSecurityContext": ({}, {"runAsNonRoot": True}),
     "tolerations": ([], [{"key": "on", "operator": "Equal", "value": "1"}]),
     "affinity": ({}, {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": LINUX}}),

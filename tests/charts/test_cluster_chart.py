@@ -85,6 +85,7 @@ def test_every_value_reaches_the_spec() -> None:
         service={"type": "LoadBalancer"},
         bootstrap={"restore": {"persistentVolumeClaim": {"claimName": "backups", "path": "one"}}},
         job={"priorityClassName": "low"},
+        networkPolicy={"enabled": False, "clientsFrom": []},
         finalBackup="Required",
         finalBackupDestination={"persistentVolumeClaim": {"claimName": "backups"}},
         annotations={"oarlock.dev/paused": "true"},
@@ -110,6 +111,7 @@ def test_every_value_reaches_the_spec() -> None:
         "service": {"type": "LoadBalancer"},
         "bootstrap": {"restore": {"persistentVolumeClaim": {"claimName": "backups", "path": "one"}}},
         "job": {"priorityClassName": "low"},
+        "networkPolicy": {"enabled": False, "clientsFrom": []},
         "finalBackup": "Required",
         "finalBackupDestination": {"persistentVolumeClaim": {"claimName": "backups"}},
     }

@@ -368,8 +368,8 @@ spec:
                           maxLength: 63
                           type: string
                           x-kubernetes-validations:
-                          - message: 'these volume names are reserved for the operator: data, token, tmp, certificate'
-                            rule: '!(self in [''data'', ''token'', ''tmp'', ''certificate''])'
+                          - message: 'these volume names are reserved for the operator: data, token, tmp, certificate, oarlock-client-ca'
+                            rule: '!(self in [''data'', ''token'', ''tmp'', ''certificate'', ''oarlock-client-ca''])'
                       required:
                       - name
                       type: object
@@ -405,6 +405,126 @@ spec:
                     x-kubernetes-list-map-keys:
                     - mountPath
                     x-kubernetes-list-type: map
+                  extraContainers:
+                    items:
+                      description: A container, as in a Pod spec. The schema lists only the fields that the operator checks
+                        or reads.
+                      properties:
+                        name:
+                          description: Name of the container.
+                          maxLength: 63
+                          pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                          type: string
+                          x-kubernetes-validations:
+                          - message: the container name oarlock is reserved for the member
+                            rule: '!(self == ''oarlock'')'
+                        image:
+                          description: Image of the container.
+                          maxLength: 512
+                          minLength: 1
+                          type: string
+                        ports:
+                          items:
+                            properties:
+                              containerPort:
+                                description: Number of the port.
+                                maximum: 65535
+                                minimum: 1
+                                type: integer
+                                x-kubernetes-validations:
+                                - message: the ports 2379, 2380 and 2381 are reserved for the member
+                                  rule: '!(self in [2379, 2380, 2381])'
+                              name:
+                                maxLength: 15
+                                minLength: 1
+                                type: string
+                                description: Name of the port.
+                                x-kubernetes-validations:
+                                - message: the port names client, peer and ops are reserved for the member
+                                  rule: '!(self in [''client'', ''peer'', ''ops''])'
+                              protocol:
+                                default: TCP
+                                description: Protocol of the port.
+                                enum:
+                                - TCP
+                                - UDP
+                                - SCTP
+                                type: string
+                            required:
+                            - containerPort
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                          maxItems: 16
+                          type: array
+                          description: Ports of the container. The operator's NetworkPolicy does not admit traffic to them.
+                          x-kubernetes-list-map-keys:
+                          - containerPort
+                          - protocol
+                          x-kubernetes-list-type: map
+                        env:
+                          items:
+                            properties:
+                              name:
+                                description: Name of the environment variable.
+                                maxLength: 253
+                                minLength: 1
+                                type: string
+                            required:
+                            - name
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                          maxItems: 128
+                          type: array
+                          description: Environment variables of the container.
+                          x-kubernetes-list-map-keys:
+                          - name
+                          x-kubernetes-list-type: map
+                        volumeMounts:
+                          items:
+                            properties:
+                              name:
+                                description: Name of the volume to mount.
+                                maxLength: 63
+                                type: string
+                              mountPath:
+                                description: Path in the container at which the volume is mounted.
+                                maxLength: 512
+                                type: string
+                              readOnly:
+                                type: boolean
+                                description: Whether the volume is mounted read-only.
+                            required:
+                            - name
+                            - mountPath
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                          maxItems: 32
+                          type: array
+                          description: Volume mounts of the container. Declare the volumes in spec.pod.volumes.
+                          x-kubernetes-list-map-keys:
+                          - mountPath
+                          x-kubernetes-list-type: map
+                          x-kubernetes-validations:
+                          - message: only the member may write to the volume data, so a mount of that volume must set readOnly
+                              to true
+                            rule: '!(self.exists(mount, mount.name == ''data'' && !(has(mount.readOnly) && mount.readOnly)))'
+                      required:
+                      - name
+                      - image
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                    maxItems: 8
+                    type: array
+                    description: Additional containers (sidecars) for the members' Pods, with any field of a container in
+                      a Pod spec. A Pod receives traffic from the client Service only while all of its containers are ready.
+                    x-kubernetes-list-map-keys:
+                    - name
+                    x-kubernetes-list-type: map
+                    x-kubernetes-validations:
+                    - message: two containers cannot use the same port number or port name
+                      rule: '!(self.exists(a, has(a.ports) && self.exists(b, a.name != b.name && has(b.ports) && a.ports.exists(p,
+                        b.ports.exists(q, p.containerPort == q.containerPort && p.protocol == q.protocol || has(p.name) &&
+                        has(q.name) && p.name == q.name)))))'
                 type: object
               service:
                 description: Settings for the Service that clients connect to. A change does not restart any member.
@@ -471,6 +591,199 @@ spec:
                     description: If set, the operator creates an additional Service for each member, named after the member's
                       Pod. These Services let clients outside Kubernetes connect to individual members.
                 type: object
+              networkPolicy:
+                properties:
+                  enabled:
+                    default: true
+                    description: Whether the operator maintains the NetworkPolicy NAME-members. If false, the operator deletes
+                      its policy and ignores clientsFrom and metricsFrom.
+                    type: boolean
+                  clientsFrom:
+                    items:
+                      properties:
+                        podSelector:
+                          properties:
+                            matchLabels:
+                              additionalProperties:
+                                type: string
+                              type: object
+                              description: Labels that must all be present.
+                            matchExpressions:
+                              items:
+                                properties:
+                                  key:
+                                    description: Key of the label.
+                                    type: string
+                                  operator:
+                                    description: How the label is compared.
+                                    enum: &id001
+                                    - In
+                                    - NotIn
+                                    - Exists
+                                    - DoesNotExist
+                                    type: string
+                                  values:
+                                    items:
+                                      type: string
+                                    type: array
+                                    description: Values for the operators In and NotIn.
+                                required:
+                                - key
+                                - operator
+                                type: object
+                              type: array
+                              description: Requirements that must all be met.
+                          type: object
+                          description: Pods to admit. Without namespaceSelector, it selects Pods in the cluster's namespace.
+                        namespaceSelector:
+                          properties:
+                            matchLabels:
+                              additionalProperties:
+                                type: string
+                              type: object
+                              description: Labels that must all be present.
+                            matchExpressions:
+                              items:
+                                properties:
+                                  key:
+                                    description: Key of the label.
+                                    type: string
+                                  operator:
+                                    description: How the label is compared.
+                                    enum: *id001
+                                    type: string
+                                  values:
+                                    items:
+                                      type: string
+                                    type: array
+                                    description: Values for the operators In and NotIn.
+                                required:
+                                - key
+                                - operator
+                                type: object
+                              type: array
+                              description: Requirements that must all be met.
+                          type: object
+                          description: Namespaces whose Pods are admitted. The selector {} selects all namespaces.
+                        ipBlock:
+                          properties:
+                            cidr:
+                              description: Address range, such as 192.0.2.0/24.
+                              maxLength: 49
+                              pattern: ^[0-9A-Fa-f:.]+/[0-9]{1,3}$
+                              type: string
+                            except:
+                              items:
+                                maxLength: 49
+                                pattern: ^[0-9A-Fa-f:.]+/[0-9]{1,3}$
+                                type: string
+                              type: array
+                              description: Parts of the range that are not admitted.
+                          required:
+                          - cidr
+                          type: object
+                          description: IP addresses to admit.
+                      type: object
+                    maxItems: 64
+                    type: array
+                    description: Sources that may connect to the client port (2379). If unset, every source may connect. The
+                      members, the operator, the cluster's Jobs, and Pods in the cluster's namespace with the label oarlock.dev/client-of=NAME
+                      may always connect. An empty list admits no other source.
+                    x-kubernetes-validations:
+                    - message: each source must have either an ipBlock, or at least one of podSelector and namespaceSelector
+                      rule: self.all(source, has(source.ipBlock) != (has(source.podSelector) || has(source.namespaceSelector)))
+                  metricsFrom:
+                    items:
+                      properties:
+                        podSelector:
+                          properties:
+                            matchLabels:
+                              additionalProperties:
+                                type: string
+                              type: object
+                              description: Labels that must all be present.
+                            matchExpressions:
+                              items:
+                                properties:
+                                  key:
+                                    description: Key of the label.
+                                    type: string
+                                  operator:
+                                    description: How the label is compared.
+                                    enum: *id001
+                                    type: string
+                                  values:
+                                    items:
+                                      type: string
+                                    type: array
+                                    description: Values for the operators In and NotIn.
+                                required:
+                                - key
+                                - operator
+                                type: object
+                              type: array
+                              description: Requirements that must all be met.
+                          type: object
+                          description: Pods to admit. Without namespaceSelector, it selects Pods in the cluster's namespace.
+                        namespaceSelector:
+                          properties:
+                            matchLabels:
+                              additionalProperties:
+                                type: string
+                              type: object
+                              description: Labels that must all be present.
+                            matchExpressions:
+                              items:
+                                properties:
+                                  key:
+                                    description: Key of the label.
+                                    type: string
+                                  operator:
+                                    description: How the label is compared.
+                                    enum: *id001
+                                    type: string
+                                  values:
+                                    items:
+                                      type: string
+                                    type: array
+                                    description: Values for the operators In and NotIn.
+                                required:
+                                - key
+                                - operator
+                                type: object
+                              type: array
+                              description: Requirements that must all be met.
+                          type: object
+                          description: Namespaces whose Pods are admitted. The selector {} selects all namespaces.
+                        ipBlock:
+                          properties:
+                            cidr:
+                              description: Address range, such as 192.0.2.0/24.
+                              maxLength: 49
+                              pattern: ^[0-9A-Fa-f:.]+/[0-9]{1,3}$
+                              type: string
+                            except:
+                              items:
+                                maxLength: 49
+                                pattern: ^[0-9A-Fa-f:.]+/[0-9]{1,3}$
+                                type: string
+                              type: array
+                              description: Parts of the range that are not admitted.
+                          required:
+                          - cidr
+                          type: object
+                          description: IP addresses to admit.
+                      type: object
+                    maxItems: 64
+                    type: array
+                    description: Sources that may connect to the metrics port (2381). If unset, Pods in all namespaces may
+                      connect. An empty list admits no source. The kubelet's probes are not affected.
+                    x-kubernetes-validations:
+                    - message: each source must have either an ipBlock, or at least one of podSelector and namespaceSelector
+                      rule: self.all(source, has(source.ipBlock) != (has(source.podSelector) || has(source.namespaceSelector)))
+                type: object
+                description: Settings for the members' NetworkPolicy. If unset, the client port is open to every source. A
+                  change does not restart any member.
               tls:
                 description: TLS settings. If unset, the cluster uses plaintext HTTP. You can enable or disable TLS on a running
                   cluster without an outage.

@@ -78,7 +78,7 @@ rules:
     verbs: [get, list, create, patch, delete]
   - apiGroups: [networking.k8s.io]
     resources: [networkpolicies]
-    verbs: [get, create, patch]
+    verbs: [get, create, patch, delete]
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
     verbs: [get, create, update]
@@ -87,9 +87,6 @@ rules:
   # The operator deletes none of these. OpenShift requires this permission to change an object's owner references.
   - apiGroups: [""]
     resources: [secrets, configmaps]
-    verbs: [delete]
-  - apiGroups: [networking.k8s.io]
-    resources: [networkpolicies]
     verbs: [delete]
   - apiGroups: [coordination.k8s.io]
     resources: [leases]

@@ -21,7 +21,9 @@ StringMap = dict[str, str]
 _RESERVED = {
     "label": [*names.labels("")],
     "variable": ["POD_NAME", "POD_UID", "POD_IP"],
-    "volume": ["data", "token", "tmp", "certificate"],
+    "volume": ["data", "token", "tmp", "certificate", "oarlock-client-ca"],
+    "port": [names.CLIENT_PORT, names.PEER_PORT, names.OPS_PORT],
+    "port name": ["client", "peer", "ops"],
 }
 
 
@@ -34,9 +36,9 @@ def _reject_keys_if(violation: str, message: str) -> dict[str, Any]:
     return _reject_if(f"self.exists(key, {violation})", message)
 
 
-def _key_list_by(key: str) -> dict[str, Any]:
-    """Returns schema extensions that make the field `key` the unique key of a list's items, as in a Pod spec."""
-    return {"x-kubernetes-list-type": "map", "x-kubernetes-list-map-keys": [key]}
+def _key_list_by(*keys: str) -> dict[str, Any]:
+    """Returns schema extensions that make the fields `keys` the unique key of a list's items, as in a Pod spec."""
+    return {"x-kubernetes-list-type": "map", "x-kubernetes-list-map-keys": list(keys)}
 
 
 def _preserve_unknown_fields(schema: dict[str, Any]) -> None:
@@ -89,6 +91,94 @@ class VolumeMount(Model):
             "the paths /data and /etc/oarlock, and all paths below them, are reserved for the operator",
         ),
     )
+
+
+class ContainerPort(Model):
+    model_config = ConfigDict(extra="allow", json_schema_extra=_preserve_unknown_fields)
+    container_port: int = Field(
+        ge=1,
+        le=65535,
+        description="Number of the port.",
+        json_schema_extra=_reject_if(
+            f"self in {_RESERVED['port']}", "the ports 2379, 2380 and 2381 are reserved for the member"
+        ),
+    )
+    name: Annotated[
+        str | None,
+        Field(
+            min_length=1,
+            max_length=15,
+            description="Name of the port.",
+            json_schema_extra=_reject_if(
+                f"self in {_RESERVED['port name']}", "the port names client, peer and ops are reserved for the member"
+            ),
+        ),
+    ] = None
+    protocol: Literal["TCP", "UDP", "SCTP"] = Field(default="TCP", description="Protocol of the port.")
+
+
+class ContainerVariable(Model):
+    model_config = ConfigDict(extra="allow", json_schema_extra=_preserve_unknown_fields)
+    name: str = Field(min_length=1, max_length=253, description="Name of the environment variable.")
+
+
+class ContainerMount(Model):
+    model_config = ConfigDict(extra="allow", json_schema_extra=_preserve_unknown_fields)
+    name: str = Field(max_length=63, description="Name of the volume to mount.")
+    mount_path: str = Field(max_length=512, description="Path in the container at which the volume is mounted.")
+    read_only: Annotated[bool | None, Field(description="Whether the volume is mounted read-only.")] = None
+
+
+class ExtraContainer(Model):
+    """A container, as in a Pod spec. The schema lists only the fields that the operator checks or reads."""
+
+    model_config = ConfigDict(extra="allow", json_schema_extra=_preserve_unknown_fields)
+    name: str = Field(
+        max_length=63,
+        pattern=r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?$",
+        description="Name of the container.",
+        json_schema_extra=_reject_if(
+            f"self == '{names.MEMBER_CONTAINER}'",
+            f"the container name {names.MEMBER_CONTAINER} is reserved for the member",
+        ),
+    )
+    image: str = Field(min_length=1, max_length=512, description="Image of the container.")
+    ports: Annotated[
+        tuple[ContainerPort, ...] | None,
+        Field(
+            max_length=16,
+            description="Ports of the container. The operator's NetworkPolicy does not admit traffic to them.",
+            json_schema_extra=_key_list_by("containerPort", "protocol"),
+        ),
+    ] = None
+    env: Annotated[
+        tuple[ContainerVariable, ...] | None,
+        Field(
+            max_length=128,
+            description="Environment variables of the container.",
+            json_schema_extra=_key_list_by("name"),
+        ),
+    ] = None
+    volume_mounts: Annotated[
+        tuple[ContainerMount, ...] | None,
+        Field(
+            max_length=32,
+            description="Volume mounts of the container. Declare the volumes in spec.pod.volumes.",
+            json_schema_extra=_key_list_by("mountPath")
+            | _reject_if(
+                "self.exists(mount, mount.name == 'data' && !(has(mount.readOnly) && mount.readOnly))",
+                "only the member may write to the volume data, so a mount of that volume must set readOnly to true",
+            ),
+        ),
+    ] = None
+
+
+# Kubernetes accepts such a Pod, although its containers share one network namespace.
+_SHARED_PORT = (
+    "self.exists(a, has(a.ports) && self.exists(b, a.name != b.name && has(b.ports) && a.ports.exists(p, "
+    "b.ports.exists(q, p.containerPort == q.containerPort && p.protocol == q.protocol "
+    "|| has(p.name) && has(q.name) && p.name == q.name))))"
+)
 
 
 class PodSettings(Model):
@@ -187,6 +277,16 @@ class PodSettings(Model):
             max_length=32,
             description="Additional volume mounts for each member's container, as in a Pod spec.",
             json_schema_extra=_key_list_by("mountPath"),
+        ),
+    ] = None
+    extra_containers: Annotated[
+        tuple[ExtraContainer, ...] | None,
+        Field(
+            max_length=8,
+            description="Additional containers (sidecars) for the members' Pods, with any field of a container in a "
+            "Pod spec. A Pod receives traffic from the client Service only while all of its containers are ready.",
+            json_schema_extra=_key_list_by("name")
+            | _reject_if(_SHARED_PORT, "two containers cannot use the same port number or port name"),
         ),
     ] = None
 

@@ -18,6 +18,7 @@ from .base import QUANTITY as QUANTITY
 from .base import Model, Quantity
 from .destination import ONE_DESTINATION_RULE, Destination
 from .job import JobSettings
+from .network_policy import NetworkPolicySettings
 from .pod import PodSettings, ServiceSettings
 
 Policy = Literal["Retain", "Delete"]
@@ -521,6 +522,14 @@ class Spec(Model):
         NOT_RECORDED,
         Field(description="Settings for the Service that clients connect to. A change does not restart any member."),
     ] = None
+    network_policy: Annotated[
+        NetworkPolicySettings | None,
+        RECORDED,
+        Field(
+            description="Settings for the members' NetworkPolicy. If unset, the client port is open to every source. "
+            "A change does not restart any member."
+        ),
+    ] = None
     tls: Annotated[
         Tls | None,
         RECORDED,
@@ -581,6 +590,10 @@ class Spec(Model):
     @property
     def client_ca(self) -> ClientCa | None:
         return self.tls.client_ca if self.tls is not None and self.tls.mode != "Off" else None
+
+    @property
+    def has_network_policy(self) -> bool:
+        return self.network_policy is None or self.network_policy.enabled
 
     @property
     def required_final_destination(self) -> FinalDestination | None:

@@ -17,8 +17,9 @@ from ..k8s.client import Kube, KubeError
 from ..resources import recorded_defaults
 from ..resources.pod_settings import IDS, without_ids
 from ..resources.recorded_defaults import NO_DEFAULTS, REQUESTS, Defaults
-from ..resources.statefulset import CONTAINER, build_sample_pod, build_template
+from ..resources.statefulset import build_sample_pod, build_template
 from ..state.observed import ObservedState
+from ..state.pod_status import find_member_container
 
 REJECTED = (400, 403, 422, 500)  # The status is 500 if an admission webhook is down.
 NOT_READY = re.compile(
@@ -69,16 +70,14 @@ async def _with_requests(kube: Kube, world: ObservedState, base: Defaults) -> De
 
 
 def _read_requests(pod: Manifest) -> Manifest:
-    """Returns the resource requests of the member's container.
-
-    That container is not always the first in the Pod, because a service mesh may have inserted a sidecar.
-    """
-    member = next(container for container in pod["spec"]["containers"] if container["name"] == CONTAINER)
-    return dict(member.get("resources", {}).get("requests", {}))
+    """Returns the resource requests of the member's container."""
+    return dict(find_member_container(pod).get("resources", {}).get("requests", {}))
 
 
 def _build_pod(world: ObservedState, candidate: Defaults) -> Manifest:
-    cluster = world.cluster.with_spec(resources=None)
+    """Returns a Pod without sidecars. The defaults are permanent, so an error in a sidecar must not affect them."""
+    settings = world.cluster.spec.pod and world.cluster.spec.pod.model_copy(update={"extra_containers": None})
+    cluster = world.cluster.with_spec(resources=None, pod=settings)
     return build_sample_pod(
         cluster.name, cluster.namespace, build_template(cluster, world.default_image, choose_stage(world), candidate)
     )

@@ -20,6 +20,7 @@ from oarlock.tls.checks import overlaps
 from ..api.base import Manifest
 from ..api.spec import ClientCa
 from ..state.observed import ObservedState
+from ..state.pod_status import find_member_container
 
 UNUSABLE: Final = "ClientCAUnusable"
 NOT_ENFORCED: Final = "ClientCANotEnforced"
@@ -71,7 +72,7 @@ def _runs_old_image(world: ObservedState) -> bool:
     statuses = [observation.status for observation in world.observations if observation.status is not None]
     if world.statefulset is None or not statuses or world.cluster.status.operation is not None:
         return False
-    (container,) = world.statefulset["spec"]["template"]["spec"]["containers"]
+    container = find_member_container(world.statefulset["spec"]["template"])
     return container["image"] == _resolve_image(world) and all(status.client_authorities is None for status in statuses)
 
 

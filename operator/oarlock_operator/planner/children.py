@@ -63,6 +63,7 @@ class DeleteChild:
 
     manifest: Manifest
     orphan: bool = False
+    optional: bool = False  # as in `Apply`
 
 
 ChildStep: TypeAlias = (
@@ -72,7 +73,7 @@ ChildStep: TypeAlias = (
 
 def is_optional(step: ChildStep) -> bool:
     """Returns True if a failure of this step is only reported, and does not block other steps."""
-    return isinstance(step, ReplaceSecret) or (isinstance(step, Apply) and step.optional)
+    return isinstance(step, ReplaceSecret) or (isinstance(step, Apply | DeleteChild) and step.optional)
 
 
 def list_name_conflicts(world: ObservedState) -> list[str]:
@@ -82,6 +83,7 @@ def list_name_conflicts(world: ObservedState) -> list[str]:
         key
         for key, live in sorted(world.children.items())
         if key != copy
+        and (world.cluster.spec.has_network_policy or not key.startswith("NetworkPolicy/"))
         and not is_owned(live, world.cluster)
         and not is_orphaned(live, world.cluster)
         and not _was_recreated_by_user(world, key, live)
@@ -131,12 +133,12 @@ def _plan_steps(world: ObservedState, diagnosis: Diagnosis) -> Iterator[ChildSte
     hibernated_replicas = 0  # the number of replicas before hibernation
     if resuming or diagnosis.verdict is ClusterHealth.HIBERNATED:
         hibernated_replicas = diagnosis.replicas if diagnosis.confirmed else replicas_before(world)
+    yield from _plan_network_policy(world)
     stages = {pod.tls_stage for pod in world.pods}
     desired = [
         services.build_peers_service(cluster),
         services.build_client_service(cluster, stages),
         *services.build_pod_services(cluster, list_ordinals(world), stages),
-        network_policy.build_policy(cluster, world.operator_namespace),
         statefulset.build_statefulset(
             cluster,
             diagnosis.replicas,
@@ -160,6 +162,27 @@ def _plan_steps(world: ObservedState, diagnosis: Diagnosis) -> Iterator[ChildSte
     for volume in world.volumes:
         yield from _plan_claim(world, diagnosis, volume)
     yield from _recreate_statefulset(world, diagnosis)
+
+
+def _plan_network_policy(world: ObservedState) -> Iterator[ChildStep]:
+    """Yields the steps that write or delete the operator's NetworkPolicy.
+
+    Kubernetes may reject a source in the spec. That error must not block the repairs of a running cluster, but a new
+    cluster does not start without its policy.
+    """
+    cluster = world.cluster
+    live = world.children.get(f"NetworkPolicy/{names.network_policy(cluster.name)}")
+    if live is not None and not (is_owned(live, cluster) or is_orphaned(live, cluster)):
+        return
+    if live is not None and "deletionTimestamp" in live["metadata"]:
+        return
+    if cluster.spec.has_network_policy:
+        manifest = network_policy.build_policy(cluster, world.operator_namespace)
+        if not covers(live, manifest):
+            optional = cluster.spec.network_policy is not None and (live is not None or bool(world.pods))
+            yield from _apply_if_changed(manifest, live, optional=optional)
+    elif live is not None:
+        yield DeleteChild(live, optional=True)
 
 
 def _restart_copied_pods(world: ObservedState, pods: Iterable[Pod]) -> Iterator[ChildStep]:
@@ -349,10 +372,10 @@ def _plan_budget(world: ObservedState, diagnosis: Diagnosis) -> Iterator[ChildSt
         yield from _apply_if_changed(manifest, live)
 
 
-def _apply_if_changed(manifest: Manifest, live: Manifest | None) -> Iterator[ChildStep]:
+def _apply_if_changed(manifest: Manifest, live: Manifest | None, *, optional: bool = False) -> Iterator[ChildStep]:
     if live is not None and (fields := take_over(live)) is not None:
         yield fields
-    yield Apply(pin_uid(manifest, live))
+    yield Apply(pin_uid(manifest, live), optional)
 
 
 def _find_member_on(world: ObservedState, diagnosis: Diagnosis, volume: Volume) -> str:

@@ -81,9 +81,9 @@ def covers(live: Any, desired: Any) -> bool:
 
 def _same_quantity(live: Any, desired: Any) -> bool:
     """Compares two values as quantities, because the API server normalizes them, for example `0.5` to `500m`."""
-    if not isinstance(live, str | int) or not isinstance(desired, str | int) or isinstance(live, bool):
+    if not isinstance(live, str | int) or not isinstance(desired, str | int | float) or isinstance(live, bool):
         return False
     try:
-        return evaluate_quantity(live) == evaluate_quantity(desired)
+        return evaluate_quantity(live) == evaluate_quantity(str(desired))
     except ValueError:
         return False

@@ -2,11 +2,12 @@
 
 The policy has an effect only if the Kubernetes network plugin enforces NetworkPolicies.
 
-* The client port (2379) is open to every source, because the operator does not know where the clients are.
+* The client port (2379) is open to every source, unless `spec.networkPolicy.clientsFrom` is set. The sources of the
+  peer port are always admitted, because a Job backs up members of older releases through the client port.
 * The peer port (2380) is open to this cluster's members, the operator and the cluster's backup Jobs. The admin token
   is the primary protection of this port, and the policy adds a second layer.
-* The metrics port (2381) is open to Pods in all namespaces. The port is read-only, and the operator does not know which
-  Prometheus scrapes the members. The port is closed to sources outside Kubernetes.
+* The metrics port (2381) is open to Pods in all namespaces, unless `spec.networkPolicy.metricsFrom` is set.
+* No rule has an empty `from` list, because Kubernetes would then admit every source.
 
 The kubelet can always reach the Pods on its Node. NetworkPolicies are additive, so users can allow more with a policy
 of their own. Egress is not restricted, because members only connect to DNS and to each other.
@@ -18,6 +19,7 @@ from typing import Any
 
 from .. import names
 from ..api.base import Manifest
+from ..api.network_policy import NetworkPolicySettings, Source
 from ..state.observed import Cluster
 from .common import build_child
 
@@ -35,16 +37,21 @@ def build_policy(cluster: Cluster, operator_namespace: str) -> Manifest:
     namespace_selector = {"matchLabels": {NAMESPACE_LABEL: operator_namespace}} if operator_namespace else {}
     operator = {"namespaceSelector": namespace_selector, "podSelector": {"matchLabels": OPERATOR_LABELS}}
     backups = {"podSelector": {"matchLabels": {names.BACKUP_OF_LABEL: cluster.name}}}
-    spec = {
-        **members,
-        "policyTypes": ["Ingress"],
-        "ingress": [
-            {"ports": [_build_port(names.CLIENT_PORT)]},
-            {"ports": [_build_port(names.PEER_PORT)], "from": [members, operator, backups]},
-            {"ports": [_build_port(names.OPS_PORT)], "from": [{"namespaceSelector": {}}]},
-        ],
-    }
+    settings = cluster.spec.network_policy or NetworkPolicySettings()
+    clients: Manifest = {"ports": [_build_port(names.CLIENT_PORT)]}
+    if settings.clients_from is not None:
+        labeled = {"podSelector": {"matchLabels": {names.CLIENT_OF_LABEL: cluster.name}}}
+        clients["from"] = [members, operator, backups, labeled, *_dump_sources(settings.clients_from)]
+    ingress = [clients, {"ports": [_build_port(names.PEER_PORT)], "from": [members, operator, backups]}]
+    scrapers = [{"namespaceSelector": {}}] if settings.metrics_from is None else _dump_sources(settings.metrics_from)
+    if scrapers:
+        ingress.append({"ports": [_build_port(names.OPS_PORT)], "from": scrapers})
+    spec = {**members, "policyTypes": ["Ingress"], "ingress": ingress}
     return build_child(cluster, "networking.k8s.io/v1", "NetworkPolicy", names.network_policy(cluster.name), spec=spec)
+
+
+def _dump_sources(sources: tuple[Source, ...]) -> list[Manifest]:
+    return [source.model_dump(mode="json", by_alias=True, exclude_none=True) for source in sources]
 
 
 def _build_port(number: int) -> dict[str, Any]:

@@ -47,6 +47,20 @@ def apply_pod_settings(body: Manifest, settings: PodSettings) -> None:
         mount for mount in container["volumeMounts"] if mount["mountPath"] not in replaced
     ] + mounts
     spec["volumes"] += overrides.get("volumes", [])
+    if sidecars := overrides.get("extraContainers"):
+        spec["containers"] += map(_omit_unset_fields, sidecars)
+        meta["annotations"].setdefault("kubectl.kubernetes.io/default-container", container["name"])
+
+
+def _omit_unset_fields(container: Manifest) -> Manifest:
+    """Omits the zero values that the API server replaces with defaults. The live template would never match them."""
+    return {
+        field: {key: item for key, item in value.items() if item}
+        if field.endswith("Probe") and isinstance(value, dict)
+        else value
+        for field, value in container.items()
+        if value != ""
+    }
 
 
 def without_ids(spec: Manifest) -> Manifest:

@@ -34,7 +34,6 @@ from .pod_settings import apply_pod_settings, without_ids
 from .recorded_defaults import NO_DEFAULTS, Defaults
 
 USER = 65532
-CONTAINER = "oarlock"
 GRACE_SECONDS = 30
 # These annotations are for a Prometheus that discovers Pods by annotation. The chart has a PodMonitor for other setups.
 SCRAPE_ANNOTATIONS = {
@@ -289,7 +288,7 @@ def _build_pod(name: str, namespace: str, image: str, resources: str, scheme: st
 
 def _build_container(name: str, namespace: str, image: str, resources: str, scheme: str) -> dict[str, Any]:
     container: dict[str, Any] = {
-        "name": CONTAINER,
+        "name": names.MEMBER_CONTAINER,
         "image": image,
         "imagePullPolicy": "IfNotPresent",
         "args": [

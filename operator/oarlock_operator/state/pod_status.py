@@ -1,9 +1,14 @@
-"""Reads the `status` of a Pod, for both the operator and `kubectl raft`. This module is pure."""
+"""Reads the containers and the `status` of a Pod, for both the operator and `kubectl raft`. This module is pure.
+
+A Pod may have sidecars, from `spec.pod.extraContainers` or a service mesh. The member's container is therefore found by
+name. The failure of a sidecar makes the Pod unready, but does not show that the member has failed.
+"""
 
 from __future__ import annotations
 
 from dataclasses import dataclass
 
+from .. import names
 from ..api.base import ReadOnlyManifest
 
 
@@ -14,6 +19,12 @@ class StartObstacle:
     reason: str
     message: str
     last_exit: ReadOnlyManifest | None = None  # how the waiting container last terminated
+
+
+def find_member_container(pod: ReadOnlyManifest) -> ReadOnlyManifest:
+    """Returns the member's container in a Pod or a Pod template, or an empty mapping."""
+    containers = pod.get("spec", {}).get("containers", ())
+    return next((container for container in containers if container["name"] == names.MEMBER_CONTAINER), {})
 
 
 def find_scheduling_obstacle(status: ReadOnlyManifest) -> StartObstacle | None:

@@ -202,7 +202,7 @@ def test_only_missing_or_changed_children_are_applied() -> None:
     steps = plan_children(found, diagnose(found))
     assert isinstance(steps[0], MakeSecret)
     made = [step.manifest for step in steps if isinstance(step, Apply)]
-    kinds = ["Service", "Service", "NetworkPolicy", "StatefulSet", "PodDisruptionBudget"]
+    kinds = ["NetworkPolicy", "Service", "Service", "StatefulSet", "PodDisruptionBudget"]
     assert [manifest["kind"] for manifest in made] == kinds
     token = admin_secret.build_secret(found.cluster, {"token": "t"})
     tokens = [token, admin_secret.build_copy(found.cluster, token)]

@@ -54,6 +54,7 @@ metadata:
   namespace: {{ .Release.Namespace | quote }}
   labels:
     app.kubernetes.io/name: oarlock-cluster-test
+    oarlock.dev/client-of: {{ include "oarlock-cluster.name" . | quote }}
     app.kubernetes.io/instance: {{ .Release.Name | quote }}
   annotations:
     helm.sh/hook: {{ $hook }}

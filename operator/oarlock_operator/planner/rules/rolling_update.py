@@ -26,6 +26,7 @@ from ...api.status import OperationStatus, RolloutStatus
 from ...diagnosis.diagnose import Diagnosis, list_blocked_claims
 from ...diagnosis.pod_names import explain_stale_names
 from ...state.observed import MemberObservation, ObservedState, Pod, quorum, voters_of
+from ...state.pod_status import find_member_container
 from .. import pod_templates
 from ..actions import Decision, RemovePod, Transfer, Wait, WriteOperation, WriteRollout
 
@@ -168,7 +169,7 @@ def _record_last_good(world: ObservedState, diagnosis: Diagnosis) -> RolloutStat
         or world.statefulset is None
     ):
         return rollout
-    (container,) = world.statefulset["spec"]["template"]["spec"]["containers"]
+    container = find_member_container(world.statefulset["spec"]["template"])
     return RolloutStatus(
         revision=revision,
         good_image=container["image"],
