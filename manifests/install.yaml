@@ -107,6 +107,7 @@ spec:
               auth:
                 description: Client authentication settings. If unset, the operator
                   neither enables nor disables authentication, and issues no tokens.
+                  It still revokes the tokens of deleted RaftUsers.
                 properties:
                   enabled:
                     default: true
@@ -1404,6 +1405,13 @@ spec:
                       and renews the certificate.
                     maxLength: 253
                     type: string
+                  userCertificates:
+                    description: Whether the operator issues client certificates to
+                      the RaftUsers that set spec.clientCertificate. It signs them
+                      with a separate CA, which grants access only while authentication
+                      is enabled. A change to this field starts a rolling update,
+                      and turning it off revokes the certificates.
+                    type: boolean
                 type: object
                 x-kubernetes-validations:
                 - message: clientCA requires the mode Permissive or Required
@@ -1421,6 +1429,11 @@ spec:
           status:
             description: The observed state of the cluster.
             properties:
+              authLeftEnabled:
+                description: True if authentication, which the operator enabled, is
+                  still enabled although spec.auth has been removed. To disable authentication,
+                  set spec.auth.enabled to false.
+                type: boolean
               bootstrap:
                 description: Record of how the cluster was bootstrapped.
                 properties:
@@ -1966,6 +1979,13 @@ spec:
                   type: string
                 maxItems: 256
                 type: array
+              clientCertificate:
+                default: false
+                description: Whether the user's Secret also contains a client certificate,
+                  in the keys tls.crt and tls.key. The certificate has the same permissions
+                  as the token, and the operator renews it. The RaftCluster must set
+                  spec.tls.userCertificates. Turning this field off revokes the certificate.
+                type: boolean
               cluster:
                 description: The RaftCluster for which the operator issues the user's
                   token.

@@ -127,6 +127,9 @@ tls:
   # `configMapName`. You can also set `key`, which defaults to ca.crt. This value requires tls.mode to be Permissive or
   # Required.
   clientCA: {}
+  # Whether the operator issues client certificates to the RaftUsers that request one. This value has no effect without
+  # TLS. Changing it starts a rolling update.
+  userCertificates: false
 
 snapshots:
   # Number of applied log entries after which a member takes an additional snapshot. The minimum is 100. If null, no

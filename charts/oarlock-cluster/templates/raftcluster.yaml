@@ -51,6 +51,9 @@ spec:
       {{- toYaml . | nindent 6 }}
     {{- end }}
     opsPort: {{ .opsPort | default false }}
+    {{- if .userCertificates }}
+    userCertificates: true
+    {{- end }}
     {{- with .clientCA }}
     clientCA:
       {{- toYaml . | nindent 6 }}

@@ -842,6 +842,11 @@ spec:
                     x-kubernetes-validations:
                     - message: exactly one of secretName and configMapName must be set
                       rule: has(self.secretName) != has(self.configMapName)
+                  userCertificates:
+                    type: boolean
+                    description: Whether the operator issues client certificates to the RaftUsers that set spec.clientCertificate.
+                      It signs them with a separate CA, which grants access only while authentication is enabled. A change
+                      to this field starts a rolling update, and turning it off revokes the certificates.
                 type: object
                 x-kubernetes-validations:
                 - message: clientCA requires the mode Permissive or Required
@@ -865,7 +870,7 @@ spec:
                 type: object
               auth:
                 description: Client authentication settings. If unset, the operator neither enables nor disables authentication,
-                  and issues no tokens.
+                  and issues no tokens. It still revokes the tokens of deleted RaftUsers.
                 properties:
                   enabled:
                     default: true
@@ -1508,6 +1513,10 @@ spec:
                 description: The most recent value of the oarlock.dev/rotate-token annotation that caused a rotation of the
                   admin token.
                 type: string
+              authLeftEnabled:
+                type: boolean
+                description: True if authentication, which the operator enabled, is still enabled although spec.auth has been
+                  removed. To disable authentication, set spec.auth.enabled to false.
               tls:
                 properties:
                   mode:

@@ -105,6 +105,12 @@ spec:
                   type: string
                 maxItems: 256
                 type: array
+              clientCertificate:
+                default: false
+                description: Whether the user's Secret also contains a client certificate, in the keys tls.crt and tls.key.
+                  The certificate has the same permissions as the token, and the operator renews it. The RaftCluster must
+                  set spec.tls.userCertificates. Turning this field off revokes the certificate.
+                type: boolean
             required:
             - cluster
             type: object

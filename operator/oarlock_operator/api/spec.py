@@ -202,6 +202,14 @@ class Tls(Model):
             json_schema_extra={"x-kubernetes-validations": _CLIENT_CA_RULES},
         ),
     ] = None
+    user_certificates: Annotated[
+        bool | None,
+        Field(
+            description="Whether the operator issues client certificates to the RaftUsers that set "
+            "spec.clientCertificate. It signs them with a separate CA, which grants access only while authentication "
+            "is enabled. A change to this field starts a rolling update, and turning it off revokes the certificates."
+        ),
+    ] = None
 
 
 class Auth(Model):
@@ -552,7 +560,7 @@ class Spec(Model):
         RECORDED,
         Field(
             description="Client authentication settings. If unset, the operator neither enables nor disables "
-            "authentication, and issues no tokens."
+            "authentication, and issues no tokens. It still revokes the tokens of deleted RaftUsers."
         ),
     ] = None
     bootstrap: Annotated[
@@ -594,6 +602,10 @@ class Spec(Model):
     @property
     def has_network_policy(self) -> bool:
         return self.network_policy is None or self.network_policy.enabled
+
+    @property
+    def has_user_certificates(self) -> bool:
+        return self.tls is not None and self.tls.mode != "Off" and bool(self.tls.user_certificates)
 
     @property
     def required_final_destination(self) -> FinalDestination | None:

@@ -342,6 +342,13 @@ class Status(Model):
         description="The most recent value of the oarlock.dev/rotate-token annotation that caused a rotation of the "
         "admin token.",
     )
+    auth_left_enabled: Annotated[
+        bool | None,
+        Field(
+            description="True if authentication, which the operator enabled, is still enabled although spec.auth has "
+            "been removed. To disable authentication, set spec.auth.enabled to false."
+        ),
+    ] = None
     tls: Annotated[
         TlsStatus | None,
         Field(

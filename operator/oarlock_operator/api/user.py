@@ -62,6 +62,12 @@ class UserSpec(Model):
             "allows all of them.",
         ),
     ] = ()
+    client_certificate: bool = Field(
+        default=False,
+        description="Whether the user's Secret also contains a client certificate, in the keys tls.crt and tls.key. "
+        "The certificate has the same permissions as the token, and the operator renews it. The RaftCluster must set "
+        "spec.tls.userCertificates. Turning this field off revokes the certificate.",
+    )
 
 
 class UserCondition(Condition):
