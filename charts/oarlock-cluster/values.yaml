@@ -147,12 +147,37 @@ auth:
   # if auth.enabled is null.
   userNamespaces: []
 
+# RaftUsers by key, such as `{web: {read: [web/], write: [web/]}}`. Each entry takes the fields of a RaftUser's spec
+# except `cluster`, and optionally a `name` and a `namespace`. The RaftUser and its Secret are named CLUSTER-user-KEY by
+# default. Removing an entry, or setting it to null, revokes the user's access. This value requires auth.enabled.
+users: {}
+
+# The spec of a RaftBackupSchedule without `cluster`, such as `{schedule: "@daily", retention: {keepLast: 14}}`. The
+# `destination` defaults to the backupVolume. If empty, no schedule is created. Removing the schedule keeps its backups.
+backupSchedule: {}
+
+backupVolume:
+  # Size of the PersistentVolumeClaim CLUSTER-backups. If empty, no PVC is created. Helm never deletes this PVC.
+  size: ""
+  # StorageClass of the PVC, which you cannot change later. If empty, the default StorageClass is used.
+  storageClassName: ""
+  # Access mode of the PVC, which you cannot change later: ReadWriteOnce or ReadWriteMany.
+  accessMode: ReadWriteOnce
+
+metrics:
+  # When to create a PodMonitor for this cluster: Auto, Always or Never. With Auto, it is created if the API server
+  # serves monitoring.coreos.com/v1. The PodMonitor of the operator's chart then skips this cluster. Adding or removing
+  # the PodMonitor changes a Pod label, which starts a rolling update.
+  podMonitor: Never
+  # Additional labels for the PodMonitor. Set them if your Prometheus selects PodMonitors by label.
+  monitorLabels: {}
+
 # Annotations for the RaftCluster, such as `oarlock.dev/paused: "true"`.
 annotations: {}
 
 test:
   # Image of the Pod that `helm test` runs. If you set the members' image, that image is the default. Otherwise, the
-  # default is oarlock/node with the chart's appVersion as the tag.
+  # default is oarlock/node with the chart's appVersion as the tag. The Job that binds the backupVolume also uses it.
   image: ""
   # Secrets for pulling the test image, in the form `[{name: my-secret}]`. Defaults to pod.imagePullSecrets.
   pullSecrets: []

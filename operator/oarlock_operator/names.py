@@ -42,6 +42,9 @@ has handled."""
 ETCD_METRICS_ANNOTATION = f"{GROUP}/etcd-metrics"
 """On a Pod: indicates that `spec.etcdMetrics` is true. The Helm chart's PodMonitor then sets the Prometheus `job` label
 to the value that etcd's alerts expect."""
+OWN_MONITOR_LABEL = f"monitoring.{GROUP}/own-monitor"
+"""On a Pod, through `spec.pod.labels`: the cluster's Helm release has its own PodMonitor, so the PodMonitor of the
+operator's chart skips the Pod."""
 TLS_ANNOTATION = f"{GROUP}/tls"
 """On a Pod: its TLS stage (`state.tls_stage.TlsStage`). A Pod without this annotation uses plaintext HTTP."""
 ROTATE_CA_ANNOTATION = f"{GROUP}/rotate-ca"

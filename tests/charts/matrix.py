@@ -5,7 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
-from tests.charts.rendering import CLUSTER, OPERATOR
+import yaml
+from tests.charts.rendering import CLUSTER, OPERATOR, PRODUCTION
 
 FULL: dict[str, Any] = {
     "image": {
@@ -47,6 +48,7 @@ MATRIX: dict[str, tuple[Path, dict[str, Any]]] = {
         },
     ),
     "cluster": (CLUSTER, {}),
+    "cluster, production": (CLUSTER, yaml.safe_load(PRODUCTION.read_text())),
     "cluster, all values": (
         CLUSTER,
         {

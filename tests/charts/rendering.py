@@ -13,6 +13,7 @@ from tools import helm
 
 ROOT = Path(__file__).resolve().parents[2]
 OPERATOR, CLUSTER = ROOT / "charts/oarlock-operator", ROOT / "charts/oarlock-cluster"
+PRODUCTION = CLUSTER / "examples/production.yaml"
 MONITORING = "monitoring.coreos.com/v1"
 REFUSED = "values don't meet the specifications of the schema"
 
@@ -21,6 +22,22 @@ Object = dict[str, Any]
 
 def run(*arguments: object) -> subprocess.CompletedProcess[str]:
     return subprocess.run([str(helm.path()), *map(str, arguments)], capture_output=True, text=True, check=False)
+
+
+class Helm:
+    """Runs Helm against an API server. The flag `-n` overrides the namespace."""
+
+    def __init__(self, kubeconfig: Path, namespace: str = "default") -> None:
+        self.kubeconfig, self.namespace = kubeconfig, namespace
+
+    def run(self, *arguments: object) -> subprocess.CompletedProcess[str]:
+        return run(f"--kubeconfig={self.kubeconfig}", f"--namespace={self.namespace}", *arguments)
+
+    def __call__(self, *arguments: object) -> str:
+        """Returns Helm's output. Raises AssertionError if Helm fails."""
+        done = self.run(*arguments)
+        assert done.returncode == 0, done.stdout + done.stderr
+        return done.stdout
 
 
 def sets(values: dict[str, Any]) -> list[str]:

@@ -35,6 +35,7 @@ def test_monitors_conform_to_the_prometheus_operator_schemas() -> None:
     assert conform.monitors(template(OPERATOR, "--api-versions", MONITORING)) == 3
     assert conform.monitors(template(OPERATOR, **FULL)) == 3
     assert conform.monitors(template(OPERATOR)) == 0
+    assert conform.monitors(template(CLUSTER, metrics__podMonitor="Always")) == 1
 
 
 @pytest.mark.parametrize(

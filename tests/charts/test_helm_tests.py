@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import subprocess
 import sys
@@ -12,8 +13,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from tests.charts.rendering import CLUSTER, OPERATOR, manifests
+from tests.charts.rendering import CLUSTER, OPERATOR, ROOT, manifests
 from tests.operator.fake.foreign_certificates import authority
+from tests.support.process_cluster import cluster
 
 PROGRAMS = {"served": OPERATOR, "writes": CLUSTER}
 MOUNT, SERVER = "/var/run/secrets/kubernetes.io/serviceaccount", "https://kubernetes.default.svc/"
@@ -60,9 +62,9 @@ def serve() -> Iterator[Any]:
         server.server_close()
 
 
-def run(which: str, directory: Path, api: int, health: int) -> str:
-    """What the program says: once, and of this API server."""
-    (pod,) = (made for made in manifests(PROGRAMS[which]).values() if made["kind"] == "Pod")
+def run(which: str, directory: Path, api: int, port: int, **values: Any) -> str:
+    """Returns the program's output and exit status. `port` is that of the operator or of the cluster's Service."""
+    (pod,) = (made for made in manifests(PROGRAMS[which], **values).values() if made["kind"] == "Pod")
     (container,) = pod["spec"]["containers"]
     *command, program = container["command"]
     assert command == ["python3", "-c"]
@@ -73,12 +75,18 @@ def run(which: str, directory: Path, api: int, health: int) -> str:
     ):
         assert program.count(old) == 1
         program = program.replace(old, new)
-    arguments = [f"http://127.0.0.1:{health}/healthz", ""] if which == "served" else container["args"]
+    program = program.replace("{name}.{namespace}.svc:2379", f"127.0.0.1:{port}")
+    environment = {"PATH": str(Path(sys.executable).parent)}
+    arguments = [f"http://127.0.0.1:{port}/healthz", ""] if which == "served" else container["args"]
     done = subprocess.run(
-        [sys.executable, "-c", STRICT + program, *arguments], capture_output=True, text=True, timeout=60
+        [sys.executable, "-c", STRICT + program, *arguments],
+        capture_output=True,
+        text=True,
+        timeout=120,
+        env=environment,
     )
     assert not done.stderr
-    return done.stdout
+    return f"{done.stdout}exit {done.returncode}"
 
 
 @pytest.mark.parametrize(("which", "says"), [("served", "the operator is healthy"), ("writes", "two pods are missing")])
@@ -98,3 +106,21 @@ def test_certificate_with_a_wrong_name_date_or_ca_is_rejected(
     tls = authority(directory, host=wrong.get("host", "127.0.0.1"), expired="expired" in wrong)
     (tmp_path / "token").write_text("a")
     assert "certificate verify failed" in run(which, tmp_path, serve(tls), serve())
+
+
+async def test_healthy_custom_state_machine_passes(tmp_path: Path, serve: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(WAITING, "status", "True")
+    api = serve(authority(tmp_path))
+    (tmp_path / "token").write_text("a")
+    async with cluster(tmp_path, "m1", options=("--machine", f"{ROOT}/examples/counter.py:Counter")) as running:
+        url = running.members["m1"].client_url
+        output = await asyncio.to_thread(run, "writes", tmp_path, api, int(url.rpartition(":")[2]))
+    assert output.endswith(f"its custom state machine responds at {url}\nexit 0")
+
+
+def test_network_policy_that_an_older_crd_dropped_fails_the_test(tmp_path: Path, serve: Any) -> None:
+    api = serve(authority(tmp_path))
+    (tmp_path / "token").write_text("a")
+    output = run("writes", tmp_path, api, serve(), networkPolicy__clientsFrom=[])
+    assert output.startswith("The values set networkPolicy, but the RaftCluster lacks it.")
+    assert output.endswith("exit 1")

@@ -156,7 +156,10 @@ def test_monitors_are_rendered_if_their_crds_exist_and_select_the_operator() -> 
 def test_members_are_found_by_the_label_and_port_that_the_operator_gives_them() -> None:
     """Both are names in the operator's code."""
     monitor = render(metrics__podMonitor="Always")["PodMonitor/op-oarlock-operator-members"]["spec"]
-    assert monitor["selector"] == {"matchExpressions": [{"key": names.CLUSTER_LABEL, "operator": "Exists"}]}
+    assert monitor["selector"]["matchExpressions"] == [
+        {"key": names.CLUSTER_LABEL, "operator": "Exists"},
+        {"key": names.OWN_MONITOR_LABEL, "operator": "DoesNotExist"},
+    ]
     ports = {
         port["targetPort"]: port["port"] for port in services.build_peers_service(world().cluster)["spec"]["ports"]
     }

@@ -5,11 +5,24 @@ from __future__ import annotations
 import contextlib
 from collections.abc import AsyncIterator, Sequence
 
+from tests.e2e.cluster import Kubernetes
 from tests.e2e.raftcluster import RaftCluster
 from tests.etcd.restarts import workloads
 from tools.kube import network
 
 PAUSE_SECONDS = 0.2  # The workloads share the host with Kubernetes and with the load generator.
+
+
+def with_cluster_dns(kube: Kubernetes) -> tuple[str, ...]:
+    """Returns a command prefix with which a program resolves names like a Pod, with the cluster's DNS server.
+
+    It gets its own resolv.conf in a private mount namespace, and an empty environment so that it uses no proxy.
+    """
+    resolver = kube.state / "clients.resolv.conf"
+    server = network.parse(kube.ip_families)[0].node(0)
+    resolver.write_text(f"nameserver {server}\nsearch cluster.local\noptions ndots:3\n")
+    script = 'mount --bind "$0" /etc/resolv.conf && exec env -i "$@"'
+    return ("unshare", "--mount", "--propagation=private", "sh", "-c", script, str(resolver))
 
 
 @contextlib.asynccontextmanager
@@ -18,14 +31,9 @@ async def undisturbed_clients(
 ) -> AsyncIterator[workloads.Workloads]:
     """Fails if a client sees a failed call, an ended watch or a lost lock during the block.
 
-    The clients connect to `hosts` in the cluster's namespace, or by default to the Service. Like a Pod, each client
-    resolves names with the cluster's DNS server. It gets its own resolv.conf in a private mount namespace, and an empty
-    environment so that it uses no proxy.
+    The clients connect to `hosts` in the cluster's namespace, or by default to the Service.
     """
-    resolver = cluster.kube.state / "clients.resolv.conf"
-    resolver.write_text(f"nameserver {network.parse(cluster.kube.ip_families)[0].node(0)}\n")
-    script = 'mount --bind "$0" /etc/resolv.conf && exec env -i "$@"'
-    wrapper = ("unshare", "--mount", "--propagation=private", "sh", "-c", script, str(resolver))
+    wrapper = with_cluster_dns(cluster.kube)
     endpoints = [f"http://{host}.{cluster.namespace}.svc.cluster.local:2379" for host in hosts or [cluster.name]]
     settings = workloads.Settings(
         endpoints, f"clients/{prefix}", pause_seconds=PAUSE_SECONDS, sync_seconds=sync_seconds

@@ -46,6 +46,8 @@ SCENARIOS = {
     "rebirth": ("tests/e2e/scenarios/recreate.py",),
     "operators": ("tests/e2e/scenarios/operator_lifecycle.py",),
     "helm": ("tests/e2e/scenarios/helm.py",),
+    "production": ("tests/e2e/scenarios/production.py", "-k", "TestExample"),
+    "charts from 0.3.0": ("tests/e2e/scenarios/production.py", "-k", "TestRelease"),
     "clouds": ("tests/e2e/scenarios/cloud_faults.py",),
     "machines": ("tests/e2e/scenarios/machines.py",),
     "encryption": ("tests/e2e/scenarios/tls.py",),

@@ -31,7 +31,7 @@ KUBERNETES = (
     *("xfsprogs", "util-linux", "procps", "curl", "gcc", "libc6-dev"),
 )
 IMAGES = ("debootstrap", "buildah")
-E2E = (*KUBERNETES, *IMAGES, "prometheus")
+E2E = (*KUBERNETES, *IMAGES, "prometheus", "etcd-client")
 BROWSER = ("chromium", "fonts-dejavu-core")
 PROXIES = ("nginx", "haproxy")
 NETWORKS = ("iproute2", "nftables", "util-linux")

@@ -1,4 +1,7 @@
-"""The chart's `helm test`, which waits for the cluster to be Available and then writes and reads a key."""
+"""The chart's `helm test`, which waits for the cluster to be Available and then writes and reads a key.
+
+A custom state machine has no keys, so the test only checks that it responds through the Service.
+"""
 
 import os
 import pathlib
@@ -14,10 +17,18 @@ MOUNT = pathlib.Path("/var/run/secrets/kubernetes.io/serviceaccount")
 SECONDS = 200.0  # less than the 5-minute timeout of `helm test`
 SERVICE_SECONDS = 15.0  # for each of the three commands; together with SECONDS, still less than 5 minutes
 KEY = "helm-test"
+CUSTOM_MACHINE = "this cluster runs the state machine"  # Members of older releases use the same words.
 
 
-def unavailable(url: str, context: ssl.SSLContext, headers: dict[str, str]) -> str:
-    """Returns why the current generation of the RaftCluster is not Available, or an empty string if it is."""
+class CustomMachine(Exception):
+    """The cluster runs a custom state machine instead of the key-value store."""
+
+
+def unavailable(url: str, context: ssl.SSLContext, headers: dict[str, str], fields: tuple[str, ...]) -> str:
+    """Returns why the current generation of the RaftCluster is not Available, or an empty string if it is.
+
+    Exits the program if the spec lacks one of `fields`. With client-side apply, an older CRD drops unknown fields.
+    """
     try:
         told = httpx.get(url, verify=context, headers=headers, timeout=5, trust_env=False)
     except httpx.HTTPError as error:
@@ -25,6 +36,9 @@ def unavailable(url: str, context: ssl.SSLContext, headers: dict[str, str]) -> s
     if told.status_code != 200:
         return f"{url}: {told.status_code} {told.text.strip()[:300]}"
     cluster = told.json()
+    if missing := [field for field in fields if field not in cluster.get("spec", {})]:
+        print(f"The values set {missing[0]}, but the RaftCluster lacks it. Upgrade the operator and then this release.")
+        sys.exit(1)
     status = cluster.get("status", {})
     if status.get("observedGeneration") != cluster["metadata"]["generation"]:
         return "the operator has not reconciled the current spec yet; check that the operator is running"
@@ -45,20 +59,22 @@ def oarlock(*arguments: str) -> str:
         done = subprocess.run(["oarlock", *arguments], capture_output=True, text=True)
         if done.returncode == 0:
             return done.stdout
+        if CUSTOM_MACHINE in done.stderr:
+            raise CustomMachine
         print(done.stderr.strip(), flush=True)
         if time.monotonic() > deadline:
             sys.exit(f"`oarlock {arguments[0]}` did not succeed within {SERVICE_SECONDS:.0f} s")
         time.sleep(1)
 
 
-def main(namespace: str, name: str, scheme: str) -> int:
+def main(namespace: str, name: str, scheme: str, *fields: str) -> int:
     url = f"https://kubernetes.default.svc/apis/oarlock.dev/v1alpha1/namespaces/{namespace}/raftclusters/{name}"
     context = ssl.create_default_context(cafile=str(MOUNT / "ca.crt"))
     # Python 3.13 rejects certificates without key identifiers, which many clusters use. All other checks still apply.
     context.verify_flags &= ~ssl.VERIFY_X509_STRICT
     headers = {"Authorization": f"Bearer {(MOUNT / 'token').read_text()}"}
     deadline = time.monotonic() + SECONDS
-    while why := unavailable(url, context, headers):
+    while why := unavailable(url, context, headers, fields):
         if time.monotonic() > deadline:
             print(f"RaftCluster {namespace}/{name} is not Available: {why}")
             return 1
@@ -68,7 +84,11 @@ def main(namespace: str, name: str, scheme: str) -> int:
         return 0
     service = f"{scheme}://{name}.{namespace}.svc:2379"
     key, value = f"{KEY}/{secrets.token_hex(8)}", secrets.token_hex(16)
-    oarlock("put", key, value, "--endpoint", service)
+    try:
+        oarlock("put", key, value, "--endpoint", service)
+    except CustomMachine:
+        print(f"RaftCluster {namespace}/{name} is Available, and its custom state machine responds at {service}")
+        return 0
     try:
         read = oarlock("get", key, "--endpoint", service)
     finally:

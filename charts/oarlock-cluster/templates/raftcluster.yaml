@@ -10,7 +10,12 @@ metadata:
     {{- toYaml . | nindent 4 }}
   {{- end }}
 spec:
-  {{- $fields := omit .Values "global" "name" "annotations" "test" }}
+  {{- $fields := omit .Values "global" "name" "annotations" "test" "users" "backupSchedule" "backupVolume" "metrics" }}
+  {{- if include "oarlock-cluster.ownMonitor" . }}
+  {{- $pod := deepCopy (.Values.pod | default dict) }}
+  {{- $labels := set ($pod.labels | default dict) "monitoring.oarlock.dev/own-monitor" "true" }}
+  {{- $_ := set $fields "pod" (set $pod "labels" $labels) }}
+  {{- end }}
   {{- /* These fields are copied unchanged. An unset field is omitted, so that `kubectl scale` can own `replicas`. */}}
   {{- range $key, $value := omit $fields "image" "storage" "etcdMetrics" "tls" "snapshots" "auth" }}
   {{- if not (has (toJson $value) (list "null" "{}" `""`)) }}

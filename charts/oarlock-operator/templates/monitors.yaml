@@ -36,6 +36,9 @@ spec:
     matchExpressions:
       - key: oarlock.dev/cluster
         operator: Exists
+      # The chart oarlock-cluster sets this label if it creates a PodMonitor for its cluster.
+      - key: monitoring.oarlock.dev/own-monitor
+        operator: DoesNotExist
   podMetricsEndpoints:
     - port: ops
       path: /metrics

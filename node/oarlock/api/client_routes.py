@@ -42,6 +42,7 @@ TAGS = {
     "Snapshots": "Download a snapshot as a backup. With authentication, this requires an administrator's token.",
     **TOKEN_TAGS,
 }
+KV_RESOURCES = ("kv", "batch", "compact", "elections", "history", "leases", "locks", "txn", "watch")
 
 Fresh = Annotated[bool, Query(description="Take a new snapshot first, unless the latest snapshot is up to date.")]
 After = Annotated[
@@ -58,8 +59,10 @@ def client_app(node: Node, limits: Limits, common: Callable[[], Headers]) -> Fas
     async def reject_other_machine(path: str = "") -> Response:
         raise ApiError("no_such_route", other_machine_message(typed.name if typed else ""))
 
-    for path in ("/v1/kv", "/v1/kv/{path:path}") if typed else ("/v1/commands/{path:path}", "/v1/queries/{path:path}"):
-        app.add_api_route(path, reject_other_machine, methods=["GET", "PUT", "POST", "DELETE"], include_in_schema=False)
+    methods = ["GET", "PUT", "POST", "DELETE"]
+    for name in KV_RESOURCES if typed else ("commands", "queries"):
+        for path in (f"/v1/{name}", f"/v1/{name}/{{path:path}}"):
+            app.add_api_route(path, reject_other_machine, methods=methods, include_in_schema=False)
 
     @app.head(
         "/v1/status",

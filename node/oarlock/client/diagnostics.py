@@ -26,6 +26,7 @@ from oarlock.tls import (
 
 CONNECT_SECONDS = 3.0
 GATEWAY = (502, 503, 504)  # A proxy responds with these when it cannot reach the member.
+OTHER_MACHINE = "this cluster runs "  # The client port starts with these words if the route needs another machine.
 
 UNKNOWN_SENTENCE = "The write may have been applied. Check the current state before you retry it."
 NOT_APPLIED_SENTENCE = "Nothing was changed."
@@ -72,6 +73,8 @@ def check_port(url: str, response: httpx.Response, *, admin: bool = False, write
     problem = _problem(response) if response.status_code >= 400 else None
     code = problem["code"] if problem is not None else ""
     expected = "the peer URL, port 2380 by default" if admin else "the client URL, port 2379 by default"
+    if problem is not None and code == "no_such_route" and str(problem.get("detail")).startswith(OTHER_MACHINE):
+        raise WrongEndpoint(f"{url}: {problem['detail']}", reason="wrong_url")
     if code in ("no_such_route", "method_not_allowed"):
         text = f"{url} is the wrong port of a member: this command takes {expected}"
         if (path := httpx.URL(url).path) != "/":

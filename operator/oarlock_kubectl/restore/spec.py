@@ -53,6 +53,9 @@ def _copy_spec(original: Mapping[str, Any]) -> tuple[dict[str, Any], list[str]]:
     for section, fields in NOT_FOR_A_COPY.items():
         if section in spec:
             spec[section] = {key: value for key, value in spec[section].items() if key not in fields}
+    labels = dict(spec.get("pod", {}).get("labels", {}))
+    if labels.pop(names.OWN_MONITOR_LABEL, None):  # The original's PodMonitor does not select the copy.
+        spec["pod"] = {**spec["pod"], "labels": labels}
     notes = []
     if "tls" in spec and spec["tls"].get("mode") != "Off":
         notes.append("the copy uses TLS, with a new CA and certificate that the operator issues")

@@ -7,16 +7,15 @@ Before them `kubectl apply` had installed an operator; after them it has again.
 from __future__ import annotations
 
 import json
-import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from tests.charts import rendering
 from tests.charts.rendering import CLUSTER, OPERATOR
 from tests.e2e import operators
 from tests.e2e.cluster import NEXT, Kubernetes, Object, until
 from tests.e2e.raftcluster import RaftCluster
-from tools.helm import path
 
 KEYS = "helm-keys"  # the namespace of the clusters, where Pod Security is restricted
 ELSEWHERE = "helm-elsewhere"  # a second namespace for the operator
@@ -25,19 +24,10 @@ GONE_SECONDS = 60.0
 ROLL_SECONDS = 240.0
 
 
-class Helm:
+class Helm(rendering.Helm):
     def __init__(self, kube: Kubernetes) -> None:
+        super().__init__(kube.kubeconfig)
         self.kube = kube
-
-    def run(self, *arguments: object) -> subprocess.CompletedProcess[str]:
-        command = [path(), f"--kubeconfig={self.kube.kubeconfig}", *arguments]
-        return subprocess.run([*map(str, command)], capture_output=True, text=True, check=False)
-
-    def __call__(self, *arguments: object) -> str:
-        """What it said; raises AssertionError with all of it."""
-        done = self.run(*arguments)
-        assert done.returncode == 0, done.stdout + done.stderr
-        return done.stdout
 
     def install_operator(self, release: str, namespace: str, *flags: object) -> str:
         return self("install", release, OPERATOR, "-n", namespace, "--wait", "--timeout=90s", *flags)

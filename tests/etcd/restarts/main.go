@@ -25,6 +25,7 @@ const (
 type settings struct {
 	Endpoints     []string `json:"endpoints"`
 	Prefix        string   `json:"prefix"`
+	Username      string   `json:"username"`
 	Token         string   `json:"token"`
 	CAFile        string   `json:"ca_file"`
 	RequireLeader bool     `json:"require_leader"`
@@ -81,7 +82,7 @@ func (w *workload) connect() *clientv3.Client {
 	config := clientv3.Config{Endpoints: w.Endpoints, DialTimeout: callTimeout}
 	config.AutoSyncInterval = time.Duration(w.SyncSeconds) * time.Second
 	if w.Token != "" {
-		config.Username, config.Password = "admin", w.Token
+		config.Username, config.Password = w.Username, w.Token
 	}
 	if w.CAFile != "" {
 		var err error

@@ -33,11 +33,12 @@ SHOWN_VIOLATIONS = 40  # The limit applies to each workload.
 class Settings:
     endpoints: Sequence[str]
     prefix: str = "restarts/"  # Each workload appends its name. No key may have this prefix yet.
-    token: str = ""  # This is the token of the user "admin".
+    token: str = ""
     ca_file: str = ""
     require_leader: bool = False
     pause_seconds: float = 0.02  # This is the pause between puts. The other activities wait for a multiple of it.
     sync_seconds: int = 0  # If set, the Go client replaces its endpoints with the result of MemberList this often.
+    username: str = "admin"  # This is the name of the token.
 
 
 @dataclass(frozen=True)

@@ -225,3 +225,11 @@ def test_restore_warns_if_the_backup_has_no_recorded_spec() -> None:
 def test_a_listing_pod_that_cannot_run_is_not_waited_for(status: dict[str, Any]) -> None:
     with pytest.raises(CommandError, match=r"cannot run.*not found"):
         read_progress({"status": status})
+
+
+@pytest.mark.parametrize(("name", "kept"), [("three", True), ("copy", False)])
+def test_copy_returns_to_the_pod_monitor_of_the_operator(name: str, kept: bool) -> None:
+    labels = {"team": "shop", "monitoring.oarlock.dev/own-monitor": "true"}
+    original = {"metadata": {"name": "three"}, "spec": {"pod": {"labels": labels}}}
+    made, _ = build_cluster_manifest(name, {}, original, None)
+    assert made["spec"]["pod"]["labels"] == (labels if kept else {"team": "shop"})

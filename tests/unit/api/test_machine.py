@@ -14,6 +14,8 @@ import pytest
 from tests.support.in_process_member import RunningMember, running_member
 from tests.unit.api.support import Ledger
 
+from oarlock.client.diagnostics import check_port
+from oarlock.errors import WrongEndpoint
 from oarlock.service.consensus import Consensus
 from oarlock.typed import TypedMachine
 
@@ -75,6 +77,12 @@ async def test_error_for_an_invalid_call_names_the_cause(
     answer = await member.client.request(method, path, content=body)
     assert said(answer) == expected
     assert names in answer.json()["detail"]
+
+
+@pytest.mark.parametrize("path", ["/v1/kv/a", "/v1/locks/a", "/v1/leases", "/v1/watch"])
+async def test_key_value_command_names_the_state_machine_instead_of_the_port(member: RunningMember, path: str) -> None:
+    with pytest.raises(WrongEndpoint, match=r"^http://member: this cluster runs the state machine Ledger"):
+        check_port("http://member", await member.client.get(path))
 
 
 async def test_cross_origin_command_is_rejected_with_403(member: RunningMember) -> None:

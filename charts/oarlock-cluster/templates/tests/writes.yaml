@@ -77,28 +77,16 @@ spec:
     {{- toYaml . | nindent 4 }}
   {{- end }}
   securityContext:
-    runAsNonRoot: true
-    {{- /* The test runs as the members' user. OpenShift assigns one, and rejects any other. */}}
-    {{- $members := (.Values.pod).securityContext }}
-    {{- if and (kindIs "map" $members) (ne (toString $members.runAsUser) "0") }}
-    {{- with pick $members "runAsUser" "runAsGroup" }}
-    {{- toYaml . | nindent 4 }}
-    {{- end }}
-    {{- else if not (.Capabilities.APIVersions.Has "security.openshift.io/v1") }}
-    runAsUser: 65532
-    runAsGroup: 65532
-    {{- end }}
-    seccompProfile:
-      type: RuntimeDefault
+    {{- include "oarlock-cluster.toolSecurityContext" . | nindent 4 }}
   containers:
     - name: test
-      image: {{ .Values.test.image | default (include "oarlock-cluster.image" .) | default (printf "oarlock/node:%s" .Chart.AppVersion) | quote }}
+      image: {{ include "oarlock-cluster.toolImage" . | quote }}
       command:
         - python3
         - -c
         - |
           {{- .Files.Get "files/writes.py" | nindent 10 }}
-      args: [{{ .Release.Namespace | quote }}, {{ include "oarlock-cluster.name" . | quote }}, {{ include "oarlock-cluster.scheme" . }}]
+      args: [{{ .Release.Namespace | quote }}, {{ include "oarlock-cluster.name" . | quote }}, {{ include "oarlock-cluster.scheme" . }}{{ if (include (print .Template.BasePath "/raftcluster.yaml") . | fromYaml).spec.networkPolicy }}, networkPolicy{{ end }}]
       {{- $tls := eq (include "oarlock-cluster.scheme" .) "https" }}
       {{- if or $tls (.Values.auth).enabled }}
       env:
