@@ -149,7 +149,7 @@ auth:
 
 # RaftUsers by key, such as `{web: {read: [web/], write: [web/]}}`. Each entry takes the fields of a RaftUser's spec
 # except `cluster`, and optionally a `name` and a `namespace`. The RaftUser and its Secret are named CLUSTER-user-KEY by
-# default. Removing an entry, or setting it to null, revokes the user's access. This value requires auth.enabled.
+# default. Removing an entry revokes the user's access, except with `--reuse-values`. This value requires auth.enabled.
 users: {}
 
 # The spec of a RaftBackupSchedule without `cluster`, such as `{schedule: "@daily", retention: {keepLast: 14}}`. The

@@ -48,7 +48,7 @@ def test_reused_values_of_a_release_keep_the_spec_and_accept_new_values(
     helm(*upgrade)
     assert server.http.get(f"{path}/raftclusters/db").json()["metadata"]["generation"] == 1
     helm(*upgrade, "-f", PRODUCTION)
-    helm(*upgrade, "--set=users.app=null")
+    helm("upgrade", "db", CLUSTER, "--reset-then-reuse-values", "--set=users.app=null")
     users = server.http.get(f"{path}/raftusers").json()["items"]
     assert [user["metadata"]["name"] for user in users] == ["db-user-reports"]
     helm("uninstall", "db")
