@@ -1140,9 +1140,9 @@ spec:
                           type: string
                           x-kubernetes-validations:
                           - message: 'these volume names are reserved for the operator:
-                              data, token, tmp, certificate, oarlock-client-ca'
+                              data, token, tmp, certificate, oarlock-client-ca, oarlock-user-ca'
                             rule: '!(self in [''data'', ''token'', ''tmp'', ''certificate'',
-                              ''oarlock-client-ca''])'
+                              ''oarlock-client-ca'', ''oarlock-user-ca''])'
                       required:
                       - name
                       type: object

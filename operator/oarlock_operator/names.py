@@ -168,6 +168,11 @@ def ca_secret(cluster: str) -> str:
     return f"{cluster}-authority"
 
 
+def user_ca_secret(cluster: str) -> str:
+    """Returns the name of the Secret with the CA that signs the client certificates of RaftUsers."""
+    return f"{cluster}-users-ca"
+
+
 def ca_config_map(cluster: str) -> str:
     return f"{cluster}-ca"
 
@@ -186,6 +191,14 @@ neither NAMESPACE nor NAME can contain a dot."""
 
 def user_token(namespace: str, name: str) -> str:
     return f"{USER_TOKENS}{namespace}.{name}"
+
+
+def certificate_prefix(uid: str) -> str:
+    """Returns the start of the common name in a RaftUser's certificate, which is also its certificate token's name.
+
+    A random suffix follows. The name has only one dot, so it differs from every result of `user_token`.
+    """
+    return f"{USER_TOKENS}{uid}_"
 
 
 def backup_job(backup: str, action: str) -> str:

@@ -12,6 +12,7 @@ from tests.apiserver.support import Passes, cluster, raftuser, refused, until
 from tests.operator.builders import NAME, answer, configuration, world
 from tests.operator.fake.auth import Book
 
+from oarlock.tls.ca import issue, new_ca
 from oarlock.wire.auth_models import AuthRequest, TokenModel, TokenRequest, TokensResponse
 from oarlock_operator import names
 from oarlock_operator.api.spec import Auth
@@ -80,6 +81,15 @@ async def test_raftuser_gets_a_secret_and_a_status(real: Port) -> None:
     right = await real.kube.get("v1", "Secret", real.namespace, "web")
     assert right is not None
     assert right["data"] == secret["data"]
+
+    # A different field manager owns this certificate, as after a restore. The user does not request one.
+    name, now = names.certificate_prefix(made["metadata"]["uid"]) + "0" * 16, datetime.now(UTC)
+    pair = issue(new_ca("users", now, 1), name, (), now, 1)
+    await real.kube.replace(
+        {**right, "stringData": {"tls.crt": pair.certificate.decode(), "tls.key": pair.key.decode()}}
+    )
+    assert await passes() == 1
+    assert (await real.kube.get("v1", "Secret", real.namespace, "web") or {})["data"] == secret["data"]
 
 
 async def test_schema_rejects_invalid_resources(real: Port) -> None:

@@ -71,12 +71,14 @@ class CertifyingMember:
 
 
 @contextlib.asynccontextmanager
-async def certifying_member(root: pathlib.Path) -> AsyncIterator[CertifyingMember]:
+async def certifying_member(
+    root: pathlib.Path, *more: object, ca_option: str = "--tls-client-ca"
+) -> AsyncIterator[CertifyingMember]:
     own, clients = new_ca(root / "members").issue("a", ["127.0.0.1", "localhost"]), new_ca(root / "clients")
     trusted = root / "client-ca.pem"
     trusted.write_bytes(clients.file.read_bytes())
     options = ["--tls-cert", own.certificate, "--tls-key", own.key, "--tls-ca", own.authority]
-    options += ["--tls-client-ca", trusted, "--tls-client", "permissive", "--tls-peer", "off"]
-    async with cluster(root, "a", options=map(str, options)) as running:
+    options += [ca_option, trusted, "--tls-client", "permissive", "--tls-peer", "off"]
+    async with cluster(root, "a", options=map(str, [*options, *more])) as running:
         yield CertifyingMember(running, own, clients, trusted)
         assert running.complaints() == []

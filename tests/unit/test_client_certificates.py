@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import datetime
 import pathlib
+import ssl
 
 import pytest
 from cryptography import x509
@@ -14,6 +15,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from oarlock.tls import certificate_name
 from oarlock.tls.ca import KeyPair, issue, new_ca
 from oarlock.tls.checks import client_ca_problems, overlaps
+from oarlock.tls.contexts import server_context
 
 NOW = datetime.datetime.now(datetime.UTC)
 
@@ -50,7 +52,9 @@ def test_client_ca_file_is_a_problem_only_if_no_ca_in_it_is_valid() -> None:
 @pytest.mark.parametrize(("names", "expected"), [(["web"], "web"), ([], ""), (["web", "admin"], "")])
 def test_only_a_single_common_name_is_a_name(names: list[str], expected: str) -> None:
     subject = [(("organizationName", "team"),), *((("commonName", name),) for name in names)]
-    transport = asyncio.Transport({"peercert": {"subject": subject, "notAfter": "Jan  1 00:00:00 2100 GMT"}})
+    connection = server_context().wrap_bio(ssl.MemoryBIO(), ssl.MemoryBIO(), server_side=True)
+    certificate = {"subject": subject, "notAfter": "Jan  1 00:00:00 2100 GMT"}
+    transport = asyncio.Transport({"peercert": certificate, "ssl_object": connection})
     assert certificate_name(transport) == expected
 
 

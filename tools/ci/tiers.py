@@ -120,9 +120,9 @@ def console_tools() -> None:
     prepare(PYTHON, "-m", "tools.console.packages")
 
 
-def proxies() -> None:
+def proxies_and_etcdctl() -> None:
     with contextlib.suppress(CannotRun):  # the tests that need them report that they were skipped
-        install(PROXIES)
+        install((*PROXIES, "etcd-client"))
 
 
 def kubernetes() -> None:
@@ -252,7 +252,7 @@ TIERS = (
     Tier("unit", 1, ("tests/unit", "tests/golden"), options=PARALLEL),
     Tier("property", 3, ("tests/property",), cpu_bound=True, options=PARALLEL),
     Tier("simulation", 4, ("tests/simulation",), cpu_bound=True, options=("-s",)),
-    Tier("integration", 8, ("tests/integration",), options=WAITING, preparations=(proxies, s3_server)),
+    Tier("integration", 8, ("tests/integration",), options=WAITING, preparations=(proxies_and_etcdctl, s3_server)),
     Tier("operator", 4, ("tests/operator",), cpu_bound=True, options=PARALLEL),
     Tier(
         name="unit-3.13",

@@ -368,8 +368,9 @@ spec:
                           maxLength: 63
                           type: string
                           x-kubernetes-validations:
-                          - message: 'these volume names are reserved for the operator: data, token, tmp, certificate, oarlock-client-ca'
-                            rule: '!(self in [''data'', ''token'', ''tmp'', ''certificate'', ''oarlock-client-ca''])'
+                          - message: 'these volume names are reserved for the operator: data, token, tmp, certificate, oarlock-client-ca,
+                              oarlock-user-ca'
+                            rule: '!(self in [''data'', ''token'', ''tmp'', ''certificate'', ''oarlock-client-ca'', ''oarlock-user-ca''])'
                       required:
                       - name
                       type: object

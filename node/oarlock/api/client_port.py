@@ -90,7 +90,7 @@ class ClientApp:
             return False
         if not auth.state.on and not auth.has_client_ca:
             return True
-        if auth.has_client_ca and self._certificate_error(scope) is not None:
+        if (auth.has_client_ca or scope.get(CERTIFICATE_NAME)) and self._certificate_error(scope) is not None:
             return False
         authorization = None
         for name, value in scope["headers"]:
@@ -126,7 +126,8 @@ class ClientApp:
             kind = self._raw_app.kind_of(scope) if self._is_raw_path(scope["raw_path"]) else _kind_of_other(scope)
             await node.clients.wait(kind, self._wait_seconds)
         requires_token = node.auth.state.on and node.auth.state is not UNKNOWN
-        if node.auth.has_client_ca and (error := self._certificate_error(scope)) is not None:
+        uses_certificates = node.auth.has_client_ca or (node.auth.state.on and scope.get(CERTIFICATE_NAME))
+        if uses_certificates and (error := self._certificate_error(scope)) is not None:
             await self._reject(scope, send, error, Code.UNAUTHENTICATED, CERTIFICATE_REQUIRED)
         elif error := browser_write_error(scope, node.settings.client_url, authentication=requires_token):
             await self._reject(scope, send, error, Code.PERMISSION_DENIED, error.detail)

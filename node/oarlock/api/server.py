@@ -86,6 +86,7 @@ class TlsPolicies:
     client: TlsPolicy | None = None
     peer: TlsPolicy | None = None
     ops: TlsPolicy | None = None
+    has_client_ca: bool = False  # Whether clients need a certificate while authentication is disabled.
 
     @classmethod
     def of(cls, modes: Sequence[Mode], current: Callable[[], Credentials]) -> TlsPolicies:
@@ -101,12 +102,13 @@ class TlsPolicies:
 
         client = TlsPolicy(modes[0], lambda: current().client_port)
         if current().client_ca is not None:
-            client = TlsPolicy(modes[0], lambda: client_ca().context, lambda: client_ca().authorities)
+            client = TlsPolicy(modes[0], lambda: client_ca().context, lambda: client_ca().trusted)
         peer, ops = (
             TlsPolicy(modes[1], lambda: current().peer_port),
             TlsPolicy(modes[2], lambda: current().metrics_port),
         )
-        return cls(*[None if policy.mode is Mode.OFF else policy for policy in (client, peer, ops)])
+        used = [None if policy.mode is Mode.OFF else policy for policy in (client, peer, ops)]
+        return cls(used[0], used[1], used[2], current().client_ca is not None and bool(client_ca().authorities))
 
 
 class _Server(uvicorn.Server):
@@ -187,7 +189,7 @@ class Servers:
         peer = replace(inner, max_connections=limits.max_peer_connections)
         ops = replace(inner, max_connections=limits.max_ops_connections)
         tls_policies = tls_policies or TlsPolicies()
-        node.auth.has_client_ca = tls_policies.client is not None and tls_policies.client.client_authorities is not None
+        node.auth.has_client_ca = tls_policies.has_client_ca
         certified = tls_policies.peer is not None and tls_policies.peer.mode is Mode.REQUIRED
         client = ClientApp(node, limits, counts)
         grpc_port = GrpcPort(client.etcd.methods, limits, counts, counts.port("client"))

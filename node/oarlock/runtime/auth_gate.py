@@ -24,7 +24,7 @@ class AuthGate:
     """Holds the authentication state that requests are checked against.
 
     Every change replaces `state` with a new object. `switched_at` is the index of the latest known entry that enabled
-    or disabled authentication. `has_client_ca` is True if this member verifies client certificates. On such a member,
+    or disabled authentication. `has_client_ca` is True if this member runs with --tls-client-ca. On such a member,
     every client must present a certificate while authentication is disabled.
     """
 

@@ -7,6 +7,7 @@ data.
 A member that has a client CA also accepts a verified certificate instead of a secret. The member uses the certificate's
 common name to look up a certificate token, which is a token without a secret. The client gets the permissions of that
 token. While token authentication is disabled, a member with a client CA requires a certificate from every client.
+A certificate from a token CA does not meet that requirement (see `tls/client_names.py`).
 
 An error message names the missing permission, but never reveals whether the token's name or its secret was wrong.
 """
@@ -27,6 +28,7 @@ from oarlock.runtime.errors import no_leader
 from oarlock.runtime.node import Node
 from oarlock.runtime.status import contact_age
 from oarlock.service.errors import PERMISSIONS_CHANGED, UNKNOWN_TOKEN, ServiceError
+from oarlock.tls.client_names import is_from_client_ca
 
 CACHE_SECONDS: Final = 1.0
 MAX_CACHED: Final = 10_000
@@ -43,7 +45,7 @@ class Caller(NamedTuple):
     The `check_*` methods raise a ServiceError with the code `forbidden` if a permission is missing. A permission for a
     key also covers all keys that start with that key.
 
-    `lacks_certificate` is True if the member has a client CA and the client presented no certificate. Such a client
+    `lacks_certificate` is True if the member has a client CA and the client has no certificate from it. Such a client
     loses its access if token authentication is turned off, because the member then requires a certificate from every
     client.
     """
@@ -117,7 +119,7 @@ class Authenticator:
     def __init__(self, node: Node, secret_of: Callable[[bytes], bytes | None]) -> None:
         self._node, self._secret_of = node, secret_of
         self._auth, self._cache_expires_at = node.auth.state, 0.0
-        self._cached_callers: dict[tuple[bytes | None, str | None], Caller] = {}
+        self._cached_callers: dict[tuple[bytes | None, str | None, type], Caller] = {}
 
     def find(self, credentials: bytes | None, certificate_name: str | None) -> Caller | None:
         """Returns the caller, or None for unknown credentials.
@@ -130,7 +132,7 @@ class Authenticator:
         if self._auth is not self._node.auth.state or now > self._cache_expires_at:
             self._cached_callers.clear()
             self._auth, self._cache_expires_at = self._node.auth.state, now + CACHE_SECONDS
-        cache_key = credentials, certificate_name
+        cache_key = credentials, certificate_name, type(certificate_name)  # A TokenOnlyName equals the plain name.
         if cache_key not in self._cached_callers:
             caller = self._look_up_caller(credentials, certificate_name)
             if caller is None or len(self._cached_callers) >= MAX_CACHED:
@@ -175,7 +177,7 @@ class Authenticator:
             token = auth.find(secret, node.host.wall_ms()) if secret is not None else None
         if token is None:
             return None
-        return Caller(token.number, token.rights, node.auth.has_client_ca and certificate_name is None)
+        return Caller(token.number, token.rights, node.auth.has_client_ca and not is_from_client_ca(certificate_name))
 
 
 def can_check_tokens(node: Node) -> bool:
@@ -189,7 +191,7 @@ def can_check_tokens(node: Node) -> bool:
 
 def check_certificate(node: Node, certificate_name: str | None) -> None:
     """Raises an error if the client presented no certificate although this member requires one."""
-    if certificate_name is None and node.auth.has_client_ca and not node.auth.state.on:
+    if node.auth.has_client_ca and not node.auth.state.on and not is_from_client_ca(certificate_name):
         raise ServiceError("certificate_required", CERTIFICATE_REQUIRED)
 
 

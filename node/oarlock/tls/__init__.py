@@ -5,6 +5,7 @@
   not imported here, because they load `cryptography`, which would slow down the start of every command.
 """
 
+from oarlock.tls.client_names import certificate_name
 from oarlock.tls.contexts import (
     CA_VARIABLE,
     CERT_VARIABLE,
@@ -22,7 +23,6 @@ from oarlock.tls.contexts import (
     build_credentials,
     certificate_id,
     certificate_infos,
-    certificate_name,
     client_context,
     client_context_from_file,
     default_client_context,

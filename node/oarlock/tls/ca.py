@@ -102,20 +102,34 @@ def new_ca(name: str, now: datetime.datetime, days: float) -> KeyPair:
 
 
 def issue(authority: KeyPair, name: str, hosts: Sequence[str], now: datetime.datetime, days: float) -> KeyPair:
-    """Issues a member certificate, which is valid for both server and client authentication."""
+    """Issues a member certificate, which is valid for both server and client authentication.
+
+    Without `hosts`, the result is a client certificate, which no server can use.
+    """
     issuer = x509.load_pem_x509_certificate(authority.certificate)
     signer = serialization.load_pem_private_key(authority.key, None)
     if not isinstance(signer, ec.EllipticCurvePrivateKey):
         raise ValueError("the CA's private key is not an elliptic curve key")
     key = ec.generate_private_key(ec.SECP256R1())
-    uses = [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]
+    uses = [*([ExtendedKeyUsageOID.SERVER_AUTH] if hosts else []), ExtendedKeyUsageOID.CLIENT_AUTH]
     builder = (
         _certificate_builder(_subject_name(name), key.public_key(), issuer.subject, signer.public_key(), now, days)
         .add_extension(_usage(signs_certificates=False), critical=True)
-        .add_extension(x509.SubjectAlternativeName([_alternative_name(host) for host in hosts]), critical=False)
         .add_extension(x509.ExtendedKeyUsage(uses), critical=False)
     )
+    if hosts:
+        builder = builder.add_extension(x509.SubjectAlternativeName(map(_alternative_name, hosts)), critical=False)
     return _sign_certificate(builder, signer, key)
+
+
+@lru_cache(maxsize=4096)
+def common_name(certificate: bytes) -> str:
+    """Returns the certificate's only common name, or an empty string if it has none or cannot be parsed."""
+    try:
+        (name,) = parse_certificates(certificate)[0].subject.get_attributes_for_oid(NameOID.COMMON_NAME)
+    except ValueError:
+        return ""
+    return str(name.value)
 
 
 def _certificate_builder(

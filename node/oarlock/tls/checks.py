@@ -113,7 +113,7 @@ def overlaps(client_authorities: bytes, certificates: bytes) -> bool:
     )
 
 
-def client_ca_problems(file: Path, authorities: bytes) -> dict[str, str]:
+def client_ca_problems(file: Path, authorities: bytes, kind: str = "client CA") -> dict[str, str]:
     """Returns a message if every client CA has expired or is not yet valid.
 
     As in the function `certificate_problems`, the message is keyed by the kind of problem.
@@ -124,7 +124,7 @@ def client_ca_problems(file: Path, authorities: bytes) -> dict[str, str]:
         for certificate in parse_certificates(authorities)
     ):
         return {}
-    return {"client CA": f"every client CA in {file} has expired or is not yet valid; replace the file"}
+    return {kind: f"every {kind} in {file} has expired or is not yet valid; replace the file"}
 
 
 @lru_cache(maxsize=1024)

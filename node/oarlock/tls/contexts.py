@@ -17,7 +17,6 @@ import ipaddress
 import os
 import re
 import ssl
-import time
 from collections.abc import Iterator, Mapping
 from enum import StrEnum
 from functools import lru_cache
@@ -25,11 +24,10 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from oarlock.tls import pem as pem_files
+from oarlock.tls.client_names import mark_token_cas
 from oarlock.tls.pem import TlsError
 
 if TYPE_CHECKING:
-    import asyncio
-
     from cryptography import x509
 
 CA_VARIABLE: Final = "OARLOCK_CA_FILE"
@@ -106,8 +104,13 @@ class CertificateInfo(NamedTuple):
 class ClientCa(NamedTuple):
     """The CAs that sign client certificates, as canonical PEM, and a server context that trusts those CAs."""
 
-    authorities: bytes
+    authorities: bytes  # The content of --tls-client-ca, which is empty without that option.
     context: ssl.SSLContext
+    token_authorities: bytes = b""  # The content of --tls-token-ca.
+
+    @property
+    def trusted(self) -> bytes:
+        return self.authorities + self.token_authorities
 
 
 class Credentials(NamedTuple):
@@ -173,6 +176,24 @@ def build_client_ca(file: Path, authorities: bytes, pem: TlsPem) -> ClientCa:
     context.options |= ssl.OP_NO_TICKET
     context.num_tickets = 0
     return ClientCa(authorities, context)
+
+
+def add_token_ca(client_ca: ClientCa | None, file: Path, authorities: bytes, pem: TlsPem) -> ClientCa:
+    """Builds a client port context that trusts both `client_ca` and the token CAs from `file`. Raises TlsError."""
+    from cryptography import x509
+
+    others = client_ca.authorities if client_ca is not None else b""
+    _first_certificate_info(authorities, file)
+    context = build_client_ca(file, others + authorities, pem).context
+    parsed, loaded = set(parse_certificates(authorities)), server_context(authorities).get_ca_certs()
+    constraint = x509.BasicConstraints(ca=True, path_length=0)
+    if len(loaded) != len(parsed) or not all(constraint in (e.value for e in ca.extensions) for ca in parsed):
+        raise TlsError(
+            f"every certificate in {file} must be a CA that cannot issue intermediate CAs; create the token CA with"
+            " the extension basicConstraints=critical,CA:TRUE,pathlen:0"
+        )
+    mark_token_cas(context, loaded)
+    return ClientCa(others, context, authorities)
 
 
 def server_context(authorities: bytes | None = None) -> ssl.SSLContext:
@@ -317,22 +338,6 @@ def peer_names(peer_certificate: Mapping[str, Any]) -> tuple[str, ...]:
         for kind, name in peer_certificate.get("subjectAltName", ())
         if kind in ("DNS", "IP Address")
     )
-
-
-def certificate_name(transport: asyncio.BaseTransport) -> str | None:
-    """Returns the common name in the client's certificate, which was verified during the TLS handshake.
-
-    Returns None for a plaintext connection, and for a client that presented no certificate. Returns an empty string if
-    the certificate does not have exactly one common name. Call this function once, when the connection has been
-    established.
-    """
-    certificate = transport.get_extra_info("peercert")
-    if not certificate:  # The value is an empty dictionary for a certificate that was not verified.
-        return None
-    if ssl.cert_time_to_seconds(certificate["notAfter"]) < time.time():  # A resumed session is not verified again.
-        return None
-    names = [value for part in certificate.get("subject", ()) for kind, value in part if kind == "commonName"]
-    return names[0] if len(names) == 1 else ""
 
 
 def matches_host(names: tuple[str, ...], host: str) -> bool:

@@ -384,6 +384,7 @@ class StatusResponse(_Response):
     frozen_by: str | None = None  # The ID of the request that froze this member.
     recovered_from: str | None = None  # The old effective cluster ID, if the cluster was recovered on this member.
     client_authorities: list[str] | None = None  # The IDs of the client CAs, or None if an older version responds.
+    token_ca: str | None = None  # The certificates in --tls-token-ca as PEM, or None if an older version responds.
     tokens: list[str] = []  # The `token_id` of each token that the member accepts. The token that it sends is first.
     # The member's scope, which is NAMESPACE/NAME under the operator. None if it has no scope or runs an older version.
     scope: str | None = None

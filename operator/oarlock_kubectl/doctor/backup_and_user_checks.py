@@ -9,6 +9,7 @@ from oarlock_kubectl.doctor.finding import Finding, format_kubectl, format_kubec
 from oarlock_kubectl.observed_state import ObservedCluster
 from oarlock_operator import names
 from oarlock_operator.api.base import ReadOnlyManifest
+from oarlock_operator.diagnosis import auth_left_enabled
 
 GRACE = timedelta(minutes=1)  # A new or changed object is normally pending for a few seconds.
 RUNNING = ("Starting", "Running", "LookingUp")
@@ -71,20 +72,34 @@ def check_schedules(observed: ObservedCluster) -> Iterator[Finding]:
             yield Finding("ScheduleNotReady", what, _describe_condition(ready), commands, _BACKUPS)
 
 
+def check_auth(observed: ObservedCluster) -> Iterator[Finding]:
+    """Reports authentication that was left enabled, even if the condition Degraded names a more urgent problem."""
+    if observed.status.auth_left_enabled:
+        yield Finding(
+            auth_left_enabled.REASON,
+            f"{observed.name} requires tokens although it has no spec.auth.",
+            auth_left_enabled.MESSAGE,
+            (format_kubectl(observed, f"edit raft/{observed.name}"),),
+            "docs/guides/authentication.md#enable-or-disable-authentication-on-a-cluster-in-use",
+        )
+
+
 def check_users(observed: ObservedCluster) -> Iterator[Finding]:
-    """Reports RaftUsers that have no valid token."""
+    """Reports RaftUsers that have no valid token, or lack the certificate that they request."""
     for user in _find_dependents(observed, names.USER_KIND):
         name, namespace, ready = user["metadata"]["name"], user["metadata"]["namespace"], _find_condition(user, "Ready")
-        pending = ready["reason"] in ("TokenPending", _UNSEEN["reason"])
+        pending = ready["reason"] in ("TokenPending", "CertificatePending", _UNSEEN["reason"])
         if ready["status"] == "True" or (pending and not _has_persisted(observed, user, ready)):
             continue
         remedy = {
             "ClusterNotFound": f"kubectl -n {namespace} edit raftuser/{name}",
             "SecretTaken": f"kubectl -n {namespace} describe secret {name}",
             "AuthNotConfigured": format_kubectl(observed, f"edit raft/{observed.name}"),
+            "CertificateUnavailable": format_kubectl(observed, f"edit raft/{observed.name}"),
             "NotAccepted": format_kubectl(observed, f"edit raft/{observed.name}"),
         }.get(ready["reason"], f"kubectl -n {namespace} describe raftuser/{name}")
-        what = f"RaftUser {namespace}/{name} has no valid token."
+        credential = "client certificate" if ready["reason"].startswith("Certificate") else "token"
+        what = f"RaftUser {namespace}/{name} has no valid {credential}."
         yield Finding(
             "UserNotReady", what, _describe_condition(ready), (remedy,), "docs/reference/conditions.md#raftuser"
         )

@@ -28,6 +28,7 @@ CHECKS: tuple[Check, ...] = (
     object_checks.check_drains,
     member_checks.check_certificates,
     object_checks.check_clocks,
+    backup_and_user_checks.check_auth,
 )
 
 CHECKS_WITHOUT_MEMBERS: tuple[Check, ...] = (
@@ -50,6 +51,7 @@ NEEDS_HELP = (
 """If the Progressing condition has one of these reasons, a user must act, even though the condition is True."""
 
 FINDING_BY_REASON = {
+    "AuthLeftEnabled": "AuthLeftEnabled",
     "DuplicateMember": "DuplicateMember",
     "VolumesRestored": "VolumesRestored",
     "DataLost": "DataLost",

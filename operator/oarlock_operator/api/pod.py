@@ -21,7 +21,7 @@ StringMap = dict[str, str]
 _RESERVED = {
     "label": [*names.labels("")],
     "variable": ["POD_NAME", "POD_UID", "POD_IP"],
-    "volume": ["data", "token", "tmp", "certificate", "oarlock-client-ca"],
+    "volume": ["data", "token", "tmp", "certificate", "oarlock-client-ca", "oarlock-user-ca"],
     "port": [names.CLIENT_PORT, names.PEER_PORT, names.OPS_PORT],
     "port name": ["client", "peer", "ops"],
 }

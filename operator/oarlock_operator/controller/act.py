@@ -60,10 +60,11 @@ from ..planner.actions import (
     WriteRollout,
     WriteTokens,
 )
-from ..planner.certificates import CA_DAYS, CERTIFICATE_DAYS, SINCE, MakeCa, WriteCertificate
+from ..planner.certificates import CA_DAYS, CERTIFICATE_DAYS, SINCE, MakeCa, WriteCertificate, merge_bundles
 from ..planner.children import Apply, ChildStep, DeleteChild
 from ..planner.restored_field_ownership import TakeFields
 from ..planner.secret_lifecycle import ReplaceSecret, ReplaceToken
+from ..planner.user_certificates import WriteUserCa
 from ..resources import certificates
 from ..resources.admin_secret import TOKEN, build_copy, build_secret, with_tokens
 from ..state.observed import Cluster, ObservedState, SnapshotAttempt
@@ -93,6 +94,10 @@ async def perform_child_step(step: ChildStep, world: ObservedState, kube: Kube) 
         pair = new_ca(f"Oarlock {world.cluster.namespace}/{world.cluster.name}", now, CA_DAYS)
         annotations = {SINCE: now.isoformat(), names.ROTATE_CA_ANNOTATION: step.request}
         return await _write_secret(certificates.build_ca_secret(world.cluster, pair, annotations), step.live, kube)
+    if isinstance(step, WriteUserCa):
+        pair = step.key_pair or new_ca(f"Oarlock users {world.cluster.scope}", now, CA_DAYS)
+        trusted = merge_bundles(pair.certificate, step.previous, now)
+        return await _write_secret(certificates.build_user_ca_secret(world.cluster, pair, trusted), step.live, kube)
     if isinstance(step, WriteCertificate):
         key_pair = step.key_pair or _issue_certificate(step, world, now)
         manifest = certificates.build_certificate_secret(world.cluster, key_pair, step.authorities, step.annotations)

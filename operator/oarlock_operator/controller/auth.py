@@ -1,6 +1,7 @@
 """Reads a cluster's tokens and RaftUsers, makes one change to its authentication, and writes the RaftUser statuses.
 
-* The operator does none of this for a cluster without `spec.auth`.
+* Without `spec.auth`, the operator only revokes tokens. It then reads nothing from Kubernetes unless the members have
+  a token that the operator issued.
 * Issuing a RaftUser's token may fail, for example because of a quota or a terminating namespace. The status of that
   RaftUser then reports the error. Other RaftUsers are not delayed.
 * RaftUsers fall into two groups: those that need a change, and those that appear to be up to date. Each reconcile
@@ -12,12 +13,14 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from dataclasses import replace
-from datetime import datetime
+from datetime import UTC, datetime
+from secrets import token_hex
 
 import structlog
 from pydantic import ValidationError
 
 from oarlock.cluster_versions import AUTH_SINCE
+from oarlock.tls.ca import issue
 from oarlock.wire.auth_models import AuthRequest, TokenRequest
 from oarlock.wire.token import generate_client_token
 
@@ -27,10 +30,30 @@ from ..api.base import Manifest
 from ..diagnosis.diagnose import Diagnosis
 from ..k8s.client import Kube, KubeError
 from ..planner.actions import ReconcileAuth
+from ..planner.certificates import CERTIFICATE_DAYS
 from ..planner.rules.auth import has_same_permissions, is_accepted, may_manage_tokens
-from ..resources.client_secrets import build_secret, token_name
-from ..state.observed import Endpoint, ObservedState
-from ..state.users import IssueToken, Key, ObservedAuth, RevokeToken, SetAuth, User, WriteSecret, parse_user
+from ..resources.client_secrets import (
+    SUFFIX_BYTES,
+    build_patch_without_certificate,
+    build_secret,
+    certificate_prefix_of,
+    gets_certificate,
+    has_issued_certificate,
+    token_name,
+)
+from ..state.observed import Cluster, Endpoint, ObservedState
+from ..state.users import (
+    IssueCertificateToken,
+    IssueToken,
+    Key,
+    NewCertificate,
+    ObservedAuth,
+    RevokeToken,
+    SetAuth,
+    User,
+    WriteSecret,
+    parse_user,
+)
 from ..status import user_status
 from . import reconcile_errors
 
@@ -53,20 +76,24 @@ class AuthReconciler:
         self.error = ""  # the error for the cluster's status, if reading tokens or RaftUsers keeps failing
 
     async def observe(self, world: ObservedState, diagnosis: Diagnosis) -> ObservedAuth | None:
-        """Reads the authentication state. Returns None if authentication is not managed or the state cannot be read.
+        """Reads the authentication state. Returns None if the state cannot be read or changed now.
 
         A failed request raises no exception, because the rest of the cluster must still be reconciled.
         """
         cluster, leader = world.cluster, diagnosis.leader
         since, self._unread_since, self.error = self._unread_since, None, ""
-        if cluster.spec.auth is None or not may_manage_tokens(world, diagnosis):
+        if not may_manage_tokens(world, diagnosis):
             return None
         if leader is None or leader.status is None or leader.status.cluster_version < AUTH_SINCE:
             return None
         try:
-            observed_auth = await self._read_users((cluster.namespace, cluster.name))
-            admin = await self._kube.get("v1", "Secret", cluster.namespace, names.client_admin(cluster.name))
             tokens = (await self._members.tokens(world.endpoint(leader.pod))).tokens
+            observed_auth, admin = ObservedAuth(), None
+            own = (names.USER_TOKENS, names.ADMIN_TOKEN) if leader.status.access_rights else names.USER_TOKENS
+            if cluster.spec.auth is not None or any(token.name.startswith(own) for token in tokens):
+                observed_auth = await self._read_users((cluster.namespace, cluster.name))
+            if cluster.spec.auth is not None:
+                admin = await self._kube.get("v1", "Secret", cluster.namespace, names.client_admin(cluster.name))
         except (KubeError, MemberError) as error:
             log.warning("tokens_not_read", cluster=cluster.name, why=str(error))
             self._unread_since = self._monotonic() if since is None else since
@@ -77,6 +104,7 @@ class AuthReconciler:
             observed_auth, tokens={token_info.name: token_info for token_info in tokens}, admin=admin
         )
         chosen = self._choose_users(
+            cluster,
             [user for user in observed_auth.users or () if is_accepted(cluster, user) and not user.deleting],
             observed_auth,
         )
@@ -91,7 +119,7 @@ class AuthReconciler:
         raised, because the Secret will be read again.
         """
         assert diagnosis.leader is not None
-        user = action.step.user if isinstance(action.step, WriteSecret | IssueToken) else None
+        user = action.step.user if isinstance(action.step, WriteSecret | IssueToken | IssueCertificateToken) else None
         try:
             return await self._perform(action, world, world.endpoint(diagnosis.leader.pod))
         except (KubeError, MemberError) as error:
@@ -133,8 +161,15 @@ class AuthReconciler:
 
     async def _perform(self, action: ReconcileAuth, world: ObservedState, endpoint: Endpoint) -> str:
         match action.step:
-            case WriteSecret(user=user, live=live, token=token):
-                desired = build_secret(world, user, token or generate_client_token(token_name(user)))
+            case WriteSecret(live=live, certificate=None) if live is not None and has_issued_certificate(live):
+                await self._kube.merge(build_patch_without_certificate(live))
+                return f"removed the certificate from Secret {live['metadata']['namespace']}/{live['metadata']['name']}"
+            case WriteSecret(user=user, live=live, token=token, certificate=pair):
+                if isinstance(pair, NewCertificate):
+                    assert user is not None
+                    name = pair.name or user.certificate_prefix + token_hex(SUFFIX_BYTES)
+                    pair = issue(pair.signer, name, (), datetime.fromtimestamp(world.now, UTC), CERTIFICATE_DAYS)
+                desired = build_secret(world, user, token or generate_client_token(token_name(user)), pair)
                 if live is None:
                     await self._kube.create(desired)  # This fails if the Secret was created in the meantime.
                 else:
@@ -148,18 +183,11 @@ class AuthReconciler:
                 )
                 return f"turned authentication {'on' if on else 'off'}: {action.why}"
             case IssueToken(user=user, sha256=sha256):
-                spec = user.spec
-                request = TokenRequest(
-                    name=user.token_name,
-                    sha256=sha256,
-                    replace=True,
-                    read=list(spec.read),
-                    write=list(spec.write),
-                    lock=list(spec.lock),
-                    call=list(spec.call),
-                )
-                await self._members.issue(endpoint, request)
+                await self._members.issue(endpoint, _build_request(user, user.token_name, sha256))
                 return f"issued the token {user.token_name}: {action.why}"
+            case IssueCertificateToken(user=user, name=name):
+                await self._members.issue(endpoint, _build_request(user, name, None))
+                return f"issued the certificate token {name}: {action.why}"
             case RevokeToken(name=name):
                 await self._members.revoke(endpoint, name)
                 return f"revoked the token {name}: {action.why}"
@@ -186,16 +214,19 @@ class AuthReconciler:
             except ValidationError as error:
                 meta = raw["metadata"]
                 unread.add(names.user_token(meta["namespace"], meta["name"]))
+                unread.add(names.certificate_prefix(meta["uid"]))
                 log.warning("user_not_understood", namespace=meta["namespace"], name=meta["name"], why=str(error))
         cluster_users = sorted((user for user in users if user.cluster == cluster), key=lambda user: user.key)
         return ObservedAuth(users=tuple(cluster_users), unread=frozenset(unread))
 
-    def _choose_users(self, users: list[User], access: ObservedAuth) -> list[User]:
+    def _choose_users(self, cluster: Cluster, users: list[User], access: ObservedAuth) -> list[User]:
         lacking: list[User] = []
         others: list[User] = []
+        certified = set(map(certificate_prefix_of, access.tokens))
         for user in users:
             token_info = access.tokens.get(user.token_name)
             is_up_to_date = user.status.observed_generation == user.generation and _is_ready(user)
+            is_up_to_date &= (user.certificate_prefix in certified) == gets_certificate(cluster, user)
             (
                 others
                 if is_up_to_date and token_info is not None and has_same_permissions(user, token_info)
@@ -224,6 +255,21 @@ class AuthReconciler:
         now = self._monotonic()
         self._failures = {key: failure for key, failure in self._failures.items() if now - failure[0] < RETRY_SECONDS}
         return {key: why for key, (_, why) in self._failures.items()}
+
+
+def _build_request(user: User, name: str, sha256: str | None) -> TokenRequest:
+    """Returns the request for a token with the user's permissions. Without a digest, it is a certificate token."""
+    spec = user.spec
+    return TokenRequest(
+        name=name,
+        sha256=sha256,
+        certificate=True if sha256 is None else None,
+        replace=True,
+        read=list(spec.read),
+        write=list(spec.write),
+        lock=list(spec.lock),
+        call=list(spec.call),
+    )
 
 
 def _select_batch(users: list[User], round_number: int) -> list[User]:

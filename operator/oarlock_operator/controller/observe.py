@@ -144,15 +144,15 @@ async def read_certificates(kube: Kube, world: ObservedState) -> ObservedState:
         return None
 
     client_ca = cluster.spec.client_ca
+    own = (
+        (*CERTIFICATES, ("v1", "Secret", names.user_ca_secret)) if cluster.spec.has_user_certificates else CERTIFICATES
+    )
     *objects, source, for_clients = await asyncio.gather(
-        *(
-            _read_if_permitted(kube, api, kind, cluster.namespace, naming(cluster.name))
-            for api, kind, naming in CERTIFICATES
-        ),
+        *(_read_if_permitted(kube, api, kind, cluster.namespace, naming(cluster.name)) for api, kind, naming in own),
         kube.get("v1", "Secret", cluster.namespace, given) if given else skip_read(),
         kube.get("v1", client_ca.kind, cluster.namespace, client_ca.name) if client_ca is not None else skip_read(),
     )
-    for (_, kind, naming), live in zip(CERTIFICATES, objects, strict=True):
+    for (_, kind, naming), live in zip(own, objects, strict=True):
         if live is not None:
             present[f"{kind}/{naming(cluster.name)}"] = live
     return replace(world, children=present, given_certificate=source, client_ca=for_clients)

@@ -54,8 +54,8 @@ def report_ready(user: User, cluster: Manifest | None, watched: str) -> Conditio
             False, "ClusterNotFound", f"RaftCluster {where} does not exist. Create it, or correct spec.cluster."
         )
     if (cluster.get("spec") or {}).get("auth") is None:
-        why = f"RaftCluster {where} has no spec.auth, so the operator issues no tokens for it. Set spec.auth there."
-        return make_condition(False, "AuthNotConfigured", why)
+        is_ready = _is_bootstrapped(cluster) and current and condition is not None and condition.status == "True"
+        return None if is_ready else user_status.report_unconfigured(user)  # The cluster's loop checks a kept token.
     if _is_bootstrapped(cluster) and current and condition is not None and condition.reason not in WITHOUT_CLUSTER:
         return None
     why = (

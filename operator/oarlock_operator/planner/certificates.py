@@ -112,7 +112,7 @@ def plan_step(world: ObservedState) -> MakeCa | WriteCertificate | None:
     signed_by, old_until = _read_annotation(live, SIGNED_BY), _parse_time(_read_annotation(live, OLD_UNTIL))
     if key_pair is None:
         # Members may still be presenting the previous certificate, so its CAs stay trusted.
-        authorities = _merge_bundles(issuer.authorities, _read_cas(live), now)
+        authorities = merge_bundles(issuer.authorities, _read_cas(live), now)
         annotations = {SIGNED_BY: issuer.id}
         if authorities != issuer.authorities:
             annotations[OLD_UNTIL] = (now + timedelta(days=CERTIFICATE_DAYS)).isoformat()
@@ -136,7 +136,7 @@ def plan_step(world: ObservedState) -> MakeCa | WriteCertificate | None:
     # Until the new CA starts signing, the old CA stays trusted because it signed the current certificate. If
     # `old_until` has already passed at that point, it refers to an even earlier CA.
     keeps_old_cas = awaits_trust or old_until is None or now < old_until
-    authorities = _merge_bundles(issuer.authorities, _read_cas(live) if keeps_old_cas else b"", now)
+    authorities = merge_bundles(issuer.authorities, _read_cas(live) if keeps_old_cas else b"", now)
     if not new and not taken_up and authorities == _read_cas(live):
         return None
     annotations = {SIGNED_BY: signed_by} | ({OLD_UNTIL: old_until.isoformat()} if old_until and keeps_old_cas else {})
@@ -332,7 +332,7 @@ def _explain_unreadable(secret: Manifest, *keys: str) -> str:
     """Returns why a member could not parse the Secret's PEM data under one of `keys`, or an empty string."""
     try:
         for key in keys:
-            (pem_files.private_key if key == "tls.key" else pem_files.certificates)(_read_data(secret, key), key)
+            (pem_files.private_key if key == "tls.key" else pem_files.certificates)(read_data(secret, key), key)
     except TlsError as e:
         return str(e)
     return ""
@@ -346,7 +346,7 @@ def _read_provided_cas(world: ObservedState) -> bytes:
     """
     now = datetime.fromtimestamp(world.now, UTC)
     try:
-        return _merge_bundles(pem_files.certificates(_read_cas(world.given_certificate), AUTHORITY_KEY), b"", now)
+        return merge_bundles(pem_files.certificates(_read_cas(world.given_certificate), AUTHORITY_KEY), b"", now)
     except TlsError:
         return b""
 
@@ -387,7 +387,7 @@ def _is_trusted(world: ObservedState, issuer: _Issuer, now: datetime) -> bool:
     )
 
 
-def _merge_bundles(new: bytes, old: bytes, now: datetime) -> bytes:
+def merge_bundles(new: bytes, old: bytes, now: datetime) -> bytes:
     """Merges two PEM bundles, with the new certificates first, and drops duplicates and expired certificates."""
     pems_by_id = {
         certificate_info.id: text
@@ -419,10 +419,10 @@ def _parse_certificates(pem: bytes) -> tuple[CertificateInfo, ...]:
 
 
 def _read_cas(secret: Manifest | None) -> bytes:
-    return _read_data(secret, AUTHORITY_KEY)
+    return read_data(secret, AUTHORITY_KEY)
 
 
-def _read_data(secret: Manifest | None, key: str) -> bytes:
+def read_data(secret: Manifest | None, key: str) -> bytes:
     try:
         return base64.b64decode((secret or {}).get("data", {}).get(key) or "")
     except ValueError:

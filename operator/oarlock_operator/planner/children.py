@@ -36,6 +36,7 @@ from .certificates import MakeCa, WriteCertificate, plan_step
 from .restored_field_ownership import TakeFields, take_over
 from .rules.scale_up import find_joining_pods
 from .secret_lifecycle import ReplaceSecret, ReplaceToken
+from .user_certificates import WriteUserCa, plan_ca
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,7 +68,15 @@ class DeleteChild:
 
 
 ChildStep: TypeAlias = (
-    Apply | MakeSecret | DeleteChild | MakeCa | WriteCertificate | ReplaceToken | ReplaceSecret | TakeFields
+    Apply
+    | MakeSecret
+    | DeleteChild
+    | MakeCa
+    | WriteCertificate
+    | ReplaceToken
+    | ReplaceSecret
+    | TakeFields
+    | WriteUserCa
 )
 
 
@@ -129,6 +138,7 @@ def _plan_steps(world: ObservedState, diagnosis: Diagnosis) -> Iterator[ChildSte
         world, diagnosis, names.admin_secret(cluster.name), like_volumes=False
     )
     yield from _plan_certificates(world, diagnosis)
+    yield from _plan_user_ca(world, diagnosis)
     resuming = is_resuming(world) and diagnosis.verdict is not ClusterHealth.HEALTHY
     hibernated_replicas = 0  # the number of replicas before hibernation
     if resuming or diagnosis.verdict is ClusterHealth.HIBERNATED:
@@ -320,6 +330,14 @@ def _plan_certificates(world: ObservedState, diagnosis: Diagnosis) -> Iterator[C
         live = world.children.get(f"ConfigMap/{manifest['metadata']['name']}")
         if live is None or not covers(live, manifest):
             yield Apply(pin_uid(manifest, live), optional=True)
+
+
+def _plan_user_ca(world: ObservedState, diagnosis: Diagnosis) -> Iterator[ChildStep]:
+    if (step := plan_ca(world)) is not None:
+        yield step
+    else:
+        name = names.user_ca_secret(world.cluster.name)
+        yield from secret_lifecycle.update_secret_metadata(world, diagnosis, name, like_volumes=True)
 
 
 def _recreate_statefulset(world: ObservedState, diagnosis: Diagnosis) -> Iterator[ChildStep]:

@@ -25,6 +25,7 @@ from ..resources.statefulset import Template, build_template
 from ..state.observed import ObservedState, Pod
 from ..state.timing import describe_conflict, timing_of_pod, timing_of_spec
 from ..state.tls_stage import stage_of_template
+from . import user_certificates
 
 
 def render_spec(world: ObservedState) -> Template:
@@ -121,7 +122,11 @@ def find_obstacle(world: ObservedState) -> str:
     running = [pod.timing for pod in world.pods]
     if world.statefulset is not None:  # A missing Pod may return with this template.
         running.append(timing_of_pod(world.statefulset["spec"]["template"]))
-    return client_ca.find_obstacle(world) or describe_conflict(timing_of_spec(world.cluster.spec), running)
+    return (
+        client_ca.find_obstacle(world)
+        or user_certificates.find_obstacle(world)
+        or describe_conflict(timing_of_spec(world.cluster.spec), running)
+    )
 
 
 def explain_refusal(world: ObservedState) -> str:

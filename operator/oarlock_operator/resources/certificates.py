@@ -3,9 +3,11 @@
 * The Secret `<name>-certificate` is mounted in the members' Pods. It has tls.crt, tls.key, and all trusted CAs in
   ca.crt.
 * The Secret `<name>-authority` has the private key of the operator's CA. This Secret is not mounted in any Pod.
+* The Secret `<name>-users-ca` has the CA for the certificates of RaftUsers (`planner/user_certificates.py`). Only its
+  list of trusted CAs is mounted in the members' Pods.
 * The ConfigMap `<name>-ca` publishes only ca.crt, for applications.
 
-Both Secrets are kept for as long as the volumes exist, so that a recreated RaftCluster keeps the CA that applications
+The Secrets are kept for as long as the volumes exist, so that a recreated RaftCluster keeps the CA that applications
 already trust.
 """
 
@@ -21,6 +23,8 @@ from ..api.base import Manifest
 from ..state.observed import Cluster
 from .common import build_child, deletes_volumes
 
+USER_CA_KEY = "user-ca.crt"  # An unrelated Secret of the same name lacks this key, so no member can trust its CA.
+
 
 def build_certificate_secret(
     cluster: Cluster, pair: KeyPair, authorities: bytes, annotations: Mapping[str, str]
@@ -30,6 +34,10 @@ def build_certificate_secret(
 
 def build_ca_secret(cluster: Cluster, pair: KeyPair, annotations: Mapping[str, str]) -> Manifest:
     return _build_secret(cluster, names.ca_secret(cluster.name), pair, annotations, {})
+
+
+def build_user_ca_secret(cluster: Cluster, pair: KeyPair, authorities: bytes) -> Manifest:
+    return _build_secret(cluster, names.user_ca_secret(cluster.name), pair, {}, {USER_CA_KEY: authorities})
 
 
 def build_ca_config_map(cluster: Cluster, authorities: str) -> Manifest:

@@ -2,7 +2,7 @@
 
 In this module, a `user` of None stands for the administrator. A token's name is the part before its last dot.
 
-* Only the function `build_connection_data` determines the content of these Secrets.
+* A client certificate is kept only if its common name contains the UID of the RaftUser.
 * The operator generates a token only once. If someone replaces it in the Secret with a different token of the same
   name, the operator registers that token with the members.
 * The operator manages a Secret if the matching RaftCluster or RaftUser owns it. It also manages a Secret that has no
@@ -17,21 +17,25 @@ import base64
 import hashlib
 import re
 
+from oarlock.tls.ca import KeyPair, common_name
 from oarlock.wire.token import decode_token
 
 from .. import names
 from ..api.base import Manifest
-from ..state.observed import Cluster, ObservedState
+from ..state.observed import Cluster, ObservedState, read_key_pair
 from ..state.tls_stage import TlsStage, stage_of_spec
 from ..state.users import Key, User
 from .common import annotate_hash, build_child, covers
 
 TOKEN, ENDPOINT, AUTHORITY = "token", "endpoint", "ca.crt"
+USERNAME, PASSWORD, CERTIFICATE, PRIVATE_KEY = "username", "password", "tls.crt", "tls.key"
 SHORTEST_SECRET = 32  # characters
+SUFFIX_BYTES = 8  # the random part of a certificate's common name, which is limited to 64 characters
+_COMMON_NAME = re.compile(rf"({re.escape(names.USER_TOKENS)}[A-Za-z0-9-]+_)[0-9a-f]{{{2 * SUFFIX_BYTES}}}")
 
 
 def build_connection_data(world: ObservedState, token: str) -> dict[str, str]:
-    """Returns the Secret's data, which is everything that a client needs.
+    """Returns the Secret's data, which is everything that a client needs to connect with a token.
 
     The endpoint's scheme stays http until every Pod serves TLS. This keeps the endpoint working during a TLS migration.
     """
@@ -39,16 +43,26 @@ def build_connection_data(world: ObservedState, token: str) -> dict[str, str]:
     tls_requested = stage_of_spec(cluster.spec.tls) is not TlsStage.PLAIN
     tls_still_required = TlsStage.REQUIRED in stages
     scheme = "https" if (tls_requested or tls_still_required) and stages and TlsStage.PLAIN not in stages else "http"
-    data = {ENDPOINT: names.endpoint(cluster.name, cluster.namespace, scheme), TOKEN: token}
+    data = {ENDPOINT: names.endpoint(cluster.name, cluster.namespace, scheme), **_build_credentials(token)}
     return data | ({AUTHORITY: world.authorities} if world.certified else {})
 
 
-def build_secret(world: ObservedState, user: User | None, token: str) -> Manifest:
+def _build_credentials(token: str) -> dict[str, str]:
+    """Returns the token, and the same credential as the user name and password that etcd clients expect."""
+    return {TOKEN: token, USERNAME: token.rpartition(".")[0], PASSWORD: token}
+
+
+def build_secret(world: ObservedState, user: User | None, token: str, pair: KeyPair | None = None) -> Manifest:
     """Returns the Secret of a RaftUser, or the administrator's Secret if `user` is None."""
     cluster = world.cluster
     data = {key: base64.b64encode(text.encode()).decode() for key, text in build_connection_data(world, token).items()}
     if user is None:
         return build_child(cluster, "v1", "Secret", names.client_admin(cluster.name), type="Opaque", data=data)
+    if pair is not None:
+        data |= {
+            CERTIFICATE: base64.b64encode(pair.certificate).decode(),
+            PRIVATE_KEY: base64.b64encode(pair.key).decode(),
+        }
     owner = names.owner(user.name, user.uid) | {"kind": names.USER_KIND}
     meta = {
         "name": user.name,
@@ -77,6 +91,42 @@ def token_in(live: Manifest | None, user: User | None) -> str:
     return token if name == token_name(user) and len(rest) >= SHORTEST_SECRET else ""
 
 
+def gets_certificate(cluster: Cluster, user: User) -> bool:
+    return user.spec.client_certificate and cluster.spec.has_user_certificates
+
+
+def certificate_prefix_of(name: str) -> str:
+    """Returns the part of a common name that identifies a RaftUser, or an empty string for any other name."""
+    match = _COMMON_NAME.fullmatch(name)
+    return match[1] if match is not None else ""
+
+
+def certificate_in(cluster: Cluster, user: User, live: Manifest | None) -> KeyPair | None:
+    """Returns the certificate in a Secret, if it was issued for this very RaftUser and the user should have one."""
+    pair = read_key_pair(live) if gets_certificate(cluster, user) else None
+    return pair if pair and certificate_prefix_of(common_name(pair.certificate)) == user.certificate_prefix else None
+
+
+def certificate_name_in(cluster: Cluster, user: User, live: Manifest | None) -> str:
+    pair = certificate_in(cluster, user, live)
+    return common_name(pair.certificate) if pair is not None else ""
+
+
+def has_issued_certificate(live: Manifest) -> bool:
+    """Returns True if the Secret has a certificate for any RaftUser. A certificate added by hand does not count."""
+    return bool(certificate_prefix_of(common_name(_read_text(live, CERTIFICATE).encode())))
+
+
+def build_patch_without_certificate(live: Manifest) -> Manifest:
+    """Returns a merge patch that removes an issued certificate.
+
+    Server-side apply would not remove keys that the Secret was created or restored with.
+    """
+    meta = {key: live["metadata"][key] for key in ("name", "namespace", "resourceVersion")}
+    data = dict.fromkeys((CERTIFICATE, PRIVATE_KEY) if has_issued_certificate(live) else ())
+    return {"apiVersion": "v1", "kind": "Secret", "metadata": meta, "data": data}
+
+
 def is_copy(live: Manifest | None, user: User | None) -> bool:
     """Returns True if this Secret has no owner and is a copy of a client Secret from another namespace."""
     meta = (live or {}).get("metadata", {})
@@ -90,12 +140,12 @@ def is_copy(live: Manifest | None, user: User | None) -> bool:
 
 
 def build_detach_patch(live: Manifest, cluster: Key, token: str) -> Manifest:
-    """Returns a merge patch that points a copied Secret at `cluster`, with a new token."""
+    """Returns a merge patch that points a copied Secret at `cluster`, with a new token and no certificate."""
     scheme = "https" if _read_text(live, ENDPOINT).startswith("https:") else "http"
-    texts = {ENDPOINT: names.endpoint(cluster[1], cluster[0], scheme), TOKEN: token}
-    meta = {key: live["metadata"][key] for key in ("name", "namespace", "resourceVersion")}
-    data = {key: base64.b64encode(text.encode()).decode() for key, text in texts.items()}
-    return {"apiVersion": "v1", "kind": "Secret", "metadata": meta, "data": data}
+    texts = {ENDPOINT: names.endpoint(cluster[1], cluster[0], scheme), **_build_credentials(token)}
+    patch = build_patch_without_certificate(live)
+    patch["data"] |= {key: base64.b64encode(text.encode()).decode() for key, text in texts.items()}
+    return patch
 
 
 def find_reusable_token(live: Manifest | None, user: User | None) -> str:
@@ -116,11 +166,14 @@ def is_name_taken(cluster: Cluster, user: User | None, live: Manifest | None) ->
 
 
 def is_up_to_date(world: ObservedState, user: User | None, live: Manifest | None) -> bool:
-    """Returns True if the Secret is up to date. Its token may still have to be registered with the members."""
+    """Returns True if the Secret is up to date. It does not check whether a new certificate is due."""
     token = token_in(live, user)
     if live is None or not token or not _is_owned(world.cluster, user, live):
         return False
-    desired = build_secret(world, user, token)
+    pair = certificate_in(world.cluster, user, live) if user is not None else None
+    if pair is None and has_issued_certificate(live):
+        return False
+    desired = build_secret(world, user, token, pair)
     del desired["metadata"]["ownerReferences"]  # the Secret may have additional owners
     return covers(live, desired)
 

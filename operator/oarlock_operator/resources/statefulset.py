@@ -29,6 +29,7 @@ from ..quantities import evaluate_quantity
 from ..state.observed import Cluster
 from ..state.timing import DEFAULT_DRAIN_SECONDS, timing_of_pod
 from ..state.tls_stage import TlsStage
+from .certificates import USER_CA_KEY
 from .common import build_child
 from .pod_settings import apply_pod_settings, without_ids
 from .recorded_defaults import NO_DEFAULTS, Defaults
@@ -43,6 +44,7 @@ SCRAPE_ANNOTATIONS = {
 }
 CERTIFICATE_DIRECTORY = "/etc/oarlock/certificate"
 CLIENT_CA_DIRECTORY = "/etc/oarlock/client-ca"
+USER_CA_DIRECTORY = "/etc/oarlock/user-ca"
 NAMESPACE_DIRECTORY = "/etc/oarlock/namespace"
 """This directory stops a member from starting in a Pod that was copied to another namespace.
 
@@ -80,7 +82,17 @@ def build_template(
     variables = tuple(cluster.spec.member_variables().items())
     assigned_ids, client_ca = defaults.assigned_ids, cluster.spec.client_ca
     return _build_template(
-        cluster.name, cluster.namespace, image, resources_json, stage, ops, settings, assigned_ids, variables, client_ca
+        cluster.name,
+        cluster.namespace,
+        image,
+        resources_json,
+        stage,
+        ops,
+        settings,
+        assigned_ids,
+        variables,
+        client_ca,
+        cluster.spec.has_user_certificates,
     )
 
 
@@ -96,6 +108,7 @@ def _build_template(
     assigned_ids: bool,
     variables: tuple[tuple[str, str], ...],
     client_ca: ClientCa | None,
+    user_certificates: bool,
 ) -> Template:
     metadata = {"labels": names.labels(name), "annotations": SCRAPE_ANNOTATIONS | names.UNPRUNED}
     if USAGE["etcd_metrics"].variable in dict(variables):
@@ -107,6 +120,8 @@ def _build_template(
         _add_tls(body, name, names.client_url(name, namespace, "$(POD_NAME)", stage.scheme), stage, ops)
         if client_ca is not None:
             _add_client_ca(body, client_ca)
+        if user_certificates:
+            _add_user_ca(body, name)
     body["spec"]["containers"][0]["env"] += [{"name": variable, "value": value} for variable, value in variables]
     _extend_shutdown(body)
     if settings:
@@ -253,6 +268,18 @@ def _add_client_ca(body: Manifest, source: ClientCa) -> None:
     secret, config_map = {"secretName": source.name, "items": items}, {"name": source.name, "items": items}
     volume = {"secret": secret} if source.kind == "Secret" else {"configMap": config_map}
     body["spec"]["volumes"].append({"name": "oarlock-client-ca", **volume})
+
+
+def _add_user_ca(body: Manifest, name: str) -> None:
+    """Adds the CAs of the RaftUsers' certificates to a Pod template, in place. The private key is not mounted.
+
+    An image that is too old ignores the variable. That is safe, because its member then accepts no such certificate.
+    """
+    (container,) = body["spec"]["containers"]
+    container["env"].append({"name": "OARLOCK_TLS_TOKEN_CA", "value": f"{USER_CA_DIRECTORY}/{USER_CA_KEY}"})
+    container["volumeMounts"].append({"name": "oarlock-user-ca", "mountPath": USER_CA_DIRECTORY, "readOnly": True})
+    secret = {"secretName": names.user_ca_secret(name), "items": [{"key": USER_CA_KEY, "path": USER_CA_KEY}]}
+    body["spec"]["volumes"].append({"name": "oarlock-user-ca", "secret": secret})
 
 
 def _build_pod(name: str, namespace: str, image: str, resources: str, scheme: str) -> dict[str, Any]:

@@ -250,7 +250,7 @@ class ObservedState:
     draining_seconds: float = 0.0  # how long the next removal has been waiting for members to drain
     may_roll: bool = True  # whether the limit on concurrent rolling updates lets this cluster start one
     refused: str = ""  # why Kubernetes rejected the desired Pod template in a dry run
-    access: ObservedAuth | None = None  # None if `spec.auth` is absent or the tokens cannot be read from a leader
+    access: ObservedAuth | None = None  # None if the tokens cannot be read from a leader
 
     def with_members(self, observations: tuple[MemberObservation, ...], barrier: Barrier | None) -> ObservedState:
         return replace(self, observations=observations, barrier=barrier)

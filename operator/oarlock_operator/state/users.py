@@ -9,6 +9,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import TypeAlias
 
+from oarlock.tls.ca import KeyPair
 from oarlock.wire.auth_models import TokenModel
 
 from .. import names
@@ -44,6 +45,10 @@ class User:
     def token_name(self) -> str:
         return names.user_token(self.namespace, self.name)
 
+    @property
+    def certificate_prefix(self) -> str:
+        return names.certificate_prefix(self.uid)
+
 
 @dataclass(frozen=True, slots=True)
 class ObservedAuth:
@@ -59,7 +64,15 @@ class ObservedAuth:
     secrets: Mapping[Key, Manifest | None] = field(default_factory=dict)  # only for users checked in this reconcile
     failures: Mapping[Key, str] = field(default_factory=dict)  # the error of each user whose last step recently failed
     hidden: str = ""  # why RaftUsers cannot be listed
-    unread: frozenset[str] = frozenset()  # the token names of RaftUsers that this operator version cannot parse
+    unread: frozenset[str] = frozenset()  # the token names and certificate prefixes of unparsable RaftUsers
+
+
+@dataclass(frozen=True, slots=True)
+class NewCertificate:
+    """A client certificate to issue. A renewal keeps the common name `name`. If it is empty, a new one is generated."""
+
+    signer: KeyPair
+    name: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,6 +85,7 @@ class WriteSecret:
     user: User | None
     live: Manifest | None
     token: str
+    certificate: KeyPair | NewCertificate | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,11 +105,19 @@ class IssueToken:
 
 
 @dataclass(frozen=True, slots=True)
+class IssueCertificateToken:
+    """Give a user's permissions to the certificates with the common name `name`."""
+
+    user: User
+    name: str
+
+
+@dataclass(frozen=True, slots=True)
 class RevokeToken:
     name: str
 
 
-AuthStep: TypeAlias = WriteSecret | SetAuth | IssueToken | RevokeToken
+AuthStep: TypeAlias = WriteSecret | SetAuth | IssueToken | IssueCertificateToken | RevokeToken
 
 
 def parse_user(raw: Manifest) -> User:

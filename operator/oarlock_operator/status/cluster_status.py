@@ -18,7 +18,7 @@ from oarlock.wire.admin_models import ConfigurationModel
 
 from .. import names
 from ..api.status import CatchUp, Condition, MemberStatus, Status, TlsStatus
-from ..diagnosis import snapshots
+from ..diagnosis import auth_left_enabled, snapshots
 from ..diagnosis.diagnose import ClusterHealth, Diagnosis
 from ..diagnosis.known_revision import compute_known_revision
 from ..planner import certificates, pod_templates
@@ -76,6 +76,7 @@ def build_status(
         known_revision=compute_known_revision(world),
         snapshot_now=snapshots.find_completed_request(world, diagnosis),
         rotate_token=request_of(world.children.get(f"Secret/{names.admin_secret(cluster.name)}")),
+        auth_left_enabled=auth_left_enabled.is_left_enabled(world, diagnosis) or None,
         tls=_build_tls(world),
         members=members,
         conditions=tuple(
@@ -295,6 +296,8 @@ def list_status_changes(before: Status, after: Status) -> list[StatusChange]:
         )
     if (blocked := _find_stuck_condition(after)) is not None and _find_stuck_condition(before) is None:
         changes.append(StatusChange(blocked.reason, blocked.message, type="Warning"))
+    if after.auth_left_enabled and not before.auth_left_enabled:
+        changes.append(StatusChange(auth_left_enabled.REASON, auth_left_enabled.MESSAGE, type="Warning"))
     if _is_hibernated(after) and not _is_hibernated(before):
         changes.append(StatusChange("Hibernated", "All members are stopping. Their volumes are kept."))
     if after.leader and after.leader != before.leader:

@@ -9,7 +9,7 @@ from functools import partial
 from oarlock.wire.admin_models import State
 
 from .. import names
-from ..diagnosis import client_ca, snapshots
+from ..diagnosis import auth_left_enabled, client_ca, snapshots
 from ..diagnosis.diagnose import ClusterHealth, Diagnosis, holds_data, iter_statuses, list_blocked_claims, list_diverged
 from ..diagnosis.pod_diagnostics import explain_unreachable
 from ..diagnosis.storage_class import describe_progress, has_different_class
@@ -231,6 +231,8 @@ def report_degraded(world: ObservedState, diagnosis: Diagnosis) -> ConditionValu
         return make_condition(
             True, "SnapshotFailed", f"{failed} The operator retries every minute while a snapshot is due."
         )
+    if auth_left_enabled.is_left_enabled(world, diagnosis):
+        return make_condition(True, auth_left_enabled.REASON, auth_left_enabled.MESSAGE)
     if len(voters) % 2 == 0:
         return make_condition(
             False, "EvenSize", f"All {len(voters)} voters participate. {_explain_even_voters(len(voters))}"

@@ -8,8 +8,9 @@ from functools import partial
 from .. import names
 from ..api.base import Manifest
 from ..api.user import UserCondition, UserStatus
-from ..planner.rules.auth import is_accepted, is_registered
-from ..resources.client_secrets import is_name_taken, is_up_to_date
+from ..planner import pod_templates, user_certificates
+from ..planner.rules.auth import is_accepted, is_certificate_registered, is_registered
+from ..resources.client_secrets import certificate_in, certificate_name_in, is_name_taken, is_up_to_date
 from ..state.observed import ObservedState
 from ..state.users import ObservedAuth, User
 from .cluster_status import build_condition
@@ -52,6 +53,8 @@ def report_ready(world: ObservedState, access: ObservedAuth, user: User) -> Cond
             f"RaftCluster {where} does not accept RaftUsers from namespace {user.namespace}. Ask its administrator to "
             "add the namespace to spec.auth.userNamespaces.",
         )
+    if cluster.spec.auth is None:
+        return _report_kept_token(world, access, user) if user.key in access.secrets else None
     if why := access.failures.get(user.key):
         return report_failure(why)
     if user.key not in access.secrets:
@@ -60,16 +63,67 @@ def report_ready(world: ObservedState, access: ObservedAuth, user: User) -> Cond
     if is_name_taken(cluster, user, live):
         return make_condition(False, "SecretTaken", _explain_name_taken(user, live or {}))
     if is_up_to_date(world, user, live) and is_registered(user, live, access):
+        if user.spec.client_certificate and (problem := _find_certificate_problem(world, access, user)):
+            return make_condition(False, *problem)
+        credentials = ", a token and a client certificate" if user.spec.client_certificate else " and a token"
         off = cluster.spec.auth is not None and not cluster.spec.auth.enabled
         rest = f" RaftCluster {where} does not require tokens yet, because spec.auth.enabled is false." if off else ""
         return make_condition(
             True,
             "TokenIssued",
-            f"Secret {user.name} holds the endpoint and a token with the requested permissions.{rest}",
+            f"Secret {user.name} holds the endpoint{credentials} with the requested permissions.{rest}",
         )
     return make_condition(
         False, "TokenPending", "The new or changed token has not been registered with the members yet."
     )
+
+
+def report_unconfigured(user: User) -> ConditionValue:
+    make_condition, where = partial(ConditionValue, "Ready"), "/".join(user.cluster)
+    why = f"RaftCluster {where} has no spec.auth, so the operator neither issues nor changes its tokens."
+    return make_condition(False, "AuthNotConfigured", f"{why} Set spec.auth there.")
+
+
+def _report_kept_token(world: ObservedState, access: ObservedAuth, user: User) -> ConditionValue:
+    """Returns the condition Ready for a cluster whose `spec.auth` was removed."""
+    make_condition, live = partial(ConditionValue, "Ready"), access.secrets[user.key]
+    has_token = not is_name_taken(world.cluster, user, live) and is_registered(user, live, access)
+    if not has_token or (user.spec.client_certificate and _find_certificate_problem(world, access, user)):
+        return report_unconfigured(user)
+    return make_condition(
+        True,
+        "TokenKept",
+        f"The credentials in Secret {user.name} still work. RaftCluster {world.cluster.scope} has no spec.auth, so the "
+        "operator neither updates nor renews them.",
+    )
+
+
+def _find_certificate_problem(world: ObservedState, access: ObservedAuth, user: User) -> tuple[str, str] | None:
+    """Returns a reason and a message unless every responding member accepts the user's certificate."""
+    cluster, live = world.cluster, access.secrets[user.key]
+    if why := user_certificates.explain_unavailable(world) or _explain_old_image(world):
+        return "CertificateUnavailable", f"The token works, but a client certificate is not available. {why}"
+    pair, name = certificate_in(cluster, user, live), certificate_name_in(cluster, user, live)
+    if pair is None or not user_certificates.is_valid(world, pair) or not is_certificate_registered(user, name, access):
+        return "CertificatePending", "The client certificate has not been issued and registered with the members yet."
+    if rejecting := user_certificates.list_rejecting_members(world, pair):
+        return (
+            "CertificatePending",
+            f"The certificate's CA has not been loaded by {', '.join(rejecting)} yet. This takes up to two minutes, or "
+            f"until the rolling update of RaftCluster {cluster.scope} has finished.",
+        )
+    return None
+
+
+def _explain_old_image(world: ObservedState) -> str:
+    """Returns a message if a member does not support a token CA although it already runs the image in the spec."""
+    if pod_templates.read_live_hash(world) != pod_templates.render_spec(world).hash:
+        return ""
+    for observation in world.observations:
+        status = observation.status
+        if status is not None and status.token_ca is None and pod_templates.is_updated(world, observation.pod):
+            return f"Version {status.version} is too old, so update spec.image of RaftCluster {world.cluster.scope}."
+    return ""
 
 
 def report_failure(why: str) -> ConditionValue:

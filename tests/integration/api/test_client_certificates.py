@@ -15,6 +15,7 @@ from collections.abc import AsyncIterator
 import httpx
 import pytest
 from tests.integration.support.commands import Shell
+from tests.support import x509_certificates
 from tests.support.client_certificates import CertifyingMember, certifying_member, new_ca
 from tests.support.process_cluster import cluster
 from tests.support.releases import V0_2_0, python
@@ -269,6 +270,8 @@ def test_unusable_client_ca_prevents_the_start(tmp_path: pathlib.Path) -> None:
     own = members.issue("a", ["127.0.0.1"])
     serve = ["serve", "--data-dir", tmp_path / "data", "--cluster-token-file", tmp_path / "absent"]
     tls = ["--tls-cert", own.certificate, "--tls-key", own.key, "--tls-ca", own.authority]
+    unconstrained = tmp_path / "unconstrained.pem"
+    unconstrained.write_bytes(x509_certificates.certificate(datetime.datetime.now(datetime.UTC), ca="root").certificate)
     for options, message in [
         (["--tls-client-ca", members.file], b"requires TLS on the client port"),
         ([*tls, "--tls-client", "off", "--tls-client-ca", members.file], b"requires TLS on the client port"),
@@ -276,6 +279,9 @@ def test_unusable_client_ca_prevents_the_start(tmp_path: pathlib.Path) -> None:
         ([*tls, "--tls-client-ca", own.key], b"does not contain a PEM certificate"),
         ([*tls, "--tls-client-ca", members.file], b"use a separate CA for clients"),
         ([*tls, "--tls-client-ca", own.certificate], b"use a separate CA for clients"),
+        (["--tls-token-ca", members.file], b"--tls-token-ca requires TLS on the client port"),
+        ([*tls, "--tls-token-ca", members.file], b"use a separate CA for clients"),
+        ([*tls, "--tls-token-ca", unconstrained], b"pathlen:0"),
     ]:
         result = Shell({}).run(*serve, *options)
         assert result.returncode != 0

@@ -30,7 +30,7 @@ from oarlock_operator.admin_client import MemberClient
 from oarlock_operator.api.base import Manifest
 from oarlock_operator.controller.reconcile import Reconciler
 from oarlock_operator.planner import drain
-from oarlock_operator.resources.statefulset import CERTIFICATE_DIRECTORY
+from oarlock_operator.resources.statefulset import CERTIFICATE_DIRECTORY, USER_CA_DIRECTORY
 from oarlock_operator.state.observed import Endpoint
 from oarlock_operator.state.tls_stage import stage_of_template
 
@@ -109,12 +109,18 @@ class Town(Sim):
         options = [arg.replace(CERTIFICATE_DIRECTORY, str(self.root / uid)) for arg in options]
         options = [arg.replace("$(POD_NAME)", self.address(name)) for arg in options]
         member = MemberProcess(name, volume, token, options, host=self.address(name), ports=PORTS)
-        member.start()
+        variables = [
+            f"{one['name']}={one['value']}" for one in container["env"] if one["name"].startswith("OARLOCK_TLS_")
+        ]
+        variables = [variable.replace(USER_CA_DIRECTORY, str(self.root / uid)) for variable in variables]
+        member.start(*(["env", *variables] if variables else []))
         self.processes[uid] = member
 
     def write_certificate(self, uid: str) -> None:
         """As the kubelet does: the Secret's present files, where the pod has them."""
         data = self.objects.get(("Secret", names.certificate_secret(NAME)), {}).get("data", {})
+        users = self.objects.get(("Secret", names.user_ca_secret(NAME)), {}).get("data", {})
+        data = data | {key: value for key, value in users.items() if key == "user-ca.crt"}
         (self.root / uid).mkdir(exist_ok=True)
         for key, value in data.items():
             file, content = self.root / uid / key, base64.b64decode(value)

@@ -88,7 +88,7 @@ class AuthSim(Sim):
         if status := self.refuses.get((verb, kind, name)):
             raise KubeError(status, "no")
 
-    def add_user(self, name: str, namespace: str = NAMESPACE, cluster: str = NAME, **rights: list[str]) -> None:
+    def add_user(self, name: str, namespace: str = NAMESPACE, cluster: str = NAME, **rights: Any) -> None:
         spec = {"cluster": {"name": cluster, "namespace": NAMESPACE}, **rights}
         meta = {"name": name, "namespace": namespace, "generation": 1}
         self.put({"apiVersion": names.API_VERSION, "kind": names.USER_KIND, "metadata": meta, "spec": spec})

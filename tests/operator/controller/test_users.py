@@ -80,12 +80,30 @@ async def test_overwritten_secret_is_repaired() -> None:
     secret = sim.objects[("Secret", "web")]
     secret["data"]["endpoint"] = ""
     await sim.run(5, reconciler)
-    assert sim.secret("web") == {"token": token, "endpoint": "http://demo.default.svc:2379"}
+    assert sim.secret("web") == {
+        "token": token,
+        "endpoint": "http://demo.default.svc:2379",
+        "username": "raftuser.default.web",
+        "password": token,
+    }
     secret = sim.objects[("Secret", "web")]
     secret["data"]["token"] = base64.b64encode(b"raftuser.default.web.guess").decode()
     await sim.run(5, reconciler)
     assert sim.lets_in("web")
     assert len(sim.secret("web")["token"]) > 40
+
+
+async def test_secret_of_an_older_operator_gains_etcd_credentials_and_keeps_its_token() -> None:
+    sim = AuthSim(1)
+    sim.add_user("web", read=["a/"])
+    await sim.run(14)
+    complete = {name: sim.secret(name) for name in ("web", ADMIN[1])}
+    for name in complete:
+        del sim.objects["Secret", name]["data"]["username"], sim.objects["Secret", name]["data"]["password"]
+    sim.calls.clear()
+    await sim.run(40)
+    assert {name: sim.secret(name) for name in complete} == complete
+    assert sim.calls == []
 
 
 async def test_editing_permissions_keeps_the_secret_and_its_token() -> None:
@@ -249,13 +267,13 @@ async def test_authentication_waits_for_older_members_and_reports_them() -> None
     assert sim.lets_in("web")
 
 
-async def test_cluster_without_spec_auth_causes_no_token_or_user_requests() -> None:
+async def test_cluster_without_spec_auth_changes_no_token_and_reads_no_user() -> None:
     """As every cluster was before there was one."""
     sim = AuthSim()
     sim.edit(auth=None)
     sim.add_user("web", read=["a/"])
     await sim.run()
-    of_access = ("tokens", "issue", "revoke", "switch")
+    of_access = ("issue", "revoke", "switch")
     assert not [one for one in sim.asked if one[0] in of_access or one[1] == names.USER_KIND or one[2] == ADMIN[1]]
 
 

@@ -287,6 +287,7 @@ def status(sim: Sim, pod: Manifest, disk: Disk) -> admin_models.StatusResponse:
         duplicates=sim.duplicates,
         certificate=tls.said(sim.certificates.get(pod["metadata"]["uid"])),
         client_authorities=tls.client_authorities(sim, pod),
+        token_ca=tls.token_ca(sim, pod),
         tokens=[token_id(token) for token in sim.tokens[pod["metadata"]["uid"]]],
     )
 

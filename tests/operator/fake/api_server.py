@@ -163,6 +163,19 @@ class FakeKube:
             self.sim.maybe_crash()
         return self._told(copied(made))
 
+    async def merge(self, manifest: Manifest) -> Manifest:
+        """Applies a merge patch to the data of a Secret."""
+        key = (manifest["kind"], manifest["metadata"]["name"])
+        await self.sim.before("merge", *key)
+        live = self.sim.objects.get(key)
+        if live is None or live["metadata"]["resourceVersion"] != manifest["metadata"]["resourceVersion"]:
+            raise KubeError(404 if live is None else 409, "the object was deleted or changed")
+        live["data"] = {name: value for name, value in (live["data"] | manifest["data"]).items() if value is not None}
+        self.sim.touch(live)
+        self.sim.effect(f"merge {'/'.join(key)}", write=True)
+        self.sim.maybe_crash()
+        return self._told(copied(live))
+
     async def delete(self, manifest: Manifest, *, unchanged: bool, orphan: bool = False) -> None:
         meta = manifest["metadata"]
         key = (manifest["kind"], meta["name"])

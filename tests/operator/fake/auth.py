@@ -66,10 +66,12 @@ class AccessCalls:
             raise MemberError("every member must run version 0.2 first", "version_not_in_force", 503)
 
     def _keep(self: FakeMembers, request: TokenRequest) -> None:
-        assert request.sha256 is not None, "a secret would travel, and be lost with the answer"
+        assert request.sha256 or request.certificate, "a secret would travel, and be lost with the answer"
         known, tokens = self.sim.book.tokens.get(request.name), self.sim.book.tokens
         rights = {key: getattr(request, key) for key in RIGHTS}
-        made = TokenModel(name=request.name, sha256=request.sha256, **rights)
+        made = TokenModel(
+            name=request.name, sha256=request.sha256 or "", certificate=bool(request.certificate), **rights
+        )
         if known not in (None, made) and not request.replace:
             raise MemberError("there is a token of that name", "token_exists", 409)
         tokens[request.name] = made

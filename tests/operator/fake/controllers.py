@@ -184,7 +184,8 @@ def kubelet(sim: Sim, pod: Manifest) -> bool:
         sim.tokens[meta["uid"]] = tuple(tokens.values())  # its files follow; they stay when the Secret is gone
     late = name in sim.old_files and meta["uid"] in sim.certificates
     if stage_of_template(pod) and not late and (files := tls.files_of(sim, meta["labels"][names.CLUSTER_LABEL])):
-        sim.certificates[meta["uid"]] = files
+        loaded = sim.certificates.get(meta["uid"], files)  # A member keeps its CAs if their file is missing or empty.
+        sim.certificates[meta["uid"]] = files._replace(user_cas=files.user_cas or loaded.user_cas)
     if meta["uid"] not in sim.tokens or (stage_of_template(pod) and meta["uid"] not in sim.certificates):
         return _set_status(sim, pod, _pending([{"type": "PodScheduled", "status": "True"}]))
     return _set_status(sim, pod, _running(sim, pod))

@@ -25,6 +25,7 @@ class Files(NamedTuple):
 
     certificate: bytes
     authorities: bytes
+    user_cas: bytes = b""
 
 
 def files_of(sim: Sim, cluster: str) -> Files | None:
@@ -33,7 +34,8 @@ def files_of(sim: Sim, cluster: str) -> Files | None:
     certificate, key, authorities = (base64.b64decode(data.get(one, "")) for one in ("tls.crt", "tls.key", "ca.crt"))
     if not key_matches(KeyPair(certificate, key)) or b"BEGIN CERTIFICATE" not in authorities:
         return None
-    return Files(certificate, authorities)
+    users = sim.objects.get(("Secret", names.user_ca_secret(cluster)), {}).get("data") or {}
+    return Files(certificate, authorities, base64.b64decode(users.get("user-ca.crt", "")))
 
 
 def said(files: Files | None) -> CertificateModel | None:
@@ -99,3 +101,12 @@ def client_authorities(sim: Sim, pod: Manifest) -> list[str] | None:
     if pod["spec"]["containers"][0]["image"] in sim.old_images:
         return None
     return ["0123456789abcdef"] if has_client_ca(pod) else []
+
+
+def token_ca(sim: Sim, pod: Manifest) -> str | None:
+    """Returns the value of the member's status field, which an old image lacks."""
+    container, files = pod["spec"]["containers"][0], sim.certificates.get(pod["metadata"]["uid"])
+    if container["image"] in sim.old_images:
+        return None
+    is_set = any(variable["name"] == "OARLOCK_TLS_TOKEN_CA" for variable in container["env"])
+    return files.user_cas.decode() if is_set and files is not None else ""

@@ -127,3 +127,10 @@ def test_every_documented_stall_of_a_backup_is_a_finding_immediately() -> None:
 def test_the_status_command_shows_the_last_backup() -> None:
     last = {"name": "nightly-1", "time": stamp(3 * 3600), "location": "s3://bucket/a"}
     assert "last backup: nightly-1, 3 h ago" in drawn(changed(status={"lastBackup": last}))
+
+
+def test_authentication_that_was_left_enabled_is_found_once_and_beside_other_problems() -> None:
+    for reason, others in (("AuthLeftEnabled", []), ("SharedNode", ["SharedNode"])):
+        seen = changed(status={"authLeftEnabled": True, "conditions": [condition("Degraded", "True", reason)]})
+        assert codes(seen) == ["AuthLeftEnabled", *others]
+        assert "set spec.auth.enabled to false" in examine(seen)[0].why

@@ -106,6 +106,7 @@ def status_response(
         tokens=[token_id(token) for token in tokens.known],
         certificate=_certificate_model(credentials),
         client_authorities=_client_ca_ids(credentials),
+        token_ca=credentials.client_ca.token_authorities.decode() if credentials and credentials.client_ca else "",
         activity=activity,
         drain=drain,
     )
@@ -207,7 +208,7 @@ def _quarantine_model(quarantine: Quarantine) -> QuarantineModel:
 
 
 def _client_ca_ids(credentials: Credentials | None) -> list[str]:
-    if credentials is None or credentials.client_ca is None:
+    if credentials is None or credentials.client_ca is None or not credentials.client_ca.authorities:
         return []
     return [certificate.id for certificate in certificate_infos(credentials.client_ca.authorities)]
 

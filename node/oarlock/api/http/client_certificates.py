@@ -1,4 +1,4 @@
-"""Closes a client's connection when the CA that issued its certificate is removed from `--tls-client-ca`.
+"""Closes a client's connection when the CA that issued its certificate is no longer trusted.
 
 TLS verifies a certificate only during the handshake, and a client may keep its connection for months.
 

@@ -305,6 +305,14 @@ def serve(
             " certificate can replace a token (see `oarlock token create --certificate`).",
         ),
     ] = None,
+    tls_token_ca: Annotated[
+        Path | None,
+        typer.Option(
+            envvar="OARLOCK_TLS_TOKEN_CA",
+            help="PEM file with CAs whose client certificates can only replace a token. Unlike --tls-client-ca, this"
+            " option neither requires a certificate nor admits a client while authentication is disabled.",
+        ),
+    ] = None,
     tls_client: Annotated[
         Mode | None,
         typer.Option(
@@ -368,7 +376,9 @@ def serve(
         modes = _modes(tls_cert, tls_client, tls_peer, tls_ops)
         peer_url = _checked_url(peer_url or listen[1].url(modes[1]), "--peer-url")
         client_url = _checked_url(client_url or listen[0].url(modes[0]), "--client-url")
-        certificates = _certificates(modes, client_url, peer_url, tls_client_ca, tls_cert, tls_key, tls_ca)
+        certificates = _certificates(
+            modes, client_url, peer_url, tls_client_ca, tls_token_ca, tls_cert, tls_key, tls_ca
+        )
         token, *further_tokens = read_tokens(cluster_token_file, accept_token_file or [])
         settings = NodeSettings(
             name=own_name,
@@ -528,12 +538,18 @@ def _modes(cert: Path | None, client: Mode | None, peer: Mode | None, ops: Mode)
 
 
 def _certificates(
-    modes: list[Mode], client_url: str, peer_url: str, client_ca: Path | None, *files: Path | None
+    modes: list[Mode],
+    client_url: str,
+    peer_url: str,
+    client_ca: Path | None,
+    token_ca: Path | None,
+    *files: Path | None,
 ) -> CertificateReloader | None:
     """Loads the TLS files, or returns None if TLS is not configured. Raises CommandError."""
-    if client_ca is not None and modes[0] is Mode.OFF:
+    if (client_ca or token_ca) and modes[0] is Mode.OFF:
+        option = "--tls-client-ca" if client_ca else "--tls-token-ca"
         raise CommandError(
-            "--tls-client-ca requires TLS on the client port: give --tls-cert, --tls-key and --tls-ca, and do not set"
+            f"{option} requires TLS on the client port: give --tls-cert, --tls-key and --tls-ca, and do not set"
             " --tls-client to off",
             USAGE,
         )
@@ -545,7 +561,7 @@ def _certificates(
     try:
         files_used = TlsFiles(certificate, key, authority)
         return CertificateReloader(
-            files_used, _tls_host(peer_url, modes[1]), _tls_host(client_url, modes[0]), client_ca
+            files_used, _tls_host(peer_url, modes[1]), _tls_host(client_url, modes[0]), client_ca, token_ca
         )
     except TlsError as e:
         raise CommandError(str(e), reason="file_error") from None

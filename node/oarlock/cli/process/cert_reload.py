@@ -18,29 +18,37 @@ from typing import Final, NamedTuple
 
 from oarlock.tls import Credentials, TlsError, TlsFiles, TlsPem, build_client_ca, build_credentials, read_pem
 from oarlock.tls import pem as pem_files
+from oarlock.tls.contexts import add_token_ca
 
 EVERY_SECONDS: Final = 5.0
 EXPIRY_WARNING: Final = datetime.timedelta(days=14)
 
 
 class _Content(NamedTuple):
-    """The content of the member's certificate, key and CA files. `client_ca` is empty if there is no client CA."""
+    """The content of the member's certificate, key and CA files. A CA is empty if it is not configured."""
 
     pem: TlsPem
     client_ca: bytes
+    token_ca: bytes
 
 
 class CertificateReloader:
     """Keeps a member's current TLS credentials in the attribute `now`, and calls `changed` when they are replaced."""
 
     def __init__(
-        self, files: TlsFiles, peer_host: str | None = "", client_host: str | None = "", client_ca: Path | None = None
+        self,
+        files: TlsFiles,
+        peer_host: str | None = "",
+        client_host: str | None = "",
+        client_ca: Path | None = None,
+        token_ca: Path | None = None,
     ) -> None:
         """Loads the files, or raises TlsError.
 
         `peer_host` and `client_host` are the hosts in the member's URLs, or None for a port without TLS.
         """
         self._files, self._hosts, self._client_ca = files, (peer_host, client_host), client_ca
+        self._token_ca = token_ca
         self._content = self._read()
         self.now = self._build(self._content)._replace(problems=tuple(self._problems(self._content).values()))
         self.changed: Callable[[Credentials], None] = lambda _: None
@@ -98,24 +106,31 @@ class CertificateReloader:
         return True
 
     def _read(self) -> _Content:
-        file = self._client_ca
-        return _Content(read_pem(self._files), pem_files.certificates(pem_files.read(file), file) if file else b"")
+        client_ca, token_ca = (
+            pem_files.certificates(pem_files.read(file), file) if file else b""
+            for file in (self._client_ca, self._token_ca)
+        )
+        return _Content(read_pem(self._files), client_ca, token_ca)
 
     def _build(self, content: _Content) -> Credentials:
-        credentials = build_credentials(self._files, content.pem)
-        if self._client_ca is None:
-            return credentials
         from oarlock.tls.checks import check_client_ca
 
-        client_ca = build_client_ca(self._client_ca, content.client_ca, content.pem)
-        check_client_ca(self._client_ca, content.client_ca, self._files, content.pem)
+        credentials, client_ca = build_credentials(self._files, content.pem), None
+        if self._client_ca is not None:
+            client_ca = build_client_ca(self._client_ca, content.client_ca, content.pem)
+            check_client_ca(self._client_ca, content.client_ca, self._files, content.pem)
+        if self._token_ca is not None:
+            client_ca = add_token_ca(client_ca, self._token_ca, content.token_ca, content.pem)
+            check_client_ca(self._token_ca, content.token_ca, self._files, content.pem)
         return credentials._replace(client_ca=client_ca)
 
     def _problems(self, content: _Content) -> dict[str, str]:
         # A member without TLS does not wait for `cryptography` to load.
         from oarlock.tls.checks import Hosts, certificate_problems, client_ca_problems
 
-        own_problems = certificate_problems(self._files, content.pem, Hosts(*self._hosts))
-        return (
-            own_problems | client_ca_problems(self._client_ca, content.client_ca) if self._client_ca else own_problems
-        )
+        problems = certificate_problems(self._files, content.pem, Hosts(*self._hosts))
+        if self._client_ca is not None:
+            problems = problems | client_ca_problems(self._client_ca, content.client_ca)
+        if self._token_ca is not None:
+            problems = problems | client_ca_problems(self._token_ca, content.token_ca, "token CA")
+        return problems

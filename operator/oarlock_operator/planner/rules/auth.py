@@ -4,6 +4,9 @@ The operator writes a token to a Secret, and then registers the token's digest w
 again if the Secret or the permissions change. It revokes the token if the RaftUser is deleted, or if the cluster does
 not accept RaftUsers from that RaftUser's namespace.
 
+A RaftUser's client certificate has its own certificate token, which is registered and revoked in the same way. Without
+`spec.auth`, the operator only revokes.
+
 The Secret is always written first. In the opposite order, the token would be lost if the operator stopped between
 registering it and storing it. Every reconcile compares the Secrets with the registered tokens. If the operator is
 interrupted, the next reconcile therefore performs the missing steps. This rule requires a leader, but not a fully
@@ -20,10 +23,30 @@ from oarlock.wire.auth_models import TokenModel
 from ... import names
 from ...api.base import Manifest
 from ...diagnosis.diagnose import ClusterHealth, Diagnosis, iter_statuses
-from ...resources.client_secrets import find_reusable_token, hash_token, is_name_taken, is_up_to_date, token_in
+from ...resources.client_secrets import (
+    certificate_name_in,
+    certificate_prefix_of,
+    find_reusable_token,
+    gets_certificate,
+    hash_token,
+    is_name_taken,
+    is_up_to_date,
+    token_in,
+)
 from ...state.observed import Cluster, ObservedState
-from ...state.users import AuthStep, IssueToken, ObservedAuth, RevokeToken, SetAuth, User, WriteSecret
+from ...state.users import (
+    AuthStep,
+    IssueCertificateToken,
+    IssueToken,
+    NewCertificate,
+    ObservedAuth,
+    RevokeToken,
+    SetAuth,
+    User,
+    WriteSecret,
+)
 from ..actions import IDLE, ReconcileAuth, Wait
+from ..user_certificates import plan_certificate
 
 
 def reconcile_auth(world: ObservedState, diagnosis: Diagnosis, wait: Wait) -> ReconcileAuth | Wait | None:
@@ -32,8 +55,7 @@ def reconcile_auth(world: ObservedState, diagnosis: Diagnosis, wait: Wait) -> Re
     This rule runs only if the other planner rules have returned a `Wait` instead of an action. `wait` is that `Wait`.
     If authentication is blocked and the cluster is otherwise idle, the result is a `Wait` that explains the cause.
     """
-    auth = world.cluster.spec.auth
-    if auth is None or not may_manage_tokens(world, diagnosis):
+    if not may_manage_tokens(world, diagnosis):
         return None
     blocked = _report_outdated(world, diagnosis)
     if not blocked and world.access is not None:
@@ -60,8 +82,9 @@ def may_manage_tokens(world: ObservedState, diagnosis: Diagnosis) -> bool:
 
 
 def is_accepted(cluster: Cluster, user: User) -> bool:
+    """Returns True if the user may have a token. Without `spec.auth`, every user may keep an existing token."""
     auth = cluster.spec.auth
-    return auth is not None and user.namespace in (cluster.namespace, *auth.user_namespaces)
+    return auth is None or user.namespace in (cluster.namespace, *auth.user_namespaces)
 
 
 def is_registered(user: User, live: Manifest | None, access: ObservedAuth) -> bool:
@@ -75,6 +98,12 @@ def is_registered(user: User, live: Manifest | None, access: ObservedAuth) -> bo
     )
 
 
+def is_certificate_registered(user: User, name: str, access: ObservedAuth) -> bool:
+    """Returns True if a certificate with the common name `name` has the permissions in the user's spec."""
+    token_info = access.tokens.get(name)
+    return token_info is not None and not token_info.sha256 and has_same_permissions(user, token_info)
+
+
 def has_same_permissions(user: User, token_info: TokenModel) -> bool:
     desired = (user.spec.read, user.spec.write, user.spec.lock, user.spec.call)
     granted = (token_info.read, token_info.write, token_info.lock, token_info.call)
@@ -83,27 +112,55 @@ def has_same_permissions(user: User, token_info: TokenModel) -> bool:
 
 def _plan_steps(world: ObservedState, diagnosis: Diagnosis, access: ObservedAuth) -> Iterator[tuple[AuthStep, str]]:
     """Yields the pending authentication steps in order, each with a phrase that says why it is needed."""
-    yield from _plan_auth_switch(world, diagnosis, access)
     users = [user for user in access.users or () if is_accepted(world.cluster, user) and not user.deleting]
-    if access.users is not None:
-        desired = {user.token_name for user in users} | access.unread
-        for name in sorted(access.tokens):
-            if name.startswith(names.USER_TOKENS) and name not in desired:
-                yield RevokeToken(name), f"token {name} does not belong to any RaftUser that may access this cluster"
+    if world.cluster.spec.auth is None:
+        yield from _plan_revocations(world.cluster, users, access)
+        return
+    yield from _plan_auth_switch(world, diagnosis, access)
+    yield from _plan_revocations(world.cluster, users, access)
+    leader = diagnosis.leader.status if diagnosis.leader is not None else None
+    has_certificate_tokens = leader is not None and leader.client_authorities is not None  # Release 0.2.0 has none.
     for user in users:
         if user.key not in access.secrets or user.key in access.failures:
             continue
         live, user_name = access.secrets[user.key], "/".join(user.key)
         if is_name_taken(world.cluster, user, live):
             continue
-        if not is_up_to_date(world, user, live):
+        certificate, name = plan_certificate(world, user, live), certificate_name_in(world.cluster, user, live)
+        if isinstance(certificate, NewCertificate) or not is_up_to_date(world, user, live):
             why = f"the Secret of RaftUser {user_name} is missing or outdated"
-            yield WriteSecret(user, live, find_reusable_token(live, user)), why
+            yield WriteSecret(user, live, find_reusable_token(live, user), certificate), why
         elif not is_registered(user, live, access):
             yield (
                 IssueToken(user, hash_token(token_in(live, user))),
                 f"the token of RaftUser {user_name} is new or has changed",
             )
+        elif name and has_certificate_tokens and not is_certificate_registered(user, name, access):
+            yield IssueCertificateToken(user, name), f"the certificate of RaftUser {user_name} needs its permissions"
+
+
+def _plan_revocations(cluster: Cluster, users: list[User], access: ObservedAuth) -> Iterator[tuple[AuthStep, str]]:
+    if access.users is not None:
+        desired = {name for user in users for name in _list_kept_tokens(cluster, user, access)} | access.unread
+        for name in sorted(access.tokens):
+            if name.startswith(names.USER_TOKENS) and desired.isdisjoint((name, certificate_prefix_of(name))):
+                yield RevokeToken(name), f"token {name} does not belong to any RaftUser that may access this cluster"
+
+
+def _list_kept_tokens(cluster: Cluster, user: User, access: ObservedAuth) -> Iterator[str]:
+    """Yields the names of the user's tokens. If the Secret was not read, a prefix stands for the certificate token."""
+    if user.key not in access.secrets:
+        yield user.token_name
+        if gets_certificate(cluster, user):
+            yield user.certificate_prefix
+        return
+    live = access.secrets[user.key]
+    # If the user has no Secret, the token may be that of a deleted user with the same name. With `spec.auth`, a new
+    # token replaces it.
+    if cluster.spec.auth is not None or not (live is None or is_name_taken(cluster, user, live)):
+        yield user.token_name
+    if name := certificate_name_in(cluster, user, live):
+        yield name
 
 
 def _plan_auth_switch(
@@ -133,7 +190,7 @@ def _plan_auth_switch(
 def _report_outdated(world: ObservedState, diagnosis: Diagnosis) -> Wait | None:
     assert diagnosis.leader is not None
     leader = diagnosis.leader.status
-    if leader is None or leader.cluster_version >= AUTH_SINCE:
+    if world.cluster.spec.auth is None or leader is None or leader.cluster_version >= AUTH_SINCE:
         return None
     versions = sorted({f"{status.name} ({status.version})" for _, status in iter_statuses(world)})
     return Wait(

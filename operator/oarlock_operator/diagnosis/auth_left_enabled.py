@@ -1,0 +1,28 @@
+"""Detects authentication that the operator enabled and that `spec.auth` no longer mentions. This module is pure.
+
+Removing `spec.auth` never disables authentication, because a rollback must not open a store to everyone. The evidence
+is the operator's administrator token in the replicated state, so it survives an upgrade or restart of the operator.
+"""
+
+from __future__ import annotations
+
+from .. import names
+from ..state.observed import ObservedState
+from .diagnose import Diagnosis
+
+REASON = "AuthLeftEnabled"
+MESSAGE = (
+    "Authentication is still enabled, because removing spec.auth does not disable it. Clients still need a token. To "
+    "disable authentication, set spec.auth.enabled to false (with Helm, auth.enabled=false). To keep it, set that "
+    "field to true. Until then, the operator issues no tokens and renews no client certificates."
+)
+
+
+def is_left_enabled(world: ObservedState, diagnosis: Diagnosis) -> bool:
+    """Returns the last known result while the tokens cannot be read."""
+    leader = diagnosis.leader.status if diagnosis.leader is not None else None
+    if world.cluster.spec.auth is not None or (leader is not None and not leader.access_rights):
+        return False
+    if leader is None or world.access is None:
+        return bool(world.cluster.status.auth_left_enabled)
+    return names.ADMIN_TOKEN in world.access.tokens

@@ -1,0 +1,90 @@
+"""Tests a cluster whose `spec.auth` was removed, as by `helm rollback`."""
+
+from __future__ import annotations
+
+import pytest
+from tests.operator.controller.support import AuthSim, said
+from tests.operator.fake.cluster import NAME, FakeKube
+
+from oarlock_operator import names
+from oarlock_operator.controller.reconcile import Reconciler
+from oarlock_operator.controller.unserved_users import UnservedUsersReconciler
+
+
+async def rolled_back(enabled: bool = True) -> tuple[AuthSim, Reconciler]:
+    sim = AuthSim(1, enabled=enabled, userNamespaces=["team"])
+    sim.add_user("web", read=["a/"])
+    sim.add_user("jobs", "team", read=["b/"])
+    operator = await sim.run(20)
+    sim.edit(auth=None)
+    await sim.run(3, operator)
+    return sim, operator
+
+
+@pytest.mark.parametrize("enabled", [True, False])
+async def test_deleted_users_are_revoked_and_the_others_keep_their_tokens(enabled: bool) -> None:
+    sim, operator = await rolled_back(enabled)
+    web, jobs = (sim.secret(name)["token"] for name in ("web", "jobs"))
+    del sim.objects[names.USER_KIND, "web"]
+    await sim.run(1, operator)
+    assert not sim.book.knows(web)
+    await sim.run(3, operator)
+    await UnservedUsersReconciler(FakeKube(sim), "", sim.wall, 0.0).reconcile(woken=True)
+    assert sim.book.knows(jobs)
+    assert sim.ready("jobs")[:2] == ("True", "TokenKept")
+
+    sim.annotate(names.PAUSED_ANNOTATION, "true")
+    del sim.objects[names.USER_KIND, "jobs"]
+    await sim.run(3, operator)
+    assert sim.book.knows(jobs)
+    await operator.close()
+    sim.annotate(names.PAUSED_ANNOTATION, None)
+    await sim.run(3)
+    assert not sim.book.knows(jobs)
+    assert sim.book.on == enabled
+
+
+@pytest.mark.parametrize("collected", [True, False])
+async def test_recreated_user_does_not_keep_the_token_of_its_predecessor(collected: bool) -> None:
+    sim, operator = await rolled_back()
+    token = sim.secret("web")["token"]
+    sim.add_user("web", read=["a/"])
+    if collected:
+        del sim.objects["Secret", "web"]
+    await sim.run(3, operator)
+    assert not sim.book.knows(token)
+    assert sim.ready("web")[:2] == ("False", "AuthNotConfigured")
+
+
+async def test_changed_permissions_are_reported_instead_of_applied() -> None:
+    sim, operator = await rolled_back()
+    tokens = dict(sim.book.tokens)
+    sim.edit_user("jobs", write=[""])
+    await sim.run(3, operator)
+    assert sim.book.tokens == tokens
+    assert sim.ready("jobs")[:2] == ("False", "AuthNotConfigured")
+
+
+async def test_status_and_one_event_report_that_authentication_is_still_enabled() -> None:
+    sim, operator = await rolled_back()
+    for paused in ("true", None):
+        sim.annotate(names.PAUSED_ANNOTATION, paused)
+        await sim.run(2, operator)
+        assert said(sim, "Degraded").startswith("True AuthLeftEnabled")
+    assert sim.progressing().reason == "Idle"
+    (event,) = [item for item in sim.objects.values() if item.get("reason") == "AuthLeftEnabled"]
+    assert "set spec.auth.enabled to false" in event["message"]
+    for auth in ({"enabled": False}, None):
+        sim.edit(auth=auth)
+        await sim.run(4, operator)
+        assert not sim.book.on
+        assert "authLeftEnabled" not in sim.objects[names.KIND, NAME]["status"]
+
+
+async def test_authentication_that_was_enabled_by_hand_is_not_reported() -> None:
+    sim = AuthSim(1)
+    sim.edit(auth=None)
+    sim.book.on = True
+    await sim.run(14)
+    assert said(sim, "Degraded").startswith("False AllHealthy")
+    assert ("list", names.USER_KIND, "") not in sim.asked
