@@ -15,7 +15,7 @@ from oarlock.wire.admin_models import ConfigurationModel, Role, State, StatusRes
 from oarlock_operator import names
 from oarlock_operator.api.base import ReadOnlyManifest
 from oarlock_operator.api.status import Condition, Status
-from oarlock_operator.state.pod_status import find_container_obstacle, find_scheduling_obstacle
+from oarlock_operator.state.pod_status import find_container_obstacle, find_scheduling_obstacle, split_status
 from oarlock_operator.state.timing import Timing, slowest_timing, timing_of_pod
 
 EXEC = "pods/exec"  # If this key is in `denied`, no member was queried.
@@ -168,10 +168,13 @@ def count_lag(observed: ObservedCluster, status: StatusResponse) -> int:
 
 
 def explain_pod_absence(pod: ReadOnlyManifest | None) -> str:
-    """Returns why the Pod is not running according to Kubernetes, or an empty string if it is running."""
+    """Returns why the Pod is not running according to Kubernetes, or an empty string if it is running.
+
+    The sidecars of a member are ignored.
+    """
     if pod is None:
         return "the Pod does not exist"
-    status = pod.get("status", {})
+    status, _ = split_status(pod.get("status", {}))
     if pod["metadata"].get("deletionTimestamp"):
         return "the Pod is being deleted"
     if status.get("phase") == "Failed":

@@ -14,6 +14,7 @@ from oarlock.wire.admin_models import Role
 from oarlock_kubectl.observed_state import EXEC, ObservedCluster, count_lag, explain_pod_absence
 from oarlock_operator import names
 from oarlock_operator.api.base import ReadOnlyManifest
+from oarlock_operator.state.pod_status import split_status
 
 COLORS = {"Available": {"True": "green", "False": "bold red"}, "Degraded": {"True": "yellow"}}
 
@@ -79,7 +80,7 @@ def summarize_member(observed: ObservedCluster, pod: str) -> dict[str, Any]:
         "node": pod_manifest["spec"].get("nodeName") if pod_manifest else None,
         "restarts": sum(
             container.get("restartCount", 0)
-            for container in pod_manifest.get("status", {}).get("containerStatuses", ())
+            for container in split_status(pod_manifest.get("status", {}))[0].get("containerStatuses", ())
         )
         if pod_manifest
         else None,

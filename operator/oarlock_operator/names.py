@@ -64,6 +64,10 @@ RECOVER_ANNOTATION = f"{GROUP}/recover"
 """On a RaftCluster: the user sets it to the RaftCluster's UID to request a quorum recovery."""
 JUMP_ANNOTATIONS = (f"{GROUP}/recover-bump-revision", f"{GROUP}/recover-min-revision")
 """On a RaftCluster: the size of a quorum recovery's revision jump, and the revision that the recovery must exceed."""
+MANAGERS_ANNOTATION = f"{GROUP}/field-managers"
+"""On a RaftCluster that was restored in place: its earlier `managedFields` as JSON, until they are reinstated."""
+APPLIED_ANNOTATION = f"{GROUP}/last-applied"
+"""On a RaftCluster that was restored in place: kubectl's last applied configuration, until it is reinstated."""
 ORIGIN_ANNOTATION = f"{GROUP}/origin"
 """On the Secrets with the admin token, the CA and the certificate: the scope (`NAMESPACE/NAME`) of the cluster that the
 Secret was created for."""

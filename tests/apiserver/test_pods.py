@@ -9,14 +9,16 @@ from typing import Any
 import pytest
 import yaml
 from tests.apiserver.conftest import Port
+from tests.apiserver.schema_values import SIDECAR
 from tests.apiserver.server import ApiServer
-from tests.apiserver.support import asking, cluster, refused
+from tests.apiserver.support import MERGE, asking, cluster, refused, until
 from tests.support.releases import RELEASED, extract
 
 from oarlock_operator import crd, names
 from oarlock_operator.api.base import Manifest
 from oarlock_operator.controller import observe
 from oarlock_operator.controller.pod_admission_check import find_template_rejection
+from oarlock_operator.k8s.client import KubeError
 from oarlock_operator.resources import statefulset
 from oarlock_operator.resources.common import covers
 from oarlock_operator.state.observed import ObservedState, Pod
@@ -71,6 +73,30 @@ OLD: Manifest = {  # as the oldest release had it, each field
 )
 async def test_pod_settings_that_the_operator_owns_are_rejected_with_422(real: Port, pod: Manifest) -> None:
     await refused(real.kube.create(asking(real, pod=pod)), 422)
+
+
+def sidecars(*containers: Manifest) -> Manifest:
+    return {"pod": {"extraContainers": [{"name": "second", "image": "a:1", **fields} for fields in containers]}}
+
+
+@pytest.mark.parametrize(
+    ("spec", "message"),
+    [
+        (sidecars({"name": "oarlock"}), "container name oarlock is reserved"),
+        (sidecars({}, {}), "Duplicate value"),
+        (sidecars({"ports": [{"containerPort": 2381}]}), "2381 are reserved"),
+        (sidecars({"ports": [{"containerPort": 1, "name": "ops"}]}), "ops are reserved"),
+        (sidecars(SIDECAR, {"ports": [{"containerPort": 9000}]}), "the same port"),
+        (sidecars(SIDECAR, {"ports": [{"containerPort": 1, "name": "agent"}]}), "the same port"),
+        (sidecars({"volumeMounts": [{"name": "data", "mountPath": "/x"}]}), "must set readOnly"),
+        (sidecars({"volumeMounts": [{"name": name, "mountPath": "/x"} for name in "ab"]}), "Duplicate value"),
+        ({"networkPolicy": {"clientsFrom": [{}]}}, "each source must have"),
+        ({"networkPolicy": {"metricsFrom": [{"ipBlock": {"cidr": "192.0.2.1"}}]}}, "cidr"),
+    ],
+)
+async def test_invalid_sidecar_or_source_is_rejected_with_its_cause(real: Port, spec: Manifest, message: str) -> None:
+    with pytest.raises(KubeError, match=message):
+        await real.kube.create(asking(real, **spec))
 
 
 async def test_pod_and_service_settings_are_stored_without_pruning(real: Port) -> None:
@@ -140,6 +166,8 @@ async def world(port: Port, before: Manifest | None = None, **after: Any) -> Obs
         ({"pod": {"volumeMounts": [{"name": "nope", "mountPath": "/x"}]}}, "nope"),
         ({"resources": {"requests": {"cpu": "2"}, "limits": {"cpu": "1"}}}, "must be less than or equal to cpu limit"),
         ({"pod": {**WHOLE, "priorityClassName": ""}}, ""),
+        (sidecars({"comand": ["sh"]}), "comand"),
+        (sidecars({"volumeMounts": [{"name": "nope", "mountPath": "/x"}]}), "nope"),
         ({}, ""),
     ],
     ids=str,
@@ -169,6 +197,25 @@ async def test_dry_run_detects_pod_security_violations_and_exceeded_quotas(serve
     label_only = await world(real, before=one, **one, pod={"labels": {"team": "a"}})
     assert await find_template_rejection(real.kube, label_only) == ""
     assert "exceeded quota: full" in await find_template_rejection(real.kube, await world(real, before=one, **two))
+
+
+async def test_sidecars_count_toward_the_quota(server: ApiServer, real: Port) -> None:
+    path, hard = f"/api/v1/namespaces/{real.namespace}", {"requests.cpu": "1700m"}
+    limits = [{"type": "Container", "defaultRequest": {"cpu": "300m"}}]
+    server.make(f"{path}/limitranges", {"metadata": {"name": "defaults"}, "spec": {"limits": limits}})
+    server.make(f"{path}/resourcequotas", {"metadata": {"name": "cpu"}, "spec": {"hard": hard}})
+    status = {"status": {"hard": hard, "used": {"requests.cpu": "1500m"}}}
+    server.http.patch(f"{path}/resourcequotas/cpu/status", json=status, headers=MERGE).raise_for_status()
+    member = {"resources": {"requests": {"cpu": "1"}}}
+
+    async def is_over_quota(**requests: str) -> bool:
+        after = sidecars(SIDECAR, {"resources": {"requests": requests}})
+        changed = await world(real, member | sidecars(SIDECAR), **member, **after)
+        return "exceeded quota" in await find_template_rejection(real.kube, changed)
+
+    await until(lambda: is_over_quota(cpu="201m"))  # Admission reads the quota from a cache.
+    assert await is_over_quota()
+    assert not await is_over_quota(cpu="200m")
 
 
 async def test_service_account_can_be_removed_from_the_pod_template(real: Port) -> None:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import re
 import shlex
 import threading
 from collections.abc import Iterator
@@ -17,10 +18,13 @@ from typing import Any
 
 import pytest
 import yaml
-from tests.apiserver.conftest import NUMBERS
+from tests.apiserver.conftest import NUMBERS, Port
 from tests.apiserver.server import ApiServer
+from tests.apiserver.support import until
+from tests.charts.rendering import CLUSTER
 from tests.e2e.shell import Shell
 from tests.operator.kubectl.support import AVAILABLE, SPEC, entry, put
+from tools import helm
 
 from oarlock_kubectl.kubectl import Kubectl
 from oarlock_operator import names
@@ -30,6 +34,10 @@ from oarlock_operator.backups.job_protocol import JobOrder, JobOutcome
 from oarlock_operator.backups.recorded_spec import record_spec
 from oarlock_operator.backups.worker import listing
 from oarlock_operator.backups.worker.stores import StoreError, open_store
+from oarlock_operator.controller import act, observe
+from oarlock_operator.diagnosis.diagnose import diagnose
+from oarlock_operator.planner.children import plan_children
+from oarlock_operator.state.observed import ObservedState
 
 pytestmark = pytest.mark.slow
 
@@ -161,6 +169,68 @@ def test_a_location_replaces_a_cluster_only_if_it_holds_a_backup(site: Site) -> 
     (cluster,) = site.items(names.PLURAL)
     assert cluster["metadata"]["uid"] != before[0]["metadata"]["uid"]
     assert cluster["spec"]["replicas"] == 1
+
+
+IN_PLACE = f"restore three --from pvc://backups/raft/three/02 --yes {IMAGE}"
+REMOVED_LATER = {"logLevel": "debug", "pod": {"env": [{"name": "A", "value": "b"}]}}
+
+
+def deploy(site: Site, tool: str, spec: dict[str, Any], annotations: dict[str, str]) -> None:
+    file = site.root / "deployed.json"
+    if tool == "helm":
+        file.write_text(json.dumps(spec | {"annotations": annotations}))
+        tool = f"{helm.path()} upgrade --install three {CLUSTER}"
+    else:
+        meta = {"name": "three", "annotations": annotations}
+        file.write_text(
+            json.dumps({"apiVersion": names.API_VERSION, "kind": names.KIND, "metadata": meta, "spec": spec})
+        )
+    site.shell.check(f"{tool} -n {site.namespace} -f {file}")
+
+
+def spec_owners(cluster: dict[str, Any]) -> dict[tuple[str, str], Any]:
+    entries = (entry for entry in cluster["metadata"]["managedFields"] if "f:spec" in entry["fieldsV1"])
+    return {(entry["manager"], entry["operation"]): entry["fieldsV1"]["f:spec"] for entry in entries}
+
+
+def assert_values_can_be_removed(site: Site, tool: str) -> None:
+    deploy(site, tool, {"minReadySeconds": 7}, {"kept": "a"})
+    (cluster,) = site.items(names.PLURAL)
+    assert not cluster["spec"].keys() & REMOVED_LATER.keys()
+    assert not cluster["metadata"]["annotations"].keys() & {"team", names.MANAGERS_ANNOTATION}
+    assert (cluster["spec"]["replicas"], cluster["spec"]["minReadySeconds"]) == (5, 7)
+
+
+@pytest.mark.parametrize("tool", ["helm", "kubectl apply", "kubectl apply --server-side"])
+def test_restore_in_place_keeps_the_field_managers(site: Site, tool: str) -> None:
+    """No operator reinstates the managers here, so the command does."""
+    deploy(site, tool, REMOVED_LATER, {"team": "a"})
+    site.shell.check(f"kubectl scale raft/three --replicas=5 -n {site.namespace}")
+    (before,) = site.items(names.PLURAL)
+    assert site.raft(IN_PLACE).returncode == 0
+    (after,) = site.items(names.PLURAL)
+    assert after["metadata"]["uid"] != before["metadata"]["uid"]
+    assert spec_owners(after) == spec_owners(before)
+    assert_values_can_be_removed(site, tool)
+
+
+async def test_operator_reinstates_the_field_managers_after_an_interrupted_restore(site: Site, real: Port) -> None:
+    deploy(site, "helm", REMOVED_LATER, {"team": "a"})
+    site.shell.check(f"kubectl scale raft/three --replicas=5 -n {site.namespace}")
+    script = site.root / "kubectl"  # The command stops right after it has deleted the RaftCluster.
+    original = script.read_text()
+    run = original.splitlines()[-1].removeprefix("exec ")
+    script.write_text(original.replace("\n", f'\ncase "$*" in delete*raftclusters*) {run}; exit 1;; esac\n', 1))
+    interrupted = site.shell.run(f"kubectl raft {IN_PLACE} -n {site.namespace}", TMPDIR=str(site.root))
+    assert site.items(names.PLURAL) == []
+    (advice,) = re.findall(r"run: (kubectl create -f \S+)", interrupted.stderr)
+    site.shell.check(advice)
+    await until(lambda: "restore" in site.items(names.PLURAL)[0].get("status", {}))
+
+    world = ObservedState(observe.parse_cluster(site.items(names.PLURAL)[0]), default_image="a:1")
+    await act.perform_child_step(plan_children(world, diagnose(world))[0], world, real.kube)
+    assert_values_can_be_removed(site, "helm")
+    assert "bootstrap" in site.items(names.PLURAL)[0]["spec"], "an upgrade must not cancel a running restore"
 
 
 def test_the_user_can_be_impersonated(site: Site) -> None:

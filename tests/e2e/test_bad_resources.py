@@ -195,4 +195,7 @@ def test_api_server_accepts_the_network_policy_of_the_operator(operated: Kuberne
     assert [rule["ports"][0]["port"] for rule in spec["ingress"]] == [2379, 2380, 2381]
     homes = [peer.get("namespaceSelector") for peer in spec["ingress"][1]["from"]]
     assert {"matchLabels": {"kubernetes.io/metadata.name": "oarlock-system"}} in homes
+    disable = '{"spec": {"networkPolicy": {"enabled": false}}}'
+    operated.kubectl("patch", "raftcluster", "fenced", "-n", NAMESPACE, "--type=merge", "-p", disable)
+    until("the policy is deleted", lambda: operated.find(*name) is None, 60)
     operated.kubectl("delete", "raftcluster", "fenced", "-n", NAMESPACE, "--timeout=60s")

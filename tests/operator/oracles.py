@@ -237,6 +237,10 @@ def transfers(sim: Sim, operator_view: OperatorView, group: Group, target: str) 
     pod = operator_view.objects.get(("Pod", names.member_name(target)), {})
     made_from = pod.get("metadata", {}).get("labels", {}).get("controller-revision-hash")
     update = operator_view.objects.get(("StatefulSet", NAME), {}).get("status", {}).get("updateRevision")
+    leader = operator_view.objects.get(("Pod", names.member_name(group.leader)), {})
+    containers = leader.get("status", {}).get("containerStatuses", ())
+    if any(container["name"] != names.MEMBER_CONTAINER and not container["ready"] for container in containers):
+        return  # The disruption budget may forbid every other restart while this Pod is unready.
     if operator_view.operation.get("type") == "RollingUpdate" and made_from != update:
         raise Oracle(f"I16: hands over to {target}, which is to be restarted itself")
 

@@ -12,6 +12,7 @@ from oarlock_kubectl.observed_state import ObservedCluster, explain_pod_absence,
 from oarlock_operator import names
 from oarlock_operator.api.base import ReadOnlyManifest
 from oarlock_operator.label_selectors import selects
+from oarlock_operator.state.pod_status import find_member_container
 
 SKEW_SECONDS = 30.0  # A Node renews its Lease every 10 s.
 _IMAGE_ERRORS = ("ErrImagePull", "ImagePullBackOff", "InvalidImageName", "ErrImageNeverPull")
@@ -28,7 +29,7 @@ def check_pods(observed: ObservedCluster) -> Iterator[Finding]:
         if not why or (pod is None and (number is None or number >= observed.replicas)):
             continue
         if why.startswith(_IMAGE_ERRORS):
-            image = next((container["image"] for container in (pod or {})["spec"]["containers"]), "")
+            image = find_member_container(pod or {}).get("image", "")
             rollout = observed.status.rollout
             patch = json.dumps({"spec": {"image": rollout.good_image}}) if rollout and rollout.good_image else ""
             rollback_command = f"patch raft/{observed.name} --type=merge -p {shlex.quote(patch)}"

@@ -138,7 +138,7 @@ def restore(
     else:
         destination, backup = resolve_record(lister, source)
     desired = {**destination, **identity, "keyPrefix": prefix, "keepTokens": keep_tokens}
-    old = _read_objects(kubectl, CLUSTERS, name)
+    old = _read_objects(kubectl, CLUSTERS, name, "--show-managed-fields")
     jump = RevisionJump(bump_revision or 0, min_revision or 0)
     if old and awaits_restore(old[0], desired, jump) and not dry_run:
         _follow_restore(kubectl, old[0], end, output)

@@ -5,11 +5,13 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
+from oarlock.stdio import printable
 from oarlock_operator import names
 from oarlock_operator.api.base import ReadOnlyManifest
 from oarlock_operator.api.spec import RECORDED_FIELDS
 from oarlock_operator.backups.job_protocol import BackupManifest
 from oarlock_operator.backups.recorded_spec import rebuild_spec
+from oarlock_operator.planner.saved_field_managers import save_managers
 
 NOT_FOR_A_COPY = {"tls": ("secretName", "alternativeNames"), "auth": ("userNamespaces",)}
 """The spec fields that are omitted when a backup is restored as a copy. They are specific to the original cluster:
@@ -29,6 +31,7 @@ def build_cluster_manifest(
         before = original["metadata"]
         annotations = {key: value for key, value in (before.get("annotations") or {}).items() if names.GROUP not in key}
         meta |= {"labels": before.get("labels") or {}, "annotations": annotations}
+        meta["annotations"] = save_managers(before, meta)
         spec, notes = {key: value for key, value in original["spec"].items() if key != "hibernated"}, list[str]()
     elif original is not None:
         spec, notes = _copy_spec(original["spec"])
@@ -40,6 +43,9 @@ def build_cluster_manifest(
             "the spec of the original cluster is unknown, so the new cluster has the default image, the default volume "
             "size, and no TLS. To use a different spec, edit the output of --dry-run and pass it to kubectl create"
         ]
+    if sidecars := spec.get("pod", {}).get("extraContainers"):
+        listed = ", ".join(f"{sidecar['name']} ({sidecar['image']})" for sidecar in sidecars)
+        notes.append(printable(f"the members' Pods also run these containers: {listed}"))
     if "auth" not in spec and (backup_manifest is None or backup_manifest.access_rights is not False):
         notes.append(
             "if authentication is enabled in the backup, it stays enabled: set spec.auth to get a client token"

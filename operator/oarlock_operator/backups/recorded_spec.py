@@ -6,6 +6,7 @@ The record contains the names of Secrets, but no secret values. This module is p
 from __future__ import annotations
 
 from collections.abc import Mapping
+from copy import deepcopy
 from typing import Any
 
 from ..api.spec import RECORDED_FIELDS, Spec
@@ -21,7 +22,7 @@ def record_spec(spec: Spec) -> dict[str, Any]:
     """
     all_fields = spec.model_dump(mode="json", by_alias=True, exclude_none=True)
     recorded = {field: all_fields[field] for field in RECORDED_FIELDS if field in all_fields}
-    for variable in (variable for section in _WITH_ENV for variable in recorded.get(section, {}).get("env", ())):
+    for variable in (variable for section in _find_sections(recorded).values() for variable in section.get("env", ())):
         if variable.get("value") and variable["name"] != _MACHINE:
             variable["value"] = None
     return recorded
@@ -32,15 +33,17 @@ def rebuild_spec(recorded: Mapping[str, Any]) -> tuple[dict[str, Any], list[str]
 
     Also returns the names of the environment variables whose values the manifest does not record.
     """
-    spec = {field: recorded[field] for field in RECORDED_FIELDS if field in recorded}
+    spec = deepcopy({field: recorded[field] for field in RECORDED_FIELDS if field in recorded})
     omitted = []
-    for section in _WITH_ENV:
-        if variables := spec.get(section, {}).get("env"):
-            spec[section] = {
-                **spec[section],
-                "env": [variable for variable in variables if variable.get("value", "") is not None],
-            }
-            omitted += [
-                f"{section}.env.{variable['name']}" for variable in variables if variable.get("value", "") is None
-            ]
+    for path, section in _find_sections(spec).items():
+        if variables := section.get("env"):
+            section["env"] = [variable for variable in variables if variable.get("value", "") is not None]
+            omitted += [f"{path}.env.{variable['name']}" for variable in variables if variable.get("value", "") is None]
     return spec, omitted
+
+
+def _find_sections(spec: Mapping[str, Any]) -> dict[str, dict[str, Any]]:
+    """Returns the parts of a spec that can have an `env` list, by path."""
+    sidecars = spec.get("pod", {}).get("extraContainers", ())
+    sections = {name: spec.get(name, {}) for name in _WITH_ENV}
+    return sections | {f"pod.extraContainers.{sidecar['name']}": sidecar for sidecar in sidecars}

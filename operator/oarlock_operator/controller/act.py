@@ -84,7 +84,7 @@ async def perform_child_step(step: ChildStep, world: ObservedState, kube: Kube) 
         return f"deleted {step.manifest['kind']}/{step.manifest['metadata']['name']}"
     if isinstance(step, TakeFields):
         await kube.merge(step.manifest)
-        return f"took over the fields of {step.manifest['kind']}/{step.manifest['metadata']['name']}"
+        return f"updated the field managers of {step.manifest['kind']}/{step.manifest['metadata']['name']}"
     if isinstance(step, ReplaceSecret):
         return await _write_secret(step.manifest, step.manifest, kube)
     if isinstance(step, ReplaceToken):

@@ -18,7 +18,7 @@ from oarlock.wire.admin_models import Role
 
 from .. import names
 from ..admin_client import MemberClient, MemberError
-from ..api.base import Manifest
+from ..api.base import Manifest, ReadOnlyManifest
 from ..api.spec import Spec
 from ..api.status import Status
 from ..diagnosis import copies, disk_loss
@@ -41,7 +41,7 @@ from ..state.observed import (
     Surroundings,
     Volume,
 )
-from ..state.pod_status import explain_not_running, find_container_error
+from ..state.pod_status import describe_unready_sidecar, explain_not_running, find_container_error, split_status
 from ..state.timing import timing_of_pod
 from ..state.tls_stage import stage_of_template
 
@@ -348,6 +348,7 @@ def parse_cluster(raw: Manifest) -> Cluster:
         status=Status.model_validate(raw.get("status", {})),
         deleting="deletionTimestamp" in meta,
         finalizers=tuple(meta.get("finalizers") or ()),
+        raw_metadata=meta,
         raw_status=raw.get("status", {}),
         annotations=meta.get("annotations", {}),
     )
@@ -376,6 +377,8 @@ def parse_pod(cluster_name: str, raw: Manifest) -> Pod | None:
     if ordinal is None:
         return None
     ready = next((c for c in status.get("conditions", []) if c["type"] == "Ready" and c["status"] == "True"), None)
+    member, sidecars = split_status(status)
+    crashes = (f"{crash.why} in container {name}" for name in sidecars if (crash := _parse_crash(sidecars[name])))
     return Pod(
         name=meta["name"],
         uid=meta["uid"],
@@ -384,14 +387,16 @@ def parse_pod(cluster_name: str, raw: Manifest) -> Pod | None:
         ready=ready is not None,
         terminating="deletionTimestamp" in meta,
         revision=meta.get("labels", {}).get("controller-revision-hash", ""),
-        why=explain_not_running(status),
+        why=explain_not_running(member),
         node=raw.get("spec", {}).get("nodeName", ""),
         waiting=find_container_error(status),
         created=_parse_timestamp(meta.get("creationTimestamp")),
         resource_version=meta.get("resourceVersion", ""),
         labels=meta.get("labels", {}),
         ready_since=_parse_timestamp(ready.get("lastTransitionTime")) if ready is not None else 0.0,
-        crash=_parse_crash(status) if "deletionTimestamp" not in meta else None,
+        crash=_parse_crash(member) if "deletionTimestamp" not in meta else None,
+        sidecar_crash=next(crashes, ""),
+        unready_sidecar=describe_unready_sidecar(status) if "deletionTimestamp" not in meta else "",
         tls_stage=stage_of_template(raw),
         scope=copies.scope_of_pod(raw, meta["name"]),
         initializing=_is_initializing(raw),
@@ -427,7 +432,7 @@ def _parse_timestamp(stamp: str | None) -> float:
     return datetime.fromisoformat(stamp).timestamp() if stamp else 0.0
 
 
-def _parse_crash(status: dict[str, Any]) -> Crash | None:
+def _parse_crash(status: ReadOnlyManifest) -> Crash | None:
     """Returns the Pod's last crash. Evictions (phase Failed) and Node restarts (reason Unknown) do not count."""
     if status.get("phase") == "Failed":
         return None

@@ -68,27 +68,39 @@ def _is_dry_run_unavailable(why: str) -> bool:
 
 def _fits_quota(why: str, world: ObservedState, desired: Template) -> bool:
     """Returns True if `why` is a quota error, but the new Pods will fit the quota once they replace the old Pods."""
-    match = re.search(r"exceeded quota: .*, requested: .*, used: (\S+), limited: (\S+)", why)
+    match = re.search(r"exceeded quota: .*, requested: (\S+), used: (\S+), limited: (\S+)", why)
     if match is None or world.statefulset is None:
         return False
-    used, limits = (dict(entry.split("=") for entry in part.split(",")) for part in match.groups())
+    requested, used, limits = (dict(entry.split("=") for entry in part.split(",")) for part in match.groups())
     old, new = world.statefulset["spec"]["template"], desired.body
     grown = {
-        name: len(world.pods) * (_compute_quota_usage(new, name) - _compute_quota_usage(old, name)) for name in limits
+        name: len(world.pods) * _compute_growth(old, new, name, evaluate_quantity(requested[name])) for name in limits
     }
     return all(
         evaluate_quantity(used[name]) + grown[name] <= evaluate_quantity(limit) for name, limit in limits.items()
     )
 
 
-def _compute_quota_usage(template: Manifest, name: str) -> Decimal:
-    """Returns how much a Pod of the template counts toward the quota entry `name`, such as `requests.cpu`.
+def _compute_growth(old: Manifest, new: Manifest, name: str, requested: Decimal) -> Decimal:
+    """Returns how much more a new Pod counts toward the quota entry `name`, such as `requests.cpu`, than an old Pod.
 
-    Only the container's requests and limits are counted, because any other usage is the same for every template.
+    `requested` is the total of a new Pod. It reveals the default that a LimitRange gives to an added container.
     """
-    (container,) = template["spec"]["containers"]
+    before, after = _list_quota_usage(old, name), _list_quota_usage(new, name)
+    growth = Decimal(sum(after) - sum(before))
+    defaulted = after.count(Decimal(0))
+    if (added := defaulted - before.count(Decimal(0))) > 0 and name.endswith(("cpu", "memory", "ephemeral-storage")):
+        growth += (requested - sum(after)) * added / defaulted
+    return growth
+
+
+def _list_quota_usage(template: Manifest, name: str) -> list[Decimal]:
+    """Returns the request or limit that each container declares for the quota entry `name`, or 0 if it has none."""
     kind, _, resource = name.rpartition(".")
-    resources = container.get("resources") or {}
-    limit = (resources.get("limits") or {}).get(resource, 0)
-    amount = limit if kind == "limits" else (resources.get("requests") or {}).get(resource, limit)
-    return evaluate_quantity(amount)
+    amounts = []
+    for container in template["spec"]["containers"]:
+        resources = container.get("resources") or {}
+        limit = (resources.get("limits") or {}).get(resource, 0)
+        amount = limit if kind == "limits" else (resources.get("requests") or {}).get(resource, limit)
+        amounts.append(evaluate_quantity(str(amount or 0)))
+    return amounts

@@ -21,6 +21,7 @@ from .. import names
 from ..api.base import Manifest
 from ..resources.common import is_orphaned, is_owned
 from ..state.observed import ObservedState, Pod, quorum, read_key_pair, voters_of
+from ..state.pod_status import find_member_container
 
 
 def scope_of_pod(pod: Manifest, name: str) -> str:
@@ -28,9 +29,7 @@ def scope_of_pod(pod: Manifest, name: str) -> str:
 
     `name` is the Pod's name.
     """
-    arguments = (
-        argument for container in pod.get("spec", {}).get("containers", []) for argument in container.get("args") or []
-    )
+    arguments = find_member_container(pod).get("args") or ()
     url = next((argument.partition("=")[2] for argument in arguments if argument.startswith("--peer-url=")), "")
     return scope_of(url.replace("$(POD_NAME)", name))
 

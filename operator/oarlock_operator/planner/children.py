@@ -35,6 +35,7 @@ from . import pod_templates, secret_lifecycle
 from .certificates import MakeCa, WriteCertificate, plan_step
 from .restored_field_ownership import TakeFields, take_over
 from .rules.scale_up import find_joining_pods
+from .saved_field_managers import build_managers_patch
 from .secret_lifecycle import ReplaceSecret, ReplaceToken
 from .user_certificates import WriteUserCa, plan_ca
 
@@ -82,7 +83,7 @@ ChildStep: TypeAlias = (
 
 def is_optional(step: ChildStep) -> bool:
     """Returns True if a failure of this step is only reported, and does not block other steps."""
-    return isinstance(step, ReplaceSecret) or (isinstance(step, Apply | DeleteChild) and step.optional)
+    return isinstance(step, ReplaceSecret) or (isinstance(step, Apply | DeleteChild | TakeFields) and step.optional)
 
 
 def list_name_conflicts(world: ObservedState) -> list[str]:
@@ -130,6 +131,8 @@ def plan_children(world: ObservedState, diagnosis: Diagnosis) -> list[ChildStep]
 
 def _plan_steps(world: ObservedState, diagnosis: Diagnosis) -> Iterator[ChildStep]:
     cluster = world.cluster
+    if (managers := build_managers_patch(cluster.raw_metadata)) is not None:
+        yield TakeFields(managers, optional=True)
     if replacements := secret_lifecycle.replace_inherited_secrets(world, diagnosis):
         yield from replacements  # No Pod is created until the cluster has its own credentials.
         yield from _restart_copied_pods(world, world.pods)

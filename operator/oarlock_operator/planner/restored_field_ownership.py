@@ -17,9 +17,10 @@ SPEC = "f:spec"
 
 @dataclass(frozen=True, slots=True)
 class TakeFields:
-    """Make the operator the field manager of an object's spec, with a merge patch of `metadata.managedFields`."""
+    """Change the field managers of an object, with a merge patch of `metadata.managedFields`."""
 
     manifest: Manifest
+    optional: bool = False  # If set, a failure is reported but does not block other steps.
 
 
 def take_over(live: Manifest) -> TakeFields | None:

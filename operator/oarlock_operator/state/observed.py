@@ -37,6 +37,7 @@ class Cluster:
     deleting: bool = False  # It is being deleted, and the operator has stopped managing it.
     awaits_final_backup: bool = False  # It is being deleted, but is managed as usual until its final backup exists.
     finalizers: tuple[str, ...] = ()
+    raw_metadata: Mapping[str, Any] = field(default_factory=dict)
     raw_status: Manifest = field(default_factory=dict)
     annotations: Mapping[str, str] = field(default_factory=dict)
 
@@ -101,12 +102,14 @@ class Pod:
     revision: str = ""
     why: str = ""  # why the Pod is not running, as reported by Kubernetes
     node: str = ""  # the Node that the Pod was scheduled to
-    waiting: str = ""  # the error that keeps its container waiting, such as ImagePullBackOff or CrashLoopBackOff
+    waiting: str = ""  # the error that keeps any container waiting, such as ImagePullBackOff or CrashLoopBackOff
     created: float = 0.0  # Unix seconds, from the API server's clock
     resource_version: str = ""
     labels: Mapping[str, str] = field(default_factory=dict)
     ready_since: float = 0.0  # Unix seconds; meaningful only while the Pod is Ready
-    crash: Crash | None = None
+    crash: Crash | None = None  # the last crash of the member's container
+    sidecar_crash: str = ""  # how another container last crashed, and its name
+    unready_sidecar: str = ""  # a clause about another container that keeps the Pod of a ready member unready
     tls_stage: TlsStage = TlsStage.PLAIN
     scope: str = ""  # the NAMESPACE/NAME of the cluster that the Pod's template was rendered for
     initializing: bool = False  # An init container has not finished. A backup tool may be filling the volume.

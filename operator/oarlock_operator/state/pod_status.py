@@ -27,6 +27,27 @@ def find_member_container(pod: ReadOnlyManifest) -> ReadOnlyManifest:
     return next((container for container in containers if container["name"] == names.MEMBER_CONTAINER), {})
 
 
+def split_status(status: ReadOnlyManifest) -> tuple[ReadOnlyManifest, dict[str, ReadOnlyManifest]]:
+    """Returns the Pod's status as if the member were its only container, and the same for each sidecar by name."""
+    containers = {container.get("name"): container for container in status.get("containerStatuses", ())}
+    if names.MEMBER_CONTAINER not in containers:
+        return status, {}
+    member = containers.pop(names.MEMBER_CONTAINER)
+    own = {**status, "containerStatuses": [member]}
+    if status.get("phase") == "Pending" and "running" in member.get("state", {}):
+        own["phase"] = "Running"  # A Pod is Pending until all of its containers have started.
+    return own, {name: {**status, "containerStatuses": [sidecar]} for name, sidecar in containers.items()}
+
+
+def describe_unready_sidecar(status: ReadOnlyManifest) -> str:
+    """Returns a clause that names an unready sidecar, or an empty string unless the member's container is ready."""
+    member, sidecars = split_status(status)
+    for name, sidecar in sidecars.items():
+        if member["containerStatuses"][0].get("ready") and not sidecar["containerStatuses"][0].get("ready"):
+            return ": ".join(filter(None, (f"its container {name} is not ready", find_container_error(sidecar))))
+    return ""
+
+
 def find_scheduling_obstacle(status: ReadOnlyManifest) -> StartObstacle | None:
     for condition in status.get("conditions", ()):
         if condition["type"] == "PodScheduled" and condition["status"] != "True":

@@ -13,6 +13,7 @@ from dataclasses import dataclass, fields
 from typing import Any
 
 from ..api.spec import DEFAULT_ELECTION_TIMEOUT_MS, USAGE, Spec
+from .pod_status import find_member_container
 
 DEFAULT_DRAIN_SECONDS = 8  # the default of `oarlock serve --drain-timeout-ms`
 
@@ -62,11 +63,7 @@ def timing_of_spec(spec: Spec) -> Timing:
 
 def timing_of_pod(pod: Mapping[str, Any]) -> Timing:
     """Returns the settings in the environment variables of a Pod or a Pod template."""
-    variables = {
-        variable["name"]: variable.get("value", "")
-        for container in pod.get("spec", {}).get("containers", ())
-        for variable in container.get("env", ())
-    }
+    variables = {variable["name"]: variable.get("value", "") for variable in find_member_container(pod).get("env", ())}
     values = {name: variables.get(USAGE[name].variable, "") for name in _FIELDS}
     return Timing(**{name: int(value) for name, value in values.items() if value.isdecimal()})
 

@@ -206,6 +206,8 @@ def report_degraded(world: ObservedState, diagnosis: Diagnosis) -> ConditionValu
         return make_condition(True, "StatesDiffer", divergence.describe_divergence(diagnosis))
     if restarted := _describe_restarts(world):
         return make_condition(True, "MembersRestarted", restarted)
+    if unready := " ".join(f"{pod.name}: {pod.unready_sidecar}." for pod in world.pods if pod.unready_sidecar):
+        return make_condition(True, "SidecarNotReady", f"{unready} The Service sends no clients to an unready Pod.")
     if grows := _describe_expansions(world, diagnosis):
         return make_condition(True, "VolumesGrowing", grows)
     if shared := _explain_shared_node(world, voters):

@@ -23,7 +23,24 @@ ASKED: Object = {
     "topologySpreadConstraints": [
         {"maxSkew": 1, "topologyKey": "kubernetes.io/hostname", "whenUnsatisfiable": "DoNotSchedule"}
     ],
+    "volumes": [{"name": "shared", "emptyDir": {}}],
+    "volumeMounts": [{"name": "shared", "mountPath": "/shared", "readOnly": True}],
 }
+SETTINGS = {"logLevel": "debug", "electionTimeoutMilliseconds": 1500}
+AGENT = """
+import pathlib, signal, socket, sys
+signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))
+pathlib.Path("/out/name").write_text(socket.gethostname())
+signal.pause()
+"""
+SIDECAR: Object = {
+    "name": "agent",  # The kubelet reports this container before the member's.
+    "imagePullPolicy": "IfNotPresent",
+    "command": ["python3", "-c", AGENT],
+    "volumeMounts": [{"name": "shared", "mountPath": "/out"}],
+    "securityContext": {"allowPrivilegeEscalation": False, "capabilities": {"drop": ["ALL"]}},
+}
+INSPECT = "cat /shared/name; echo; printenv OARLOCK_LOG_LEVEL OARLOCK_ELECTION_TIMEOUT_MS"
 
 
 @pytest.fixture
@@ -59,6 +76,8 @@ async def test_pod_and_service_settings_are_validated_and_applied(
 ) -> None:
     cluster = await asyncio.to_thread(found, "shop", pod={"tolerations": ASKED["tolerations"]})
     first = uids(cluster)
+    sidecar = SIDECAR | {"image": cluster.pods()[0]["spec"]["containers"][0]["image"]}
+    settings = {**ASKED, "priorityClassName": PRIORITY, "extraContainers": [sidecar]}
 
     def refused() -> None:
         def told() -> bool:
@@ -72,7 +91,7 @@ async def test_pod_and_service_settings_are_validated_and_applied(
         async with tried.disturbance("a Service for each member", lambda: until("they", lambda: outside(cluster), 60)):
             await asyncio.to_thread(cluster.change, service={"perPod": {"type": "NodePort"}})
         async with tried.disturbance("pods that Kubernetes refuses", refused):
-            await asyncio.to_thread(cluster.change, pod={**ASKED, "priorityClassName": PRIORITY})
+            await asyncio.to_thread(cluster.change, pod=settings, **SETTINGS)
         made = tried.disturbance("what they lacked is made", lambda: renewed(cluster, first), kill="RollingUpdate")
         async with made:
             kind = {"apiVersion": "scheduling.k8s.io/v1", "kind": "PriorityClass", "value": 1000}
@@ -80,6 +99,11 @@ async def test_pod_and_service_settings_are_validated_and_applied(
     for pod in cluster.pods():
         assert pod["metadata"]["labels"]["team"] == "shop"
         assert (pod["spec"]["priorityClassName"], pod["spec"]["imagePullSecrets"]) == (PRIORITY, [{"name": "registry"}])
+        restarts = {container["name"]: container["restartCount"] for container in pod["status"]["containerStatuses"]}
+        assert restarts == {"agent": 0, "oarlock": 0}
+        name = pod["metadata"]["name"]
+        printed = tainted.kubectl("exec", "-n", cluster.namespace, name, "--", "sh", "-c", INSPECT)
+        assert printed.split() == [name, "debug", "1500"]
 
     endpoints = until("three Services", lambda: len(there := outside(cluster)) == 3 and there, 30)
     for one in endpoints:  # each member by itself, then all together
@@ -89,5 +113,7 @@ async def test_pod_and_service_settings_are_validated_and_applied(
         item = client.get("from/outside")
     assert item is not None
     assert item.value.decode() == endpoints[-1]
-    cluster.change(service=None)
+    cluster.change(service=None, networkPolicy={"enabled": False})
+    policy = ("networkpolicy", f"{cluster.name}-members", "-n", cluster.namespace)
+    until("the policy is deleted", lambda: tainted.find(*policy) is None, 60)
     until("their Services are gone", lambda: not outside(cluster), 60)

@@ -237,7 +237,7 @@ def test_doctor_accepts_the_same_proofs_of_disk_loss_as_the_operator(observed: O
 
 @pytest.mark.parametrize(("timeout", "codes"), [("1000", ["MemberAway"]), ("10000", [])])
 def test_doctor_allows_for_the_election_timeout(timeout: str, codes: list[str]) -> None:
-    container = {"env": [{"name": "OARLOCK_ELECTION_TIMEOUT_MS", "value": timeout}]}
+    container = {"name": "oarlock", "env": [{"name": "OARLOCK_ELECTION_TIMEOUT_MS", "value": timeout}]}
     pods = tuple({**one, "spec": {**one["spec"], "containers": [container]}} for one in HEALTHY.pods)
     peers = {node_id(2): PeerModel(match_index=1, contact_age_seconds=15, progress="")}
     assert [finding.code for finding in examine(replace(HEALTHY, pods=pods, statuses=away(peers=peers)))] == codes

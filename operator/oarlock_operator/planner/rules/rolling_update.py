@@ -181,8 +181,9 @@ def _record_last_good(world: ObservedState, diagnosis: Diagnosis) -> RolloutStat
 def _mark_template_failed(world: ObservedState, diagnosis: Diagnosis) -> Decision | None:
     """Marks the new template as failed if the first updated Pod has crashed, or an updated Pod did not start in time.
 
-    A slow start is not a failure if a member with the new template is already participating. Once an updated Pod has
-    been Ready for `spec.minReadySeconds`, this function no longer marks the template as failed.
+    A slow start is not a failure if a member with the new template is already participating, unless a sidecar keeps its
+    Pod unready. Once an updated Pod has been Ready for `spec.minReadySeconds`, this function no longer marks the
+    template as failed.
     """
     rollout, desired_hash = world.cluster.status.rollout, pod_templates.choose_desired(world).hash
     new = [pod for pod in world.pods if pod_templates.is_updated(world, pod)]
@@ -194,6 +195,7 @@ def _mark_template_failed(world: ObservedState, diagnosis: Diagnosis) -> Decisio
     reasons = (
         (_describe_crash(pod) if len(new) == 1 else None)
         or (_explain_overdue(world, pod) if none_participates else None)
+        or _explain_overdue_sidecar(world, pod)
         for pod in new
     )
     why = next(filter(None, reasons), None)
@@ -209,7 +211,15 @@ def _has_stayed_ready(world: ObservedState, pod: Pod) -> bool:
 
 
 def _describe_crash(pod: Pod) -> str | None:
-    return f"{pod.name} crashed: {pod.crash.why}" if pod.crash is not None and not pod.terminating else None
+    why = pod.crash.why if pod.crash is not None else pod.sidecar_crash
+    return f"{pod.name} crashed: {why}" if why and not pod.terminating else None
+
+
+def _explain_overdue_sidecar(world: ObservedState, pod: Pod) -> str | None:
+    deadline = ERROR_DEADLINE_SECONDS if pod.waiting else START_DEADLINE_SECONDS
+    if pod.unready_sidecar and world.now - pod.created > deadline:
+        return f"{pod.name} did not become Ready within {deadline:.0f} s ({pod.unready_sidecar})"
+    return None
 
 
 def _explain_overdue(world: ObservedState, pod: Pod) -> str | None:
@@ -255,6 +265,8 @@ def _plan_next_pod(world: ObservedState, diagnosis: Diagnosis, pods: list[Pod]) 
     if (why := explain_unsettled(world, diagnosis) or next(_describe_unready_pods(world, diagnosis), None)) is not None:
         return _wait(world, why)
     participating_pods = [pod for pod in pods if _is_participating(world, diagnosis, pod)]
+    # A Pod with a broken sidecar goes first, because the disruption budget protects the others while it is unready.
+    participating_pods = [pod for pod in participating_pods if pod.unready_sidecar] or participating_pods
     followers = [pod for pod in participating_pods if pod.uid != leader.pod.uid]
     if not participating_pods:
         silent = ", ".join(f"{pod.name} ({_describe_state(world, pod)})" for pod in pods)
@@ -276,7 +288,10 @@ def _plan_next_pod(world: ObservedState, diagnosis: Diagnosis, pods: list[Pod]) 
         )
     candidates = diagnosis.participating - {leader.status.node_id}
     target = max(sorted(candidates), key=lambda id_: _read_match_index(leader, id_))
-    return Transfer(leader.pod, target, f"{pod.name} is the leader and is restarted last; {_describe_progress(world)}")
+    order = "next" if pod.unready_sidecar else "last"
+    return Transfer(
+        leader.pod, target, f"{pod.name} is the leader and is restarted {order}; {_describe_progress(world)}"
+    )
 
 
 def explain_unsettled(world: ObservedState, diagnosis: Diagnosis) -> str | None:
@@ -343,6 +358,8 @@ def _is_safe_to_remove(world: ObservedState, diagnosis: Diagnosis, pod: Pod) -> 
     observation = world.member_at(pod.ordinal)
     if observation is None or pod.terminating:
         return False
+    if observation.status is None and pod.unready_sidecar:
+        return False  # The member passes its readiness probe.
     if observation.status is None:
         return not pod.ready and (bool(pod.why) or pod_templates.uses_failed_template(world, pod))
     if observation.status.state is State.ISOLATED:
