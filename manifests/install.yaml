@@ -85,6 +85,11 @@ spec:
       jsonPath: .status.conditions[?(@.type=="Degraded")].reason
       name: Health
       type: string
+    - description: Active version of the custom state machine
+      jsonPath: .status.machineVersion
+      name: Machine
+      priority: 1
+      type: integer
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
@@ -1427,6 +1432,8 @@ spec:
                 <= (has(self.electionTimeoutMilliseconds) ? self.electionTimeoutMilliseconds
                 : 1000)'
           status:
+            default:
+              observedGeneration: 0
             description: The observed state of the cluster.
             properties:
               authLeftEnabled:
@@ -1487,7 +1494,8 @@ spec:
                   cluster serves clients. Progressing is True while the operator is
                   changing the cluster. Degraded is True when the cluster tolerates
                   fewer failures than it should, or when another part of its spec
-                  is not met.
+                  is not met. Reconciling is True until the spec is in effect. Stalled
+                  is True instead if the spec could not be applied.
                 items:
                   properties:
                     lastTransitionTime:
@@ -1520,8 +1528,8 @@ spec:
                       - Unknown
                       type: string
                     type:
-                      description: 'Type of the condition: Available, Progressing
-                        or Degraded.'
+                      description: 'Type of the condition: Available, Progressing,
+                        Degraded, Reconciling or Stalled.'
                       type: string
                   required:
                   - type
@@ -1583,6 +1591,11 @@ spec:
                 description: Name of the leader's Pod. It is empty if the operator
                   has found no leader.
                 type: string
+              machineVersion:
+                description: Active version of the custom state machine. It is unset
+                  for the key-value store.
+                format: int64
+                type: integer
               members:
                 description: Members of the cluster, including learners.
                 items:
@@ -1678,7 +1691,9 @@ spec:
                 - nodeID
                 x-kubernetes-list-type: map
               observedGeneration:
+                default: 0
                 description: The metadata.generation that this status is based on.
+                  It is 0 until the operator has processed the object.
                 format: int64
                 minimum: 0
                 type: integer
@@ -1945,8 +1960,8 @@ spec:
       jsonPath: .status.conditions[?(@.type=="Ready")].status
       name: Ready
       type: string
-    - description: Reason of the Ready condition
-      jsonPath: .status.conditions[?(@.type=="Ready")].reason
+    - description: Reason of the conditions
+      jsonPath: .status.conditions[0].reason
       name: Reason
       type: string
     - jsonPath: .metadata.creationTimestamp
@@ -2036,6 +2051,8 @@ spec:
             - cluster
             type: object
           status:
+            default:
+              observedGeneration: 0
             description: The observed state of the user's token.
             properties:
               conditions:
@@ -2073,7 +2090,7 @@ spec:
                       - Unknown
                       type: string
                     type:
-                      description: Type of the condition. The only type is Ready.
+                      description: 'Type of the condition: Ready, Reconciling or Stalled.'
                       type: string
                   required:
                   - type
@@ -2089,7 +2106,9 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               observedGeneration:
+                default: 0
                 description: The metadata.generation that this status is based on.
+                  It is 0 until the operator has processed the object.
                 format: int64
                 minimum: 0
                 type: integer
@@ -2156,7 +2175,7 @@ spec:
       jsonPath: .status.startTime
       name: Taken
       type: date
-    - description: Why the backup's Job cannot run
+    - description: Why the backup failed or cannot run
       jsonPath: .status.conditions[?(@.type=="Stalled")].message
       name: Problem
       type: string
@@ -2466,6 +2485,8 @@ spec:
                 && has(self.deletionPolicy) == has(oldSelf.deletionPolicy) && (!has(self.deletionPolicy)
                 || self.deletionPolicy == oldSelf.deletionPolicy)
           status:
+            default:
+              observedGeneration: 0
             description: The progress and the location of the backup.
             properties:
               clusterID:
@@ -2481,11 +2502,12 @@ spec:
                   Unchecked if the checks of a restore could not run. The condition
                   Removed is present while the stored backup is being deleted together
                   with the RaftBackup. If Removed is False, its message explains what
-                  prevents the deletion. The condition Stalled is present while one
-                  of the backup's Jobs cannot run. The condition Owned is False if
-                  the stored backup belongs to a RaftBackup in another namespace or
-                  Kubernetes cluster. In that case, this RaftBackup never deletes
-                  the stored backup.
+                  prevents the deletion. The condition Stalled is present if the backup
+                  has failed or one of its Jobs cannot run. Otherwise, the condition
+                  Reconciling is present until the backup is stored. The condition
+                  Owned is False if the stored backup belongs to a RaftBackup in another
+                  namespace or Kubernetes cluster. In that case, this RaftBackup never
+                  deletes the stored backup.
                 items:
                   properties:
                     lastTransitionTime:
@@ -2518,8 +2540,8 @@ spec:
                       - Unknown
                       type: string
                     type:
-                      description: 'Type of the condition: Succeeded, Removed, Stalled
-                        or Owned.'
+                      description: 'Type of the condition: Succeeded, Removed, Reconciling,
+                        Stalled or Owned.'
                       type: string
                   required:
                   - type
@@ -2543,7 +2565,9 @@ spec:
                   Use it to restore the backup.
                 type: string
               observedGeneration:
+                default: 0
                 description: The metadata.generation that this status is based on.
+                  It is 0 until the operator has processed the object.
                 format: int64
                 minimum: 0
                 type: integer
@@ -2632,8 +2656,8 @@ spec:
       jsonPath: .status.conditions[?(@.type=="Ready")].status
       name: Ready
       type: string
-    - description: Reason of the Ready condition
-      jsonPath: .status.conditions[?(@.type=="Ready")].reason
+    - description: Reason of the conditions
+      jsonPath: .status.conditions[0].reason
       name: Reason
       type: string
     - description: Time when the last successful backup started
@@ -2987,11 +3011,15 @@ spec:
             - schedule
             type: object
           status:
+            default:
+              observedGeneration: 0
             description: The observed state of the schedule.
             properties:
               conditions:
                 description: Conditions of the schedule. Ready is True if backups
-                  are taken on schedule and the last backup did not fail.
+                  are taken on schedule and the last backup did not fail. It is also
+                  True while the schedule is inactive on purpose. While backups fail,
+                  the condition Degraded replaces Ready.
                 items:
                   properties:
                     lastTransitionTime:
@@ -3024,7 +3052,8 @@ spec:
                       - Unknown
                       type: string
                     type:
-                      description: Type of the condition. The only type is Ready.
+                      description: 'Type of the condition: Ready, Degraded, Reconciling
+                        or Stalled.'
                       type: string
                   required:
                   - type
@@ -3058,7 +3087,9 @@ spec:
                 format: date-time
                 type: string
               observedGeneration:
+                default: 0
                 description: The metadata.generation that this status is based on.
+                  It is 0 until the operator has processed the object.
                 format: int64
                 minimum: 0
                 type: integer

@@ -16,7 +16,11 @@ from oarlock_operator import names
 from oarlock_operator.api.base import ReadOnlyManifest
 from oarlock_operator.state.pod_status import split_status
 
-COLORS = {"Available": {"True": "green", "False": "bold red"}, "Degraded": {"True": "yellow"}}
+COLORS = {
+    "Available": {"True": "green", "False": "bold red"},
+    "Degraded": {"True": "yellow"},
+    "Stalled": {"True": "bold red"},
+}
 
 
 def summarize_cluster(observed: ObservedCluster) -> dict[str, Any]:
@@ -155,6 +159,8 @@ def render_tree(observed: ObservedCluster) -> Tree:
         "conditions" if observed.managed else "conditions (may be stale, because no operator is active)"
     )
     for condition in cluster_summary["conditions"]:
+        if condition["type"] in ("Reconciling", "Stalled") and condition["status"] == "False":
+            continue
         colour = COLORS.get(condition["type"], {}).get(condition["status"], "")
         line = Text(printable(f"{condition['type']} {condition['status']} "), style=colour)
         conditions.add(

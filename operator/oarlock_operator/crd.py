@@ -23,6 +23,7 @@ from .api.user import UserSpec, UserStatus
 
 Schema = dict[str, Any]
 
+_WIDE_COLUMNS = ("Machine",)  # Only `kubectl get -o wide` shows these columns.
 _NAME_PATTERN_RULE = {
     "rule": "self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')",
     "message": "metadata.name must consist of lowercase letters, digits and dashes, and must start with a letter",
@@ -99,6 +100,7 @@ def build_cluster_definition() -> dict[str, Any]:
         ("Version", "string", ".status.version", "Lowest Oarlock version among the voters"),
         ("Progress", "string", _format_condition_path("Progressing", "reason"), "Reason of the Progressing condition"),
         ("Health", "string", _format_condition_path("Degraded", "reason"), "Reason of the Degraded condition"),
+        ("Machine", "integer", ".status.machineVersion", "Active version of the custom state machine"),
     ]
     scale = {
         "specReplicasPath": ".spec.replicas",
@@ -123,7 +125,7 @@ def build_user_definition() -> dict[str, Any]:
     columns = [
         ("Cluster", "string", ".spec.cluster.name", "Name of the RaftCluster"),
         ("Ready", "string", '.status.conditions[?(@.type=="Ready")].status', "Whether the Secret has a valid token"),
-        ("Reason", "string", _format_condition_path("Ready", "reason"), "Reason of the Ready condition"),
+        ("Reason", "string", ".status.conditions[0].reason", "Reason of the conditions"),
     ]
     return _build_definition(
         (names.USER_KIND, names.USER_PLURAL, []),
@@ -158,7 +160,7 @@ def build_backup_definition() -> dict[str, Any]:
         ("Reason", "string", _format_condition_path("Succeeded", "reason"), "Reason of the Succeeded condition"),
         ("Bytes", "integer", ".status.transferredBytes", "Number of bytes transferred so far"),
         ("Taken", "date", ".status.startTime", "Time when the backup started"),
-        ("Problem", "string", _format_condition_path("Stalled", "message"), "Why the backup's Job cannot run"),
+        ("Problem", "string", _format_condition_path("Stalled", "message"), "Why the backup failed or cannot run"),
     ]
     return _build_definition(
         (names.BACKUP_KIND, names.BACKUP_PLURAL, ["rbk"]),
@@ -180,7 +182,7 @@ def build_schedule_definition() -> dict[str, Any]:
         ("Cluster", "string", ".spec.cluster.name", "Name of the RaftCluster"),
         ("Schedule", "string", ".spec.schedule", "Schedule in cron format"),
         ("Ready", "string", _format_condition_path("Ready", "status"), "Whether backups are taken on schedule"),
-        ("Reason", "string", _format_condition_path("Ready", "reason"), "Reason of the Ready condition"),
+        ("Reason", "string", ".status.conditions[0].reason", "Reason of the conditions"),
         ("Last success", "date", ".status.lastSuccessTime", "Time when the last successful backup started"),
         ("Next", "string", ".status.nextScheduleTime", "Time when the next backup is due"),
     ]
@@ -204,6 +206,9 @@ def _build_status_schema(model: type[Model], description: str) -> Schema:
     status["description"] = description
     for field in status["properties"].values():
         field.pop("default", None)  # the operator writes every field, so a default would only hide an omission
+    # kstatus regards an object without this field as current. Released operators reject the customary default of -1.
+    status["default"] = {"observedGeneration": 0}
+    status["properties"]["observedGeneration"]["default"] = 0
     return status
 
 
@@ -241,6 +246,7 @@ def _build_definition(
                     "additionalPrinterColumns": [
                         *(
                             {"name": name, "type": type_, "jsonPath": path, "description": text}
+                            | ({"priority": 1} if name in _WIDE_COLUMNS else {})
                             for name, type_, path, text in columns
                         ),
                         {"name": "Age", "type": "date", "jsonPath": ".metadata.creationTimestamp"},

@@ -1,11 +1,11 @@
 """Defines the Prometheus metrics that the operator serves at /metrics on port 8080.
 
-The number of series is bounded by the number of clusters and backup schedules.
+The number of series is bounded by the number of custom resources.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, TypeVar
 
 from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram
@@ -15,7 +15,10 @@ from prometheus_client.registry import Collector
 from oarlock import stdio
 from oarlock.metric_declarations import FLAG, Metric, MetricType
 
+from . import names
+from .api.status import Condition
 from .planner import actions
+from .status.condition_metrics import CONDITION, ConditionCollector, ObjectConditions
 
 # The values of the label `action`. They are released, so they stay the same if a class is renamed.
 ACTION_LABELS: dict[type, str] = {
@@ -113,6 +116,9 @@ class Metrics:
             unit=FLAG,
             labels=("namespace", "cluster"),
         )
+        self.conditions = ConditionCollector()
+        self.declarations.append(CONDITION)
+        self.registry.register(self.conditions)
         self.backup_success = self._declare(
             Gauge,
             "oarlock_operator_backup_last_success_timestamp_seconds",
@@ -179,8 +185,13 @@ class Metrics:
         else:
             self.available.labels(namespace, cluster).set(is_available)
 
+    def set_cluster_conditions(self, namespace: str, cluster: str, conditions: Sequence[Condition]) -> None:
+        scope = (names.KIND, namespace, cluster)
+        self.conditions.replace(scope, [ObjectConditions(*scope, cluster, conditions)])
+
     def forget(self, namespace: str, cluster: str) -> None:
         """Removes the time series of a deleted cluster. If the cluster is re-created, its counters start at zero."""
+        self.set_cluster_conditions(namespace, cluster, ())
         counted = (self.reconciles, self.failures, self.duration, self.membership, self.actions)
         for metric in (*counted, self.seen, self.available):
             metric.remove_by_labels({"namespace": namespace, "cluster": cluster})

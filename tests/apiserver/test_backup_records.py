@@ -86,7 +86,7 @@ async def test_recreated_backup_reports_its_result_and_appears_in_the_cluster_st
     assert (await read(real, names.BACKUP_KIND, "one"), await read(real, names.KIND, "demo")) == (found, owner)
     await real.kube.delete(made, unchanged=False)
     await operator.run()
-    assert (await read(real, names.KIND, "demo"))["status"].keys() == {"bootstrap", "conditions"}
+    assert (await read(real, names.KIND, "demo"))["status"].keys() == {"bootstrap", "conditions", "observedGeneration"}
 
 
 @pytest.mark.parametrize(("most", "resources"), [("384Mi", RESOURCES), ("256Mi", {})])

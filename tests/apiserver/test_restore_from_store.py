@@ -69,7 +69,7 @@ class Site:
                 container = {"name": "backup", "state": {"terminated": self._run(pod)}}
                 self._report("pods", pod, {"phase": "Running", "containerStatuses": [container]})
         for cluster in self.items(names.PLURAL):
-            if "bootstrap" in cluster["spec"] and "status" not in cluster:
+            if "bootstrap" in cluster["spec"] and "restore" not in cluster["status"]:
                 done = {"reason": "Restored", "message": "Done.", "keys": 3}
                 self._report(names.PLURAL, cluster, {"restore": done, "conditions": [AVAILABLE]})
 

@@ -29,7 +29,7 @@ async def test_reconcile_error_keeps_the_other_status_fields_and_is_later_overwr
 ) -> None:
     made, now = await real.kube.create(cluster(real)), datetime.now(UTC)
     good = [
-        {**one, "status": "True", "reason": "Fine"}
+        {**one.model_dump(by_alias=True), "status": "True", "reason": "Fine"}
         for one in reconcile_errors.build_conditions(made, ValueError(), now)
     ]
     status = manifest(real, names.API_VERSION, names.KIND, "demo", status={"leader": "demo-0", "conditions": good})

@@ -224,6 +224,8 @@ class Scenario:
             return f"operation {cluster['status']['operation']}: {conditions}"
         if conditions["Available"]["status"] != "True" or conditions["Progressing"]["status"] != "False":
             return str(conditions)
+        if "True" in (conditions["Reconciling"]["status"], conditions["Stalled"]["status"]):
+            return str(conditions)
         return ""
 
     # ---- what may be lost

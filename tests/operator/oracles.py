@@ -10,6 +10,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
+from tests.operator import status_oracles
 from tests.operator.fake import tls
 from tests.operator.fake.controllers import OUT_OF_SERVICE, PROTECTION, host_of, ready, refusal
 from tests.operator.fake.raft import Disk, Group, Oracle
@@ -42,6 +43,7 @@ class OperatorView:
     leased: bool = True  # did it hold the Lease when it last looked at the world?
     draining_since: float | None = None  # when it first requested or observed a drain since its last membership change
     asked_to_drain: set[str] = field(default_factory=set)  # the node IDs of this reconcile's drain requests
+    earlier_generations: set[int] = field(default_factory=set)  # the generations that earlier reconciles read
 
     def waits_for_drain(self, sim: Sim) -> None:
         if self.draining_since is None:
@@ -49,6 +51,7 @@ class OperatorView:
 
     def saw(self, key: tuple[str, str], manifest: Manifest | None) -> None:
         if key[0] == names.KIND:  # a pass begins with it
+            self.earlier_generations.add(self.cluster.get("metadata", {}).get("generation", 0))
             self.told.clear()
             self.asked_to_drain.clear()
         if manifest is None:
@@ -376,6 +379,8 @@ def _status(sim: Sim, operator_view: OperatorView, manifest: Manifest) -> None:
         raise Oracle(f"N25: misses something of a cluster that hibernates: {lost or conditions}")
     if any(c["type"] == "Available" and c["status"] == "True" for c in conditions) and operator_view.leader is None:
         raise Oracle("I15: says Available without a barrier in this pass")
+    if manifest["kind"] == names.KIND and conditions:
+        status_oracles.check_status(operator_view, manifest["status"])
 
 
 def _highest(group: Group) -> int:

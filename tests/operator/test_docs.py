@@ -36,8 +36,8 @@ def reasons() -> set[str]:
         for node in ast.walk(ast.parse(path.read_text())):
             if isinstance(node, ast.Call) and isinstance(node.func, ast.Name):
                 found |= (
-                    set(first_words(node, {"Wait": 0, "make_condition": 1}[node.func.id]))
-                    if node.func.id in ("Wait", "make_condition")
+                    set(first_words(node, {"Wait": 0, "Pending": 0, "make_condition": 1}[node.func.id]))
+                    if node.func.id in ("Wait", "Pending", "make_condition")
                     else set()
                 )
     return found

@@ -171,6 +171,7 @@ async def run_scenario(replicas: int, deeds: list[Any], stale: float, policy: st
     conditions = {c["type"]: c for c in sim.objects[(names.KIND, NAME)]["status"]["conditions"]}
     assert conditions["Available"]["status"] == "True", conditions
     assert conditions["Progressing"]["status"] == "False", conditions
+    assert conditions["Reconciling"]["reason"] == "UpToDate", conditions
     before = len(sim.writes)
     await scenario.passes(3)
     assert len(sim.writes) == before, sim.writes[before:]

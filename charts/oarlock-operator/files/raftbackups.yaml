@@ -43,7 +43,7 @@ spec:
     - name: Problem
       type: string
       jsonPath: .status.conditions[?(@.type=="Stalled")].message
-      description: Why the backup's Job cannot run
+      description: Why the backup failed or cannot run
     - name: Age
       type: date
       jsonPath: .metadata.creationTimestamp
@@ -331,21 +331,24 @@ spec:
           status:
             properties:
               observedGeneration:
-                description: The metadata.generation that this status is based on.
+                description: The metadata.generation that this status is based on. It is 0 until the operator has processed
+                  the object.
                 format: int64
                 minimum: 0
                 type: integer
+                default: 0
               conditions:
                 description: Conditions of the backup. The condition Succeeded is True when the backup is stored. Its reason
                   is then Verified, or Unchecked if the checks of a restore could not run. The condition Removed is present
                   while the stored backup is being deleted together with the RaftBackup. If Removed is False, its message
-                  explains what prevents the deletion. The condition Stalled is present while one of the backup's Jobs cannot
-                  run. The condition Owned is False if the stored backup belongs to a RaftBackup in another namespace or Kubernetes
-                  cluster. In that case, this RaftBackup never deletes the stored backup.
+                  explains what prevents the deletion. The condition Stalled is present if the backup has failed or one of
+                  its Jobs cannot run. Otherwise, the condition Reconciling is present until the backup is stored. The condition
+                  Owned is False if the stored backup belongs to a RaftBackup in another namespace or Kubernetes cluster.
+                  In that case, this RaftBackup never deletes the stored backup.
                 items:
                   properties:
                     type:
-                      description: 'Type of the condition: Succeeded, Removed, Stalled or Owned.'
+                      description: 'Type of the condition: Succeeded, Removed, Reconciling, Stalled or Owned.'
                       type: string
                     status:
                       description: Status of the condition.
@@ -432,3 +435,5 @@ spec:
                 type: string
             type: object
             description: The progress and the location of the backup.
+            default:
+              observedGeneration: 0

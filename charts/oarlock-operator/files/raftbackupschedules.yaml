@@ -34,8 +34,8 @@ spec:
       description: Whether backups are taken on schedule
     - name: Reason
       type: string
-      jsonPath: .status.conditions[?(@.type=="Ready")].reason
-      description: Reason of the Ready condition
+      jsonPath: .status.conditions[0].reason
+      description: Reason of the conditions
     - name: Last success
       type: date
       jsonPath: .status.lastSuccessTime
@@ -367,17 +367,20 @@ spec:
           status:
             properties:
               observedGeneration:
-                description: The metadata.generation that this status is based on.
+                description: The metadata.generation that this status is based on. It is 0 until the operator has processed
+                  the object.
                 format: int64
                 minimum: 0
                 type: integer
+                default: 0
               conditions:
                 description: Conditions of the schedule. Ready is True if backups are taken on schedule and the last backup
-                  did not fail.
+                  did not fail. It is also True while the schedule is inactive on purpose. While backups fail, the condition
+                  Degraded replaces Ready.
                 items:
                   properties:
                     type:
-                      description: Type of the condition. The only type is Ready.
+                      description: 'Type of the condition: Ready, Degraded, Reconciling or Stalled.'
                       type: string
                     status:
                       description: Status of the condition.
@@ -436,3 +439,5 @@ spec:
                 format: date-time
             type: object
             description: The observed state of the schedule.
+            default:
+              observedGeneration: 0

@@ -52,6 +52,11 @@ spec:
       type: string
       jsonPath: .status.conditions[?(@.type=="Degraded")].reason
       description: Reason of the Degraded condition
+    - name: Machine
+      type: integer
+      jsonPath: .status.machineVersion
+      description: Active version of the custom state machine
+      priority: 1
     - name: Age
       type: date
       jsonPath: .metadata.creationTimestamp
@@ -1254,10 +1259,12 @@ spec:
           status:
             properties:
               observedGeneration:
-                description: The metadata.generation that this status is based on.
+                description: The metadata.generation that this status is based on. It is 0 until the operator has processed
+                  the object.
                 format: int64
                 minimum: 0
                 type: integer
+                default: 0
               selector:
                 description: Label selector for the members' Pods. The scale subresource uses it.
                 type: string
@@ -1270,6 +1277,10 @@ spec:
               version:
                 description: Lowest Oarlock version among the voters.
                 type: string
+              machineVersion:
+                type: integer
+                description: Active version of the custom state machine. It is unset for the key-value store.
+                format: int64
               clusterID:
                 description: Current cluster ID.
                 type: string
@@ -1632,11 +1643,12 @@ spec:
               conditions:
                 description: Conditions of the cluster. Available is True when the cluster serves clients. Progressing is
                   True while the operator is changing the cluster. Degraded is True when the cluster tolerates fewer failures
-                  than it should, or when another part of its spec is not met.
+                  than it should, or when another part of its spec is not met. Reconciling is True until the spec is in effect.
+                  Stalled is True instead if the spec could not be applied.
                 items:
                   properties:
                     type:
-                      description: 'Type of the condition: Available, Progressing or Degraded.'
+                      description: 'Type of the condition: Available, Progressing, Degraded, Reconciling or Stalled.'
                       type: string
                     status:
                       description: Status of the condition.
@@ -1679,3 +1691,5 @@ spec:
                 x-kubernetes-list-type: map
             type: object
             description: The observed state of the cluster.
+            default:
+              observedGeneration: 0

@@ -28,8 +28,8 @@ spec:
       description: Whether the Secret has a valid token
     - name: Reason
       type: string
-      jsonPath: .status.conditions[?(@.type=="Ready")].reason
-      description: Reason of the Ready condition
+      jsonPath: .status.conditions[0].reason
+      description: Reason of the conditions
     - name: Age
       type: date
       jsonPath: .metadata.creationTimestamp
@@ -118,17 +118,19 @@ spec:
           status:
             properties:
               observedGeneration:
-                description: The metadata.generation that this status is based on.
+                description: The metadata.generation that this status is based on. It is 0 until the operator has processed
+                  the object.
                 format: int64
                 minimum: 0
                 type: integer
+                default: 0
               conditions:
                 description: Conditions of the user. Ready is True when the user's Secret contains a token that has the permissions
                   in the spec.
                 items:
                   properties:
                     type:
-                      description: Type of the condition. The only type is Ready.
+                      description: 'Type of the condition: Ready, Reconciling or Stalled.'
                       type: string
                     status:
                       description: Status of the condition.
@@ -171,3 +173,5 @@ spec:
                 x-kubernetes-list-type: map
             type: object
             description: The observed state of the user's token.
+            default:
+              observedGeneration: 0

@@ -91,6 +91,7 @@ class NodeStatus:
     copied_from: str | None = None
     duplicates: tuple[NodeId, ...] = ()
     class_version_failure: str | None = None
+    pending_class_version: int = 0
 
 
 def status_of(node: NodeState) -> NodeStatus:
@@ -158,6 +159,7 @@ def status_of(node: NodeState) -> NodeStatus:
         scope=node.settings.effective_scope or None,
         copied_from=node.participation.copied_from,
         duplicates=node.transport.duplicates.recent if node.participation.copied_from is None else (),
+        pending_class_version=driver.replica.pending_class_version if driver is not None else 0,
         class_version_failure=(node.machine.activation_failure or None)
         if environment is not None and environment.class_version < node.machine.class_version
         else None,

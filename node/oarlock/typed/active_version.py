@@ -145,7 +145,7 @@ class ActiveVersion:
     def _not_active_error(self, subject: str) -> VersionNotActive:
         return VersionNotActive(
             f"{subject} in version {self.cls.version} of {self.cls.__name__}, which is not active yet; retry when every"
-            " member runs that version"
+            " member runs that version, or if they all do, check the leader's log for migration_failed"
         )
 
 

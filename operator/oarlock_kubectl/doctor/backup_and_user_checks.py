@@ -28,7 +28,9 @@ def check_backups(observed: ObservedCluster) -> Iterator[Finding]:
         name, result = backup["metadata"]["name"], _find_condition(backup, "Succeeded")
         inspect_command = format_kubectl(observed, f"describe raftbackup/{name}")
         removed = _find_condition(backup, "Removed")
-        if (stalled := _find_condition(backup, "Stalled"))["status"] == "True" or removed["status"] == "False":
+        stalled = _find_condition(backup, "Stalled")
+        has_failed = result["status"] == "False" and stalled["reason"] == result["reason"]
+        if (stalled["status"] == "True" and not has_failed) or removed["status"] == "False":
             why = _describe_condition(stalled if stalled["status"] == "True" else removed)
             limits = format_kubectl(observed, "describe resourcequota,limitrange")
             commands = (
@@ -63,6 +65,8 @@ def check_schedules(observed: ObservedCluster) -> Iterator[Finding]:
     """Reports schedules that should be producing backups but are not."""
     for schedule in _find_dependents(observed, names.SCHEDULE_KIND):
         name, ready = schedule["metadata"]["name"], _find_condition(schedule, "Ready")
+        if (degraded := _find_condition(schedule, "Degraded"))["status"] == "True":
+            ready = {**degraded, "status": "False"}
         if ready["status"] == "True" or ready["reason"] in INTENDED:
             continue
         if ready["status"] == "False" or _has_persisted(observed, schedule, ready):
@@ -89,6 +93,8 @@ def check_users(observed: ObservedCluster) -> Iterator[Finding]:
     for user in _find_dependents(observed, names.USER_KIND):
         name, namespace, ready = user["metadata"]["name"], user["metadata"]["namespace"], _find_condition(user, "Ready")
         pending = ready["reason"] in ("TokenPending", "CertificatePending", _UNSEEN["reason"])
+        if _find_condition(user, "Reconciling")["reason"] in INTENDED:
+            continue
         if ready["status"] == "True" or (pending and not _has_persisted(observed, user, ready)):
             continue
         remedy = {

@@ -52,6 +52,7 @@ NEEDS_HELP = (
 
 FINDING_BY_REASON = {
     "AuthLeftEnabled": "AuthLeftEnabled",
+    "MigrationFailed": "ClassVersionFailed",
     "DuplicateMember": "DuplicateMember",
     "VolumesRestored": "VolumesRestored",
     "DataLost": "DataLost",
@@ -100,6 +101,8 @@ def _check_conditions(observed: ObservedCluster, reported_codes: set[str]) -> It
     for condition in observed.status.conditions:
         if failed and condition.type == "Available" and condition.reason == "ReconcileError":
             continue  # Its message only refers to the Progressing condition.
+        if _repeats_another(condition, observed.status.conditions):
+            continue
         # The operator can report this without the Lease.
         current = observed.managed or condition.reason == "ReconcileError"
         if (
@@ -107,14 +110,29 @@ def _check_conditions(observed: ObservedCluster, reported_codes: set[str]) -> It
             and _reports_problem(condition)
             and FINDING_BY_REASON.get(condition.reason, "") not in reported_codes
         ):
+            section = "reconciling-and-stalled" if condition.type == "Stalled" else condition.type.lower()
             what = f"{condition.type} is {condition.status}: {condition.reason}"
             yield Finding(
                 condition.reason,
                 what,
                 condition.message,
                 suggest_remedies(observed, condition),
-                f"docs/reference/conditions.md#{condition.type.lower()}",
+                f"docs/reference/conditions.md#{section}",
             )
+
+
+def _repeats_another(condition: Condition, conditions: tuple[Condition, ...]) -> bool:
+    """Returns True if the condition only summarizes a problem that a different condition reports."""
+    if condition.type == "Stalled":
+        sources: tuple[str, ...] = ("Available", "Progressing", "Degraded")
+    elif condition.type == "Degraded" and condition.reason in ("RolledBack", "MigrationFailed"):
+        sources = ("Progressing",)
+    else:
+        return False
+    return any(
+        other.type in sources and (other.reason == condition.reason or other.message == condition.message)
+        for other in conditions
+    )
 
 
 def _reports_problem(condition: Condition) -> bool:
@@ -124,4 +142,4 @@ def _reports_problem(condition: Condition) -> bool:
         return condition.reason in NEEDS_HELP or (
             condition.status == "False" and condition.reason not in ("Idle", "Paused", "Hibernated")
         )
-    return condition.status == "True"
+    return condition.status == "True" and condition.type != "Reconciling"

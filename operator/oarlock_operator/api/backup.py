@@ -73,7 +73,7 @@ class BackupSpec(BackupOptions):
 
 
 class BackupCondition(Condition):
-    type: str = Field(description="Type of the condition: Succeeded, Removed, Stalled or Owned.")
+    type: str = Field(description="Type of the condition: Succeeded, Removed, Reconciling, Stalled or Owned.")
 
 
 class BackupStatus(Model):
@@ -86,7 +86,8 @@ class BackupStatus(Model):
             "reason is then Verified, or Unchecked if the checks of a restore could not run. "
             "The condition Removed is present while the stored backup is being "
             "deleted together with the RaftBackup. If Removed is False, its message explains what prevents the "
-            "deletion. The condition Stalled is present while one of the backup's Jobs cannot run. The condition "
+            "deletion. The condition Stalled is present if the backup has failed or one of its Jobs cannot run. "
+            "Otherwise, the condition Reconciling is present until the backup is stored. The condition "
             "Owned is False if the stored backup belongs to a RaftBackup in another namespace or Kubernetes cluster. "
             "In that case, this RaftBackup never deletes the stored backup.",
             json_schema_extra=MAP_BY_TYPE,
@@ -194,7 +195,7 @@ class ScheduleSpec(BackupOptions):
 
 
 class ScheduleCondition(Condition):
-    type: str = Field(description="Type of the condition. The only type is Ready.")
+    type: str = Field(description="Type of the condition: Ready, Degraded, Reconciling or Stalled.")
 
 
 class ScheduleStatus(Model):
@@ -204,7 +205,8 @@ class ScheduleStatus(Model):
         Field(
             max_length=16,
             description="Conditions of the schedule. Ready is True if backups are taken on schedule and the last "
-            "backup did not fail.",
+            "backup did not fail. It is also True while the schedule is inactive on purpose. While backups fail, the "
+            "condition Degraded replaces Ready.",
             json_schema_extra=MAP_BY_TYPE,
         ),
     ] = ()

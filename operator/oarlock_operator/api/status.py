@@ -235,7 +235,7 @@ class TlsStatus(Model):
 
 
 class Condition(Model):
-    type: str = Field(description="Type of the condition: Available, Progressing or Degraded.")
+    type: str = Field(description="Type of the condition: Available, Progressing, Degraded, Reconciling or Stalled.")
     status: Literal["True", "False", "Unknown"] = Field(description="Status of the condition.")
     reason: Annotated[
         str,
@@ -269,7 +269,10 @@ class Condition(Model):
 ObservedGeneration = Annotated[
     int,
     Field(
-        ge=0, description="The metadata.generation that this status is based on.", json_schema_extra={"format": "int64"}
+        ge=0,
+        description="The metadata.generation that this status is based on. It is 0 until the operator has "
+        "processed the object.",
+        json_schema_extra={"format": "int64"},
     ),
 ]
 MAP_BY_TYPE = {"x-kubernetes-list-type": "map", "x-kubernetes-list-map-keys": ["type"]}
@@ -284,6 +287,13 @@ class Status(Model):
     replicas: Annotated[int, Field(description="Number of voters in the committed Raft configuration.")] = 0
     ready_replicas: Annotated[int, Field(description="Number of members whose Pod is Ready.")] = 0
     version: str = Field(default="", description="Lowest Oarlock version among the voters.")
+    machine_version: Annotated[
+        int | None,
+        Field(
+            description="Active version of the custom state machine. It is unset for the key-value store.",
+            json_schema_extra={"format": "int64"},
+        ),
+    ] = None
     cluster_id: str = Field(default="", description="Current cluster ID.")
     leader: str = Field(
         default="", description="Name of the leader's Pod. It is empty if the operator has found no leader."
@@ -365,7 +375,8 @@ class Status(Model):
             max_length=16,
             description="Conditions of the cluster. Available is True when the cluster serves clients. Progressing is "
             "True while the operator is changing the cluster. Degraded is True when the cluster tolerates fewer "
-            "failures than it should, or when another part of its spec is not met.",
+            "failures than it should, or when another part of its spec is not met. Reconciling is True until the spec "
+            "is in effect. Stalled is True instead if the spec could not be applied.",
             json_schema_extra=MAP_BY_TYPE,
         ),
     ] = ()

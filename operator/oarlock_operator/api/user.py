@@ -71,7 +71,7 @@ class UserSpec(Model):
 
 
 class UserCondition(Condition):
-    type: str = Field(description="Type of the condition. The only type is Ready.")
+    type: str = Field(description="Type of the condition: Ready, Reconciling or Stalled.")
 
 
 class UserStatus(Model):

@@ -10,7 +10,7 @@ Invariants:
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Hashable, Iterator
+from collections.abc import Callable, Hashable, Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import replace
 from datetime import datetime
@@ -29,6 +29,7 @@ from ..metrics import Metrics
 from ..resources.common import covers
 from ..state.observed import Cluster
 from ..status.cluster_status import StatusChange
+from ..status.condition_metrics import ObjectConditions
 from . import final_backup, observed_state, plan, restore_plan
 from . import status as statuses
 from .job_admission import REJECTED, find_admitted_variant
@@ -100,15 +101,28 @@ class BackupReconciler:
         for cluster in view.clusters.values():
             with self._isolate_errors(cluster.uid):
                 await self._reconcile_cluster(view, cluster, now)
-        for schedule in view.schedules:
+        schedules = [
             await self._reconcile_schedule(view, schedule, now, statuses_written=statuses_written)
+            for schedule in view.schedules
+        ]
+        self._export_conditions(names.SCHEDULE_KIND, schedules)
         for step in plan.delete_leftovers(view, now) if statuses_written else ():
             await self._perform(step)
         self._update_metrics(view)
         return AFTER_WRITE_SECONDS if self._writes != writes else self._choose_delay(view, now)
 
     async def close(self) -> None:
-        """Does nothing, because the reconciler holds no resources."""
+        for kind in (names.BACKUP_KIND, names.SCHEDULE_KIND):
+            self._export_conditions(kind, ())
+
+    def _export_conditions(self, kind: str, resources: Iterable[Backup | Schedule]) -> None:
+        self._metrics.conditions.replace(
+            (kind, self._namespace),
+            (
+                ObjectConditions(kind, item.namespace, item.name, item.spec.cluster.name, item.status.conditions)
+                for item in resources
+            ),
+        )
 
     async def _reconcile_backups(self, view: ObservedBackups, now: datetime) -> tuple[ObservedBackups, bool]:
         """Reconciles each RaftBackup, and returns two results.
@@ -132,11 +146,13 @@ class BackupReconciler:
             status = backup.status
             if backup.uid in self._crashes:
                 status = statuses.report_backup_crash(before, self._crashes[backup.uid], now)
+                backups_by_uid[backup.uid] = replace(backup, status=status)
                 steps.pop(backup.uid, None)
                 statuses_written &= backup.succeeded == before.succeeded
             if status != before.status:
                 stored = await self._write_status(statuses.build_manifest(backup, names.BACKUP_KIND, status))
                 statuses_written &= stored or backup.succeeded == before.succeeded
+        self._export_conditions(names.BACKUP_KIND, backups_by_uid.values())
         for uid, step in steps.items():
             # Release keeps the stored data.
             await self._perform(step, ReleaseBackup(backups_by_uid[uid]) if backups_by_uid[uid].deleting else None)
@@ -144,8 +160,8 @@ class BackupReconciler:
 
     async def _reconcile_schedule(
         self, view: ObservedBackups, schedule: Schedule, now: datetime, *, statuses_written: bool
-    ) -> None:
-        """Reconciles a schedule.
+    ) -> Schedule:
+        """Reconciles a schedule, and returns it with its new status.
 
         `statuses_written` is True if the status of every finished RaftBackup has been written. While `statuses_written`
         is False, the schedule neither creates nor deletes backups. Without this check, the operator could delete an old
@@ -161,6 +177,7 @@ class BackupReconciler:
             await self._write_status(statuses.build_manifest(schedule, names.SCHEDULE_KIND, current_status))
         for step in steps if statuses_written else ():
             await self._perform(step)
+        return replace(schedule, status=current_status)
 
     @contextmanager
     def _isolate_errors(self, uid: str) -> Iterator[None]:

@@ -13,7 +13,7 @@ from ..api.backup import BackupCondition, BackupStatus, ScheduleCondition, Sched
 from ..api.base import Manifest
 from ..api.status import LastBackupStatus
 from ..state.observed import Cluster
-from ..status.cluster_status import build_condition
+from ..status import kstatus
 from ..status.conditions import ConditionValue
 from . import ownership
 from .job_protocol import BackupManifest
@@ -41,6 +41,15 @@ from .plan import (
 from .plan import plan_schedule as next_step
 from .schedules import find_next_time, translate_schedule
 
+INTENDED_REASONS = (
+    "Suspended",
+    "ClusterPaused",
+    "ClusterHibernated",
+)  # An inactive schedule is Ready for these reasons.
+SCHEDULE_GRACE_SECONDS = {
+    "InvalidSchedule": 0.0,
+    "ReconcileError": kstatus.DEFAULT_GRACE_SECONDS,
+}
 _FROM_MANIFEST = ("size_bytes", "sha256", "index", "term", "revision", "cluster_id", "version", "source")
 
 
@@ -53,7 +62,11 @@ def build_manifest(resource: Backup | Schedule, kind: str, desired: BaseModel) -
 
 def build_backup_status(view: ObservedBackups, backup: Backup, now: datetime) -> BackupStatus:
     """Returns the RaftBackup's new status. Once a backup has succeeded or failed, that verdict never changes."""
-    conditions: dict[str, ConditionValue | None] = {"Owned": _report_owned(view, backup), "Stalled": None}
+    conditions: dict[str, ConditionValue | None] = {
+        "Owned": _report_owned(view, backup),
+        "Stalled": None,
+        "Reconciling": None,
+    }
     changes: dict[str, object] = {}
     if backup.deleting:
         if deletes_stored_backup(view, backup) and names.STORED_FINALIZER in backup.finalizers:
@@ -64,20 +77,31 @@ def build_backup_status(view: ObservedBackups, backup: Backup, now: datetime) ->
         result = conditions["Succeeded"] = (
             _report_taken(view, backup) if action == "take" else _report_found(view, backup)
         )
-        conditions["Stalled"] = _report_stalled(view, backup, action, result) if result.status is None else None
+        if result.status is None:
+            # After a change of spec.job, the stalled Job is about to be replaced.
+            if backup.status.observed_generation in (0, backup.generation):
+                conditions["Stalled"] = _report_stalled(view, backup, action, result)
+            if conditions["Stalled"] is None:
+                conditions["Reconciling"] = ConditionValue("Reconciling", True, result.reason, result.message)
+        elif not result.status:
+            conditions["Stalled"] = ConditionValue("Stalled", True, result.reason, result.message)
         changes = _collect_result_fields(
             backup, job_of(view, backup, action), result, now, is_new_backup=action == "take"
         )
+    elif not backup.succeeded and (failure := kstatus.find_condition(backup.status.conditions, "Succeeded")):
+        conditions["Stalled"] = ConditionValue("Stalled", True, failure.reason, failure.message)
     return _update_conditions(backup, conditions, now).model_copy(update=changes)
 
 
 def report_backup_crash(backup: Backup, why: str, now: datetime) -> BackupStatus:
     make_condition = partial(ConditionValue, "Stalled")
-    return _update_conditions(backup, {"Stalled": make_condition(True, "ReconcileError", why)}, now)
+    return _update_conditions(
+        backup, {"Stalled": make_condition(True, "ReconcileError", why), "Reconciling": None}, now
+    )
 
 
 def report_schedule_crash(schedule: Schedule, why: str, now: datetime) -> ScheduleStatus:
-    conditions = _build_ready_condition(schedule, ConditionValue("Ready", False, "ReconcileError", why), now)
+    conditions = _build_schedule_conditions(schedule, ConditionValue("Ready", False, "ReconcileError", why), now)
     return schedule.status.model_copy(update={"conditions": conditions, "effective_schedule": schedule.expression})
 
 
@@ -88,7 +112,7 @@ def _update_conditions(backup: Backup, updates: Mapping[str, ConditionValue | No
         if condition_value is None:
             conditions.pop(type_, None)
         else:
-            updated_condition = build_condition(condition_value, conditions.get(type_), backup.generation, now)
+            updated_condition = kstatus.build_condition(condition_value, conditions.get(type_), backup.generation, now)
             conditions[type_] = BackupCondition.model_validate(updated_condition.model_dump())
     ordered = tuple(sorted(conditions.values(), key=lambda condition: (condition.type != "Succeeded", condition.type)))
     unchanged = {*ordered} == {*backup.status.conditions}
@@ -285,11 +309,14 @@ def _report_owned(view: ObservedBackups, backup: Backup) -> ConditionValue | Non
 
 def build_schedule_status(view: ObservedBackups, schedule: Schedule, now: datetime) -> ScheduleStatus:
     quiet = explain_inactive(view, schedule)
-    condition = ConditionValue("Ready", False, *quiet) if quiet is not None else _report_ready(view, schedule, now)
+    if quiet is not None:
+        condition = ConditionValue("Ready", quiet[0] in INTENDED_REASONS, *quiet)
+    else:
+        condition = _report_ready(view, schedule, now)
     last_due_time = find_last_due_time(view, schedule)
     return ScheduleStatus(
         observed_generation=schedule.generation,
-        conditions=_build_ready_condition(schedule, condition, now),
+        conditions=_build_schedule_conditions(schedule, condition, now),
         effective_schedule=schedule.expression,
         last_schedule_time=format_timestamp(last_due_time) if last_due_time > schedule.created else None,
         last_success_time=format_timestamp(find_last_success(view, schedule)),
@@ -299,31 +326,33 @@ def build_schedule_status(view: ObservedBackups, schedule: Schedule, now: dateti
     )
 
 
-def _build_ready_condition(
+def _build_schedule_conditions(
     schedule: Schedule, condition_value: ConditionValue, now: datetime
-) -> tuple[ScheduleCondition]:
-    before = next(iter(schedule.status.conditions), None)
-    return (
-        ScheduleCondition.model_validate(
-            build_condition(condition_value, before, schedule.generation, now).model_dump()
-        ),
+) -> tuple[ScheduleCondition, ...]:
+    conditions = kstatus.build_with_ready(
+        condition_value, SCHEDULE_GRACE_SECONDS, schedule.status.conditions, schedule.generation, now
     )
+    return tuple(ScheduleCondition.model_validate(condition.model_dump()) for condition in conditions)
 
 
 def _report_ready(view: ObservedBackups, schedule: Schedule, now: datetime) -> ConditionValue:
-    make_condition, backups = partial(ConditionValue, "Ready"), list_original_backups(view, schedule)
+    """Returns the condition Ready of an active schedule, or the condition Degraded if its backups do not succeed.
+
+    A False condition Ready would make deployment tools reject every upgrade, including one that repairs the backups.
+    """
+    make_condition, backups = partial(ConditionValue, "Degraded"), list_original_backups(view, schedule)
     step = next_step(view, schedule, now)
     if isinstance(step, CreateObject) and (
         why := view.rejections.get(f"RaftBackup/{step.manifest['metadata']['name']}")
     ):
-        return make_condition(False, "BackupStalled", f"Kubernetes rejected the next RaftBackup: {why.rstrip('.')}.")
+        return make_condition(True, "BackupStalled", f"Kubernetes rejected the next RaftBackup: {why.rstrip('.')}.")
     for backup in backups:
         if backup.succeeded is None and (why := backup.message("Stalled")):
-            return make_condition(False, "BackupStalled", f"The RaftBackup {backup.name} cannot start. {why}")
+            return make_condition(True, "BackupStalled", f"The RaftBackup {backup.name} cannot start. {why}")
     last = next((other_backup for other_backup in reversed(backups) if other_backup.succeeded is not None), None)
     if last is not None and not last.succeeded:
         return make_condition(
-            False, "BackupFailed", f"The latest RaftBackup, {last.name}, did not succeed. {last.message('Succeeded')}"
+            True, "BackupFailed", f"The latest RaftBackup, {last.name}, did not succeed. {last.message('Succeeded')}"
         )
     due = find_overdue_time(view, schedule)
     if due is not None and (now - due).total_seconds() > schedule.spec.active_deadline_seconds:
@@ -333,7 +362,8 @@ def _report_ready(view: ObservedBackups, schedule: Schedule, now: datetime) -> C
             if other_backup.succeeded is None
         ]
         why = f"A backup was due at {format_timestamp(due)}, and none has succeeded since.{''.join(waiting[-1:])}"
-        return make_condition(False, "BackupStalled", why)
+        return make_condition(True, "BackupStalled", why)
+    make_condition = partial(ConditionValue, "Ready")
     if last is not None and last.unchecked:
         why = f"The latest RaftBackup, {last.name}, is unchecked. {last.message('Succeeded')}"
         return make_condition(True, "BackupUnchecked", why)

@@ -225,7 +225,7 @@ class AuthReconciler:
         certified = set(map(certificate_prefix_of, access.tokens))
         for user in users:
             token_info = access.tokens.get(user.token_name)
-            is_up_to_date = user.status.observed_generation == user.generation and _is_ready(user)
+            is_up_to_date = user.status.observed_generation == user.generation and user_status.is_ready(user)
             is_up_to_date &= (user.certificate_prefix in certified) == gets_certificate(cluster, user)
             (
                 others
@@ -275,7 +275,3 @@ def _build_request(user: User, name: str, sha256: str | None) -> TokenRequest:
 def _select_batch(users: list[User], round_number: int) -> list[User]:
     begin = round_number % len(users) if len(users) > MAX_SECRET_READS else 0
     return (users[begin:] + users[:begin])[:MAX_SECRET_READS]
-
-
-def _is_ready(user: User) -> bool:
-    return any(condition.status == "True" for condition in user.status.conditions)

@@ -127,12 +127,16 @@ class Reconciler:
             if brief or not (self._lease.held or error.status == 403):  # Another operator may have taken over.
                 return
         self._metrics.set_available(self._namespace, self._name, None)
-        await reconcile_errors.report(self._kube, self._namespace, self._name, self._uid, error, self._wall())
+        conditions = await reconcile_errors.report(
+            self._kube, self._namespace, self._name, self._uid, error, self._wall()
+        )
+        self._metrics.set_cluster_conditions(self._namespace, self._name, conditions)
 
     async def _observe_and_act(self, woken: bool) -> float | None:
         if not await self._lease.ensure():
             self._metrics.reconciles.labels(self._namespace, self._name, "standby").inc()
-            # The Lease holder reports this metric.
+            # The Lease holder reports these metrics.
+            self._metrics.set_cluster_conditions(self._namespace, self._name, ())
             self._metrics.set_available(self._namespace, self._name, None)
             return QUIET_SECONDS
         fresh = woken or self._cached is None or self._monotonic() - self._cached.at > REREAD_SECONDS
@@ -164,6 +168,7 @@ class Reconciler:
                 # Another cluster may have started a rolling update during these requests.
                 world = self._add_operator_state(replace(world, access=access, refused=refused))
             steps = children.plan_children(world, diagnosis)
+            world = replace(world, children_differ=bool(steps))
             decision = operation_record.with_operation_record(world, diagnosis, plan.plan(world, diagnosis))
             self._progress.observe(world, diagnosis, decision, self._monotonic())
             if fresh or (
@@ -256,6 +261,7 @@ class Reconciler:
             log.warning("reconcile_failed", cluster=self._name, why=error)
         self._metrics.reconciles.labels(self._namespace, self._name, "error" if error else "ok").inc()
         if world.cluster.deleting:
+            self._metrics.set_cluster_conditions(self._namespace, self._name, ())
             self._metrics.set_available(self._namespace, self._name, None)
         else:
             await self._write_status(world, diagnosis, decision, error)
@@ -314,6 +320,7 @@ class Reconciler:
         live = world.cluster.status
         desired, before = self._build_status(world, diagnosis, decision, error), self._find_previous_status(live)
         self._metrics.set_available(self._namespace, self._name, cluster_status.is_serving(desired, world.cluster))
+        self._metrics.set_cluster_conditions(self._namespace, self._name, desired.conditions)
         if desired == before:
             return
         changes = cluster_status.list_status_changes(before, desired)

@@ -1,8 +1,8 @@
 """Reports a reconcile that failed before it could write the status.
 
-The report is built only from the error and the raw RaftCluster. The RaftCluster is not parsed or interpreted, because
-doing so may be what caused the failure. The report uses its own field manager, so the rest of the status is kept. The
-next successful reconcile overwrites the report.
+The report is built only from the error and the raw RaftCluster. The cluster is not interpreted, because doing so
+may be what caused the failure. The report repeats the rest of the status, and uses the usual field manager. With a
+separate manager, an older operator could not remove the conditions that it does not know.
 """
 
 from __future__ import annotations
@@ -10,18 +10,24 @@ from __future__ import annotations
 from datetime import datetime
 
 import structlog
+from pydantic import ValidationError
 
 from .. import names
 from ..api.base import Manifest
+from ..api.spec import Spec
+from ..api.status import Condition, Status
 from ..k8s.client import Kube, KubeError
+from ..status import kstatus
+from ..status.cluster_status import INTENT_FIELDS
+from ..status.conditions import ConditionValue
 
 log = structlog.get_logger(__name__)
 
-MANAGER = "oarlock-operator-failure"
 REASON = "ReconcileError"
 LASTING_SECONDS = 10.0  # API server errors are reported only after this long, because single requests sometimes fail.
 LONGEST_ERROR = 1000  # characters
 UNKNOWN = "The operator cannot examine the cluster. The cluster may still serve clients. See the condition Progressing."
+KEPT_FIELDS = frozenset(field.alias for name, field in Status.model_fields.items() if name not in INTENT_FIELDS)
 
 
 def describe(error: Exception) -> str:
@@ -34,34 +40,57 @@ def describe(error: Exception) -> str:
     return f"the operator hit an unexpected error ({text}); its log has the traceback"
 
 
-def build_conditions(raw: Manifest, error: Exception, now: datetime) -> list[Manifest]:
+def build_conditions(raw: Manifest, error: Exception, now: datetime) -> list[Condition]:
     """Returns the conditions of a RaftCluster that cannot be reconciled."""
-    before = {condition["type"]: condition for condition in (raw.get("status") or {}).get("conditions") or ()}
+    before = [Condition.model_validate(condition) for condition in (raw.get("status") or {}).get("conditions") or ()]
+    generation = raw["metadata"]["generation"]
     failed = f"The reconcile failed: {describe(error)}. The operator retries at least every 30 seconds."
-    conditions = []
-    for type_, value, message in (
-        ("Available", "Unknown", UNKNOWN),
-        ("Progressing", "False", failed),
-        ("Degraded", "Unknown", UNKNOWN),
-    ):
-        old = before.get(type_, {})
-        since = old["lastTransitionTime"] if old.get("status") == value else now.strftime("%Y-%m-%dT%H:%M:%SZ")
-        times = {"observedGeneration": raw["metadata"]["generation"], "lastTransitionTime": since}
-        conditions.append({"type": type_, "status": value, "reason": REASON, "message": message, **times})
-    return conditions
+    outcome = kstatus.Pending(REASON, failed, kstatus.DEFAULT_GRACE_SECONDS)
+    if why := _explain_invalid_spec(raw, error):
+        outcome = kstatus.Pending("InvalidSpec", why, 0.0)
+    values = (
+        ConditionValue("Available", None, REASON, UNKNOWN),
+        ConditionValue("Progressing", False, REASON, outcome.message),
+        ConditionValue("Degraded", None, REASON, UNKNOWN),
+    )
+    return [
+        *(
+            kstatus.build_condition(value, kstatus.find_condition(before, value.type), generation, now)
+            for value in values
+        ),
+        *kstatus.build_conditions(outcome, before, generation, now),
+    ]
 
 
-async def report(kube: Kube, namespace: str, name: str, uid: str, error: Exception, now: datetime) -> None:
-    """Writes the error to the conditions, unless they already report it. A failure to write is only logged."""
+def _explain_invalid_spec(raw: Manifest, error: Exception) -> str:
+    """Returns a message if the spec is invalid. It validates again, because `error` may be from an earlier spec."""
+    if isinstance(error, ValidationError):
+        try:
+            Spec.model_validate(raw.get("spec", {}))
+        except ValidationError as invalid:
+            causes = (f"{'.'.join(('spec', *map(str, cause['loc'])))}: {cause['msg']}" for cause in invalid.errors())
+            return f"The spec is invalid, so the operator changes nothing. Correct {'; '.join(causes)[:LONGEST_ERROR]}."
+    return ""
+
+
+async def report(kube: Kube, namespace: str, name: str, uid: str, error: Exception, now: datetime) -> list[Condition]:
+    """Writes the error to the conditions, unless they already report it. A failure to write is only logged.
+
+    Returns the conditions, or an empty list if the RaftCluster cannot be read.
+    """
+    conditions: list[Condition] = []
     try:
         raw = await kube.get(names.API_VERSION, names.KIND, namespace, name)
         if raw is None or raw["metadata"]["uid"] != uid:
-            return
-        desired, live = build_conditions(raw, error, now), (raw.get("status") or {}).get("conditions") or ()
-        if any(condition not in live for condition in desired):
-            meta = {"name": name, "namespace": namespace, "uid": uid}
-            body = {"observedGeneration": raw["metadata"]["generation"], "conditions": desired}
+            return []
+        conditions, live = build_conditions(raw, error, now), raw.get("status") or {}
+        desired = [condition.model_dump(by_alias=True) for condition in conditions]
+        if any(condition not in (live.get("conditions") or ()) for condition in desired):
+            meta = {key: raw["metadata"][key] for key in ("name", "namespace", "uid", "resourceVersion")}
+            body = {key: value for key, value in live.items() if key in KEPT_FIELDS}
+            body |= {"observedGeneration": raw["metadata"]["generation"], "conditions": desired}
             manifest = {"apiVersion": names.API_VERSION, "kind": names.KIND, "metadata": meta, "status": body}
-            await kube.apply(manifest, manager=MANAGER, subresource="status")
+            await kube.apply(manifest, manager=names.STATUS_MANAGER, subresource="status")
     except KubeError as failed:
         log.warning("reconcile_failed", cluster=name, why=f"Writing the error to the status failed: {failed}")
+    return conditions

@@ -26,7 +26,8 @@ from ..api.base import Manifest
 from ..k8s.client import Kube, KubeError
 from ..resources.client_secrets import build_detach_patch, is_copy, token_name
 from ..state.users import Key, User, parse_user
-from ..status import user_status
+from ..status import kstatus, user_status
+from ..status.condition_metrics import ConditionCollector, ObjectConditions
 from ..status.conditions import ConditionValue
 
 log = structlog.get_logger(__name__)
@@ -34,16 +35,19 @@ log = structlog.get_logger(__name__)
 POLL_SECONDS = 30.0
 BATCH_SECONDS = 1.0  # batches a burst of changes into one list request
 MAX_USERS_PER_RECONCILE = 100  # each reconcile writes at most this many statuses, and reads at most this many Secrets
-WITHOUT_CLUSTER = ("ClusterNotFound", "AuthNotConfigured", "ClusterNotWatched")
+WITHOUT_CLUSTER = ("ClusterNotFound", "AuthNotConfigured", "ClusterNotWatched", "ClusterStalled")
 
 
 def report_ready(user: User, cluster: Manifest | None, watched: str) -> ConditionValue | None:
     """Returns the RaftUser's `Ready` condition, or None to keep the existing condition.
 
+    If a paused or hibernated cluster postpones the token, the result is a False condition Reconciling instead. The
+    RaftUser is not ready then, but a False condition Ready would make deployment tools wait.
+
     `watched` is the namespace that the operator manages, or an empty string if it manages all namespaces.
     """
     make_condition, where = partial(ConditionValue, "Ready"), "/".join(user.cluster)
-    condition = next(iter(user.status.conditions), None)
+    condition = kstatus.find_condition(user.status.conditions, "Ready")
     current = condition is not None and condition.observed_generation == user.generation
     if watched not in ("", user.cluster[0]):
         why = f"This operator manages only namespace {watched}, so it cannot issue a token for RaftCluster {where}."
@@ -53,9 +57,15 @@ def report_ready(user: User, cluster: Manifest | None, watched: str) -> Conditio
         return make_condition(
             False, "ClusterNotFound", f"RaftCluster {where} does not exist. Create it, or correct spec.cluster."
         )
+    is_issued = _is_bootstrapped(cluster) and current and user_status.is_ready(user)
     if (cluster.get("spec") or {}).get("auth") is None:
-        is_ready = _is_bootstrapped(cluster) and current and condition is not None and condition.status == "True"
-        return None if is_ready else user_status.report_unconfigured(user)  # The cluster's loop checks a kept token.
+        return None if is_issued else user_status.report_unconfigured(user)  # The cluster's loop checks a kept token.
+    if not is_issued and (reason := _explain_inactive(cluster)):
+        why = f"The token will be issued or updated when RaftCluster {where} resumes."
+        return ConditionValue(kstatus.RECONCILING, False, reason, why)
+    if not _is_bootstrapped(cluster) and _is_stalled(cluster):  # Helm waits as long as any object is reconciling.
+        why = f"RaftCluster {where} cannot start, so no token is issued. See that cluster's condition Stalled."
+        return make_condition(False, "ClusterStalled", why)
     if _is_bootstrapped(cluster) and current and condition is not None and condition.reason not in WITHOUT_CLUSTER:
         return None
     why = (
@@ -63,6 +73,20 @@ def report_ready(user: User, cluster: Manifest | None, watched: str) -> Conditio
         "conditions."
     )
     return make_condition(False, "TokenPending", why)
+
+
+def _explain_inactive(cluster: Manifest) -> str:
+    if names.is_paused(cluster["metadata"].get("annotations")):
+        return "ClusterPaused"
+    return "ClusterHibernated" if cluster["spec"].get("hibernated") else ""
+
+
+def _is_stalled(cluster: Manifest) -> bool:
+    return any(
+        (condition["type"], condition["status"], condition["observedGeneration"])
+        == (kstatus.STALLED, "True", cluster["metadata"]["generation"])
+        for condition in (cluster.get("status") or {}).get("conditions") or ()
+    )
 
 
 def _is_deleted(cluster: Manifest) -> bool:
@@ -81,14 +105,29 @@ def _is_bootstrapped(cluster: Manifest) -> bool:
 class UnservedUsersReconciler:
     """Reconciles the RaftUsers that no cluster's loop handles. An empty `namespace` means all namespaces."""
 
-    def __init__(self, kube: Kube, namespace: str, wall: Callable[[], datetime], gather_seconds: float = BATCH_SECONDS):
+    def __init__(
+        self,
+        kube: Kube,
+        namespace: str,
+        wall: Callable[[], datetime],
+        gather_seconds: float = BATCH_SECONDS,
+        conditions: ConditionCollector | None = None,
+    ):
         self._kube, self._namespace, self._wall, self._gather_seconds = kube, namespace, wall, gather_seconds
         self._round = 0
+        self._conditions = conditions or ConditionCollector()
 
     async def reconcile(self, *, woken: bool) -> float | None:
         """Runs one reconcile and returns the seconds until the next. Raises KubeError."""
         await asyncio.sleep(self._gather_seconds)
         users = await self._list_users()  # Users are listed first, so that no user is newer than the list of clusters.
+        self._conditions.replace(
+            (names.USER_KIND, self._namespace),
+            (
+                ObjectConditions(names.USER_KIND, *user.key, user.cluster[1], user.status.conditions)
+                for user, _ in users
+            ),
+        )
         listed = await self._kube.list(names.API_VERSION, names.KIND, self._namespace)
         clusters = {(item["metadata"]["namespace"], item["metadata"]["name"]): item for item in listed}
         secrets: list[tuple[Key, User | None]] = [
@@ -96,9 +135,7 @@ class UnservedUsersReconciler:
             for key, cluster_manifest in clusters.items()
             if (cluster_manifest.get("spec") or {}).get("auth") is not None and not _is_bootstrapped(cluster_manifest)
         ]
-        secrets += [
-            (user.cluster, user) for user, _ in users if all(c.status != "True" for c in user.status.conditions)
-        ]
+        secrets += [(user.cluster, user) for user, _ in users if not user_status.is_ready(user)]
         start = self._round % len(secrets) if secrets else 0
         self._round += MAX_USERS_PER_RECONCILE
         for cluster, raft_user in (secrets[start:] + secrets[:start])[:MAX_USERS_PER_RECONCILE]:
@@ -111,7 +148,7 @@ class UnservedUsersReconciler:
         return POLL_SECONDS
 
     async def close(self) -> None:
-        """There is nothing to release."""
+        self._conditions.replace((names.USER_KIND, self._namespace), ())
 
     async def _list_users(self) -> list[tuple[User, str]]:
         """Returns each RaftUser with its resourceVersion."""

@@ -204,7 +204,9 @@ async def operate(settings: Settings) -> None:
     backups = Loops(make_backups, monotonic=time.monotonic, rng=random.Random())
 
     waiting = Loops(
-        lambda *_: UnservedUsersReconciler(kube, settings.watch_namespace, lambda: datetime.now(UTC)),
+        lambda *_: UnservedUsersReconciler(
+            kube, settings.watch_namespace, lambda: datetime.now(UTC), conditions=metrics.conditions
+        ),
         monotonic=time.monotonic,
         rng=random.Random(),
     )

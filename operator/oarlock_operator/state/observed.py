@@ -252,6 +252,7 @@ class ObservedState:
     now: float = 0.0  # Unix seconds
     draining_seconds: float = 0.0  # how long the next removal has been waiting for members to drain
     may_roll: bool = True  # whether the limit on concurrent rolling updates lets this cluster start one
+    children_differ: bool = False  # whether this reconcile has to write a child object
     refused: str = ""  # why Kubernetes rejected the desired Pod template in a dry run
     access: ObservedAuth | None = None  # None if the tokens cannot be read from a leader
 

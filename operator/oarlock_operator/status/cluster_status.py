@@ -26,8 +26,7 @@ from ..planner.actions import Decision
 from ..resources.admin_secret import request_of
 from ..state.observed import Cluster, MemberObservation, ObservedState
 from ..state.tls_stage import TlsStage
-from . import conditions, stall_detection
-from .conditions import ConditionValue
+from . import conditions, convergence, kstatus, stall_detection
 
 INTENT_FIELDS = ("bootstrap", "operation", "rollout", "restore", "recovery", "final_backup", "last_backup")
 BEHIND_ENTRIES = 10_000  # the same threshold as for the member state Lagging
@@ -51,16 +50,15 @@ def build_status(
         else tuple(_mark_unreachable(member, diagnosis) for member in before_members)
     )
     versions = [member.version for member in members if member.suffrage == "Voter" and member.version]
-    condition_values = (
-        conditions.report_available(world, diagnosis, decision),
-        stall_detection.mark_if_stalled(
-            conditions.report_progressing(world, diagnosis, decision, error),
-            world,
-            diagnosis,
-            stall or stall_detection.Stall(),
-        ),
-        conditions.report_degraded(world, diagnosis),
+    available = conditions.report_available(world, diagnosis, decision)
+    progressing = stall_detection.mark_if_stalled(
+        conditions.report_progressing(world, diagnosis, decision, error),
+        world,
+        diagnosis,
+        stall or stall_detection.Stall(),
     )
+    condition_values = (available, progressing, conditions.report_degraded(world, diagnosis))
+    outcome = convergence.assess(world, diagnosis, decision, available, progressing)
     before = {condition.type: condition for condition in cluster.status.conditions}
     leading = leader.status if leader is not None else None
     return Status(
@@ -70,6 +68,7 @@ def build_status(
         replicas=len(configuration.voters) if configuration is not None else cluster.status.replicas,
         ready_replicas=sum(pod.ready for pod in world.pods),
         version=min(versions, key=_version_key, default=cluster.status.version),
+        machine_version=(leading.class_version or None) if leading is not None else cluster.status.machine_version,
         cluster_id=diagnosis.cluster_id,
         leader=leader.pod.name if leader is not None else "",
         term=leading.term if leading is not None else cluster.status.term,
@@ -80,9 +79,10 @@ def build_status(
         tls=_build_tls(world),
         members=members,
         conditions=tuple(
-            build_condition(condition_value, before.get(condition_value.type), cluster.generation, now)
+            kstatus.build_condition(condition_value, before.get(condition_value.type), cluster.generation, now)
             for condition_value in condition_values
-        ),
+        )
+        + kstatus.build_conditions(outcome, cluster.status.conditions, cluster.generation, now),
     )
 
 
@@ -211,22 +211,6 @@ def _describe_catch_up(node_id: str, diagnosis: Diagnosis) -> CatchUp:
     if peer.progress == "snapshot":
         return CatchUp.SNAPSHOTTING
     return CatchUp.BEHIND if leading.commit_index - peer.match_index > BEHIND_ENTRIES else CatchUp.CAUGHT_UP
-
-
-def build_condition(condition: ConditionValue, before: Condition | None, generation: int, now: datetime) -> Condition:
-    """Returns the condition. `lastTransitionTime` changes only when the condition's `status` changes."""
-    value = {True: "True", False: "False", None: "Unknown"}[condition.status]
-    transition_time = before.last_transition_time if before is not None and before.status == value else None
-    return Condition.model_validate(
-        {
-            "type": condition.type,
-            "status": value,
-            "reason": condition.reason,
-            "message": condition.message[:32768],
-            "observed_generation": generation,
-            "last_transition_time": transition_time or now.strftime("%Y-%m-%dT%H:%M:%SZ"),
-        }
-    )
 
 
 def _version_key(version: str) -> tuple[int, ...]:

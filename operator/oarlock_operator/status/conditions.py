@@ -22,6 +22,7 @@ from ..resources.pvc import describe_expansion, explain_too_small, is_shrink_req
 from ..state.observed import ObservedState, Pod, Volume, quorum, voters_of
 
 RECENT_SECONDS = 600.0
+MIGRATION_FAILED = "MigrationFailed"
 DUPLICATES = (
     "The members recently rejected a second process that uses the node ID {}. That process probably runs on a copy of "
     "a volume. The members' logs show its address. Stop that process, or detach the copied cluster that it belongs to."
@@ -147,6 +148,12 @@ def report_progressing(world: ObservedState, diagnosis: Diagnosis, decision: Dec
         return make_condition(
             True, "ScalingPods", f"The cluster has {len(world.pods)} Pods and needs {diagnosis.replicas}.{why}"
         )
+    # A member that is about to be replaced must not report the failure of an earlier spec.
+    if (why := _explain_failed_migration(diagnosis)) and pod_templates.read_revision(world):
+        return make_condition(False, MIGRATION_FAILED, why)
+    leading = diagnosis.leader.status if diagnosis.leader is not None else None
+    if leading is not None and (version := leading.pending_class_version):
+        return make_condition(True, "Migrating", f"The leader is activating version {version} of the state machine.")
     return make_condition(False, "Idle", decision.message)
 
 
@@ -198,17 +205,19 @@ def report_degraded(world: ObservedState, diagnosis: Diagnosis) -> ConditionValu
         return make_condition(
             True,
             "MembersUnhealthy",
-            " ".join(filter(None, (text, _describe_restarts(world), _describe_expansions(world, diagnosis), hidden))),
+            " ".join(filter(None, (text, _describe_restarts(world), describe_expansions(world, diagnosis), hidden))),
         )
     if problem := certificates.find_problem(world) or client_ca.find_problem(world):
         return make_condition(True, *problem)
     if list_diverged(diagnosis):
         return make_condition(True, "StatesDiffer", divergence.describe_divergence(diagnosis))
+    if why := _explain_failed_migration(diagnosis):
+        return make_condition(True, MIGRATION_FAILED, why)
     if restarted := _describe_restarts(world):
         return make_condition(True, "MembersRestarted", restarted)
     if unready := " ".join(f"{pod.name}: {pod.unready_sidecar}." for pod in world.pods if pod.unready_sidecar):
         return make_condition(True, "SidecarNotReady", f"{unready} The Service sends no clients to an unready Pod.")
-    if grows := _describe_expansions(world, diagnosis):
+    if grows := describe_expansions(world, diagnosis):
         return make_condition(True, "VolumesGrowing", grows)
     if shared := _explain_shared_node(world, voters):
         return make_condition(True, "SharedNode", shared)
@@ -235,11 +244,28 @@ def report_degraded(world: ObservedState, diagnosis: Diagnosis) -> ConditionValu
         )
     if auth_left_enabled.is_left_enabled(world, diagnosis):
         return make_condition(True, auth_left_enabled.REASON, auth_left_enabled.MESSAGE)
+    if pod_templates.has_failed(world):
+        return make_condition(
+            True,
+            "RolledBack",
+            f"All {len(voters)} voters participate, but the rolling update to the Pod template in the spec has failed.",
+        )
     if len(voters) % 2 == 0:
         return make_condition(
             False, "EvenSize", f"All {len(voters)} voters participate. {_explain_even_voters(len(voters))}"
         )
     return make_condition(False, "AllHealthy", f"All {len(voters)} voters participate.")
+
+
+def _explain_failed_migration(diagnosis: Diagnosis) -> str:
+    """Returns a message if the leader tried to activate a state machine version and failed, or an empty string."""
+    leader = diagnosis.leader
+    if leader is None or leader.status is None or not leader.status.class_version_failure:
+        return ""
+    return (
+        f"The migration failed on {leader.pod.name}: {leader.status.class_version_failure.rstrip('.')}. "
+        "The data is unchanged. Set spec.image to a corrected image or to the previous image."
+    )
 
 
 def _describe_voters(world: ObservedState, diagnosis: Diagnosis) -> str:
@@ -277,7 +303,7 @@ def _list_used_volumes(world: ObservedState, diagnosis: Diagnosis) -> list[Volum
     return [volume for volume in world.volumes if volume.ordinal < diagnosis.target or volume.ordinal in mounted]
 
 
-def _describe_expansions(world: ObservedState, diagnosis: Diagnosis) -> str:
+def describe_expansions(world: ObservedState, diagnosis: Diagnosis) -> str:
     return " ".join(filter(None, map(describe_expansion, _list_used_volumes(world, diagnosis))))
 
 

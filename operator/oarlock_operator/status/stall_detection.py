@@ -155,7 +155,7 @@ def _choose_deadline_seconds(world: ObservedState, diagnosis: Diagnosis, conditi
         status.state is State.REPLAYING or (status.node_id in peers and peers[status.node_id].progress == "snapshot")
         for _, status in iter_statuses(world)
     )
-    if copying or condition.reason == "Restoring":
+    if copying or condition.reason in ("Restoring", "Migrating"):
         return COPYING_SECONDS
     spec = world.cluster.spec
     # STUCK_SECONDS already allows for the default DNS cache.

@@ -1,4 +1,4 @@
-"""Computes `RaftUser.status`, which has the single condition Ready, from the observed state. This module is pure."""
+"""Computes `RaftUser.status` from the observed state. This module is pure."""
 
 from __future__ import annotations
 
@@ -13,8 +13,17 @@ from ..planner.rules.auth import is_accepted, is_certificate_registered, is_regi
 from ..resources.client_secrets import certificate_in, certificate_name_in, is_name_taken, is_up_to_date
 from ..state.observed import ObservedState
 from ..state.users import ObservedAuth, User
-from .cluster_status import build_condition
+from . import kstatus
 from .conditions import ConditionValue
+
+GRACE_SECONDS = {
+    **dict.fromkeys(
+        ("AuthNotConfigured", "NotAccepted", "SecretTaken", "CertificateUnavailable"), kstatus.DEFAULT_GRACE_SECONDS
+    ),
+    "TokenNotIssued": 150.0,  # This allows for a retry, because an election can make one attempt fail.
+    "ClusterStalled": 0.0,
+}
+"""The grace period of each reason of Ready that stalls a RaftUser."""
 
 
 def build_status(world: ObservedState, access: ObservedAuth, user: User, now: datetime) -> UserStatus:
@@ -24,12 +33,21 @@ def build_status(world: ObservedState, access: ObservedAuth, user: User, now: da
 
 
 def build_from_condition(user: User, condition_value: ConditionValue, now: datetime) -> UserStatus:
-    """Returns a RaftUser status whose only condition is `condition_value`."""
-    before = next((condition for condition in user.status.conditions if condition.type == condition_value.type), None)
-    user_condition = UserCondition.model_validate(
-        build_condition(condition_value, before, user.generation, now).model_dump()
+    """Returns the RaftUser status for a condition Ready, or for a condition Reconciling that takes its place."""
+    before = user.status.conditions
+    if condition_value.type == kstatus.RECONCILING:
+        previous = kstatus.find_condition(before, kstatus.RECONCILING)
+        conditions = [kstatus.build_condition(condition_value, previous, user.generation, now)]
+    else:
+        conditions = kstatus.build_with_ready(condition_value, GRACE_SECONDS, before, user.generation, now)
+    return UserStatus(
+        observed_generation=user.generation,
+        conditions=tuple(UserCondition.model_validate(condition.model_dump()) for condition in conditions),
     )
-    return UserStatus(observed_generation=user.generation, conditions=(user_condition,))
+
+
+def is_ready(user: User) -> bool:
+    return any(condition.type == "Ready" and condition.status == "True" for condition in user.status.conditions)
 
 
 def build_manifest(user: User, desired: UserStatus) -> Manifest:
@@ -73,6 +91,9 @@ def report_ready(world: ObservedState, access: ObservedAuth, user: User) -> Cond
             "TokenIssued",
             f"Secret {user.name} holds the endpoint{credentials} with the requested permissions.{rest}",
         )
+    before = kstatus.find_condition(user.status.conditions, "Ready")
+    if before is not None and (before.reason, before.observed_generation) == ("TokenNotIssued", user.generation):
+        return make_condition(False, before.reason, before.message)  # A retry must not restart the grace period.
     return make_condition(
         False, "TokenPending", "The new or changed token has not been registered with the members yet."
     )

@@ -252,8 +252,8 @@ async def test_failing_backups_show_in_their_schedule_and_do_not_pile_up() -> No
     sim.storage_error = "InvalidAccessKeyId"
     await hours(sim, FAILED_KEPT + 2)
     await live(sim, 6)
-    (ready,) = schedule["status"]["conditions"]
-    assert (ready["status"], ready["reason"]) == ("False", "BackupFailed")
+    ready = schedule["status"]["conditions"][0]
+    assert (ready["type"], ready["reason"]) == ("Degraded", "BackupFailed")
     assert "InvalidAccessKeyId" in ready["message"]
     assert len(sim.of(names.BACKUP_KIND)) == FAILED_KEPT
     sim.storage_error = ""
@@ -273,8 +273,8 @@ async def test_a_backup_that_cannot_start_shows_in_its_schedule(cause: str) -> N
     else:
         sim.now += timedelta(hours=1)
     await passes(sim)
-    (ready,) = schedule["status"]["conditions"]
-    assert (ready["status"], ready["reason"]) == ("False", "BackupStalled")
+    ready = schedule["status"]["conditions"][0]
+    assert (ready["type"], ready["reason"]) == ("Degraded", "BackupStalled")
     assert cause.replace("refused", QUOTA) in ready["message"]
 
 

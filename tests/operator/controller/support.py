@@ -116,7 +116,7 @@ class AuthSim(Sim):
         assert len(group.voters) == 5
 
     def ready(self, name: str) -> tuple[str, str, str]:
-        (one,) = self.objects[(names.USER_KIND, name)]["status"]["conditions"]
+        one = self.objects[(names.USER_KIND, name)]["status"]["conditions"][0]
         assert one["observedGeneration"] == self.objects[(names.USER_KIND, name)]["metadata"]["generation"]
         return one["status"], one["reason"], one["message"]
 

@@ -1,0 +1,89 @@
+"""Checks what a RaftCluster's status tells deployment tools. Every status write of every test passes through here.
+
+The checks compare the raw objects and responses that the operator received. They use none of its planning code.
+"""
+
+from __future__ import annotations
+
+import base64
+from collections.abc import Iterator
+from typing import TYPE_CHECKING
+
+from tests.operator.fake.controllers import ready, revision
+from tests.operator.fake.raft import Oracle
+
+from oarlock.tls import certificate_infos
+from oarlock_operator import names
+from oarlock_operator.api.base import Manifest
+from oarlock_operator.api.spec import Spec
+from oarlock_operator.state.tls_stage import stage_of_spec, stage_of_template
+
+if TYPE_CHECKING:
+    from tests.operator.oracles import OperatorView
+
+
+def check_status(view: OperatorView, status: Manifest) -> None:
+    """Raises Oracle if the status claims success too early, or inherits the failure of an earlier generation."""
+    active = {condition["type"]: condition for condition in status["conditions"] if condition["status"] == "True"}
+    if "Stalled" in active:
+        is_first = view.cluster.get("status", {}).get("observedGeneration") != status["observedGeneration"]
+        if "Reconciling" in active or (is_first and not _may_fail_immediately(view, active["Stalled"]["reason"])):
+            raise Oracle(f"N41: reports a failure before it has tried the spec: {active['Stalled']}")
+    elif "Reconciling" not in active and (differences := list(_list_differences(view))):
+        raise Oracle(f"N40: reports that the spec is in effect, but these parts are not: {differences}")
+
+
+def _may_fail_immediately(view: OperatorView, reason: str) -> bool:
+    """A new generation fails immediately only if it is invalid, or if it still requests something that has failed."""
+    if reason == "RolledBack":
+        return bool(view.cluster["status"]["rollout"]["failedHash"])
+    if reason == "MigrationFailed":
+        return "template" not in _list_differences(view)
+    if reason == "Stuck":  # This operator may have tried for a long time without managing to write the status.
+        return view.cluster["metadata"]["generation"] in view.earlier_generations
+    return reason == "InvalidSpec"
+
+
+def _list_differences(view: OperatorView) -> Iterator[str]:
+    spec, name = Spec.model_validate(view.cluster["spec"]), view.cluster["metadata"]["name"]
+    if names.is_paused(view.cluster["metadata"].get("annotations")):
+        return
+    pods = [
+        pod
+        for (kind, key), pod in view.objects.items()
+        if kind == "Pod" and names.ordinal_of_pod(name, key) is not None
+    ]
+    if len(pods) != (0 if spec.hibernated else spec.replicas):
+        yield "number of Pods"
+    if spec.hibernated:
+        return
+    statefulset, leader = view.objects.get(("StatefulSet", name)), view.leader
+    if statefulset is None or leader is None or leader.configuration is None:
+        yield "StatefulSet and leader"
+        return
+    if len(leader.configuration.voters) != spec.replicas or not leader.configuration.committed:
+        yield "voters"
+    if statefulset.get("status", {}).get("observedGeneration") != statefulset["metadata"]["generation"]:
+        yield "StatefulSet controller"
+    if not all(ready(pod) and "deletionTimestamp" not in pod["metadata"] for pod in pods):
+        yield "readiness"
+    if not all(_has_requested_template(pod, spec, statefulset) for pod in pods):
+        yield "template"
+    if ("Service", name) not in view.objects:
+        yield "Service"
+    if spec.auth is not None and leader.access_rights != spec.auth.enabled:
+        yield "authentication"
+    if leader.pending_class_version or leader.class_version_failure:
+        yield "state machine version"
+    if leader.certificate is not None and (secret := view.objects.get(("Secret", names.certificate_secret(name)))):
+        stored = certificate_infos(base64.b64decode(secret["data"]["tls.crt"]))[0]
+        if leader.certificate.id != stored.id:
+            yield "certificate"
+
+
+def _has_requested_template(pod: Manifest, spec: Spec, statefulset: Manifest) -> bool:
+    return (
+        pod["metadata"]["labels"]["controller-revision-hash"] == revision(statefulset)
+        and spec.image in (None, *(container["image"] for container in pod["spec"]["containers"]))
+        and stage_of_template(pod) is stage_of_spec(spec.tls)
+    )
