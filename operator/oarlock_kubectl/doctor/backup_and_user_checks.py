@@ -9,7 +9,7 @@ from oarlock_kubectl.doctor.finding import Finding, format_kubectl, format_kubec
 from oarlock_kubectl.observed_state import ObservedCluster
 from oarlock_operator import names
 from oarlock_operator.api.base import ReadOnlyManifest
-from oarlock_operator.diagnosis import auth_left_enabled
+from oarlock_operator.api.status import AUTH_LEFT_ENABLED, AUTH_LEFT_ENABLED_MESSAGE
 
 GRACE = timedelta(minutes=1)  # A new or changed object is normally pending for a few seconds.
 RUNNING = ("Starting", "Running", "LookingUp")
@@ -80,9 +80,9 @@ def check_auth(observed: ObservedCluster) -> Iterator[Finding]:
     """Reports authentication that was left enabled, even if the condition Degraded names a more urgent problem."""
     if observed.status.auth_left_enabled:
         yield Finding(
-            auth_left_enabled.REASON,
+            AUTH_LEFT_ENABLED,
             f"{observed.name} requires tokens although it has no spec.auth.",
-            auth_left_enabled.MESSAGE,
+            AUTH_LEFT_ENABLED_MESSAGE,
             (format_kubectl(observed, f"edit raft/{observed.name}"),),
             "docs/guides/authentication.md#enable-or-disable-authentication-on-a-cluster-in-use",
         )

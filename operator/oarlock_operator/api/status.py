@@ -380,3 +380,11 @@ class Status(Model):
             json_schema_extra=MAP_BY_TYPE,
         ),
     ] = ()
+
+
+AUTH_LEFT_ENABLED = "AuthLeftEnabled"
+AUTH_LEFT_ENABLED_MESSAGE = (
+    "Authentication is still enabled, because removing spec.auth does not disable it. Clients still need a token. To "
+    "disable authentication, set spec.auth.enabled to false (with Helm, auth.enabled=false). To keep it, set that "
+    "field to true. Until then, the operator issues no tokens and renews no client certificates."
+)

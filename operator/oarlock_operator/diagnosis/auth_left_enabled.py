@@ -10,13 +10,6 @@ from .. import names
 from ..state.observed import ObservedState
 from .diagnose import Diagnosis
 
-REASON = "AuthLeftEnabled"
-MESSAGE = (
-    "Authentication is still enabled, because removing spec.auth does not disable it. Clients still need a token. To "
-    "disable authentication, set spec.auth.enabled to false (with Helm, auth.enabled=false). To keep it, set that "
-    "field to true. Until then, the operator issues no tokens and renews no client certificates."
-)
-
 
 def is_left_enabled(world: ObservedState, diagnosis: Diagnosis) -> bool:
     """Returns the last known result while the tokens cannot be read."""

@@ -17,7 +17,15 @@ from datetime import datetime
 from oarlock.wire.admin_models import ConfigurationModel
 
 from .. import names
-from ..api.status import CatchUp, Condition, MemberStatus, Status, TlsStatus
+from ..api.status import (
+    AUTH_LEFT_ENABLED,
+    AUTH_LEFT_ENABLED_MESSAGE,
+    CatchUp,
+    Condition,
+    MemberStatus,
+    Status,
+    TlsStatus,
+)
 from ..diagnosis import auth_left_enabled, snapshots
 from ..diagnosis.diagnose import ClusterHealth, Diagnosis
 from ..diagnosis.known_revision import compute_known_revision
@@ -281,7 +289,7 @@ def list_status_changes(before: Status, after: Status) -> list[StatusChange]:
     if (blocked := _find_stuck_condition(after)) is not None and _find_stuck_condition(before) is None:
         changes.append(StatusChange(blocked.reason, blocked.message, type="Warning"))
     if after.auth_left_enabled and not before.auth_left_enabled:
-        changes.append(StatusChange(auth_left_enabled.REASON, auth_left_enabled.MESSAGE, type="Warning"))
+        changes.append(StatusChange(AUTH_LEFT_ENABLED, AUTH_LEFT_ENABLED_MESSAGE, type="Warning"))
     if _is_hibernated(after) and not _is_hibernated(before):
         changes.append(StatusChange("Hibernated", "All members are stopping. Their volumes are kept."))
     if after.leader and after.leader != before.leader:

@@ -9,6 +9,7 @@ from functools import partial
 from oarlock.wire.admin_models import State
 
 from .. import names
+from ..api.status import AUTH_LEFT_ENABLED, AUTH_LEFT_ENABLED_MESSAGE
 from ..diagnosis import auth_left_enabled, client_ca, snapshots
 from ..diagnosis.diagnose import ClusterHealth, Diagnosis, holds_data, iter_statuses, list_blocked_claims, list_diverged
 from ..diagnosis.pod_diagnostics import explain_unreachable
@@ -243,7 +244,7 @@ def report_degraded(world: ObservedState, diagnosis: Diagnosis) -> ConditionValu
             True, "SnapshotFailed", f"{failed} The operator retries every minute while a snapshot is due."
         )
     if auth_left_enabled.is_left_enabled(world, diagnosis):
-        return make_condition(True, auth_left_enabled.REASON, auth_left_enabled.MESSAGE)
+        return make_condition(True, AUTH_LEFT_ENABLED, AUTH_LEFT_ENABLED_MESSAGE)
     if pod_templates.has_failed(world):
         return make_condition(
             True,
