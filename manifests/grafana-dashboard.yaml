@@ -35,15 +35,41 @@ data:
         "type": "prometheus",
         "uid": "${datasource}"
        },
-       "description": "Number of ready members, and number of members that Prometheus scrapes. Normal: both equal spec.replicas. If fewer are ready, find the member in the Members row, then run `kubectl get raft` and `kubectl describe pod`. If fewer are scraped, a Pod is missing or its port 2381 is unreachable.",
+       "description": "Whether a leader is in contact with a majority of the voters. Normal: quorum. Without a quorum, the cluster serves no writes; follow the runbook for OarlockNoLeader. The panel also shows 'no quorum' if the cluster is hibernated, or if Prometheus cannot scrape any member.",
        "fieldConfig": {
         "defaults": {
+         "mappings": [
+          {
+           "options": {
+            "0": {
+             "color": "red",
+             "index": 1,
+             "text": "no quorum"
+            },
+            "1": {
+             "color": "green",
+             "index": 0,
+             "text": "quorum"
+            }
+           },
+           "type": "value"
+          }
+         ],
+         "noValue": "unknown",
          "thresholds": {
           "mode": "absolute",
           "steps": [
            {
-            "color": "green",
+            "color": "text",
             "value": null
+           },
+           {
+            "color": "red",
+            "value": 0
+           },
+           {
+            "color": "green",
+            "value": 1
            }
           ]
          },
@@ -53,7 +79,7 @@ data:
        },
        "gridPos": {
         "h": 4,
-        "w": 3,
+        "w": 4,
         "x": 0,
         "y": 1
        },
@@ -70,7 +96,7 @@ data:
          ]
         },
         "showPercentChange": false,
-        "textMode": "value_and_name",
+        "textMode": "value",
         "wideLayout": true
        },
        "repeatDirection": "h",
@@ -80,25 +106,14 @@ data:
           "type": "prometheus",
           "uid": "${datasource}"
          },
-         "expr": "sum(oarlock_member_ready{namespace=\"$namespace\",pod=~\"$pod\"})",
+         "expr": "max((oarlock_raft_failure_tolerance{namespace=\"$namespace\",pod=~\"$cluster-[0-9]+\"} and timestamp(oarlock_raft_failure_tolerance{namespace=\"$namespace\",pod=~\"$cluster-[0-9]+\"}) > time() - 120)) >= bool 0 or group((oarlock_raft_leader_contact_age_seconds{namespace=\"$namespace\",pod=~\"$cluster-[0-9]+\"} and timestamp(oarlock_raft_leader_contact_age_seconds{namespace=\"$namespace\",pod=~\"$cluster-[0-9]+\"}) > time() - 120) < 2 and oarlock_raft_leader_changes_total{namespace=\"$namespace\",pod=~\"$cluster-[0-9]+\"} > 0) or vector(0)",
          "instant": true,
-         "legendFormat": "ready",
+         "legendFormat": "quorum",
          "range": false,
          "refId": "A"
-        },
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "count(oarlock_member_ready{namespace=\"$namespace\",pod=~\"$pod\"})",
-         "instant": true,
-         "legendFormat": "scraped",
-         "range": false,
-         "refId": "B"
         }
        ],
-       "title": "Members",
+       "title": "Quorum",
        "transparent": false,
        "type": "stat"
       },
@@ -107,15 +122,25 @@ data:
         "type": "prometheus",
         "uid": "${datasource}"
        },
-       "description": "The current leader. Normal: one Pod name. Without a leader, the cluster accepts no writes; check the panels 'Member readiness' and 'Time since leader contact'. Two names can appear briefly when an old leader is partitioned from the cluster. Reads and writes on the old leader then fail.",
+       "description": "The current leader. Normal: a Pod name. If there is none, check 'Member readiness'. If there is none although the cluster has a quorum, Prometheus has not scraped the leader since its election.",
        "fieldConfig": {
         "defaults": {
+         "mappings": [],
+         "noValue": "unknown",
          "thresholds": {
           "mode": "absolute",
           "steps": [
            {
-            "color": "green",
+            "color": "text",
             "value": null
+           },
+           {
+            "color": "red",
+            "value": 0
+           },
+           {
+            "color": "green",
+            "value": 1
            }
           ]
          },
@@ -125,8 +150,8 @@ data:
        },
        "gridPos": {
         "h": 4,
-        "w": 3,
-        "x": 3,
+        "w": 4,
+        "x": 4,
         "y": 1
        },
        "id": 3,
@@ -152,7 +177,7 @@ data:
           "type": "prometheus",
           "uid": "${datasource}"
          },
-         "expr": "oarlock_raft_role{namespace=\"$namespace\",pod=~\"$pod\",role=\"leader\"} == 1",
+         "expr": "max by (pod) (topk(1, (oarlock_raft_term{namespace=\"$namespace\",pod=~\"$cluster-[0-9]+\"} and timestamp(oarlock_raft_term{namespace=\"$namespace\",pod=~\"$cluster-[0-9]+\"}) > time() - 120) and (oarlock_raft_failure_tolerance{namespace=\"$namespace\",pod=~\"$cluster-[0-9]+\"} and timestamp(oarlock_raft_failure_tolerance{namespace=\"$namespace\",pod=~\"$cluster-[0-9]+\"}) > time() - 120) >= 0)) > bool 0 or on () label_replace(vector(0), \"pod\", \"none\", \"\", \"\")",
          "instant": true,
          "legendFormat": "{{pod}}",
          "range": false,
@@ -168,14 +193,16 @@ data:
         "type": "prometheus",
         "uid": "${datasource}"
        },
-       "description": "Highest Raft term among the members. Normal: it increases by one with each leader change. If it increases continuously, elections are failing; check the Elections row.",
+       "description": "Highest Raft term among the running members. Normal: it increases by one with each election. If it increases continuously, elections are failing; open the Elections row.",
        "fieldConfig": {
         "defaults": {
+         "mappings": [],
+         "noValue": "unknown",
          "thresholds": {
           "mode": "absolute",
           "steps": [
            {
-            "color": "green",
+            "color": "text",
             "value": null
            }
           ]
@@ -187,7 +214,7 @@ data:
        "gridPos": {
         "h": 4,
         "w": 2,
-        "x": 6,
+        "x": 8,
         "y": 1
        },
        "id": 4,
@@ -213,7 +240,7 @@ data:
           "type": "prometheus",
           "uid": "${datasource}"
          },
-         "expr": "max(oarlock_raft_term{namespace=\"$namespace\",pod=~\"$pod\"})",
+         "expr": "max((oarlock_raft_term{namespace=\"$namespace\",pod=~\"$cluster-[0-9]+\"} and timestamp(oarlock_raft_term{namespace=\"$namespace\",pod=~\"$cluster-[0-9]+\"}) > time() - 120))",
          "instant": true,
          "legendFormat": "term",
          "range": false,
@@ -229,14 +256,16 @@ data:
         "type": "prometheus",
         "uid": "${datasource}"
        },
-       "description": "Number of leader changes in the selected time range. Normal: 0, except during rolling updates and Node drains. More than a few per hour indicate slow disks ('Log write latency'), CPU starvation ('CPU usage') or packet loss ('Peer stream failures').",
+       "description": "Elections in the selected time range, including leadership transfers and split votes. Normal: 0, except during rolling updates and Node drains. More than a few per hour indicate slow disks ('Log write latency'), CPU starvation ('CPU usage') or packet loss ('Peer stream failures').",
        "fieldConfig": {
         "defaults": {
+         "mappings": [],
+         "noValue": "unknown",
          "thresholds": {
           "mode": "absolute",
           "steps": [
            {
-            "color": "green",
+            "color": "text",
             "value": null
            },
            {
@@ -256,7 +285,7 @@ data:
        "gridPos": {
         "h": 4,
         "w": 3,
-        "x": 8,
+        "x": 10,
         "y": 1
        },
        "id": 5,
@@ -282,14 +311,14 @@ data:
           "type": "prometheus",
           "uid": "${datasource}"
          },
-         "expr": "max(increase(oarlock_raft_leader_changes_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__range]))",
+         "expr": "(clamp_min(max by () (max_over_time(oarlock_raft_term{namespace=\"$namespace\",pod=~\"$cluster-[0-9]+\"}[${__range_s}s]))\n  - max by () (max_over_time(oarlock_raft_term{namespace=\"$namespace\",pod=~\"$cluster-[0-9]+\"}[1d] offset ${__range_s}s) > 0), 0)\n  unless ignoring (raft_cluster_id) max by (raft_cluster_id) (max_over_time(oarlock_raft_leader_term{namespace=\"$namespace\",pod=~\"$cluster-[0-9]+\"}[1d] offset ${__range_s}s) > 0))\nor sum by () (clamp_min(max by (raft_cluster_id) (max_over_time(oarlock_raft_leader_term{namespace=\"$namespace\",pod=~\"$cluster-[0-9]+\"}[${__range_s}s]))\n  - (max by (raft_cluster_id) (max_over_time(oarlock_raft_leader_term{namespace=\"$namespace\",pod=~\"$cluster-[0-9]+\"}[1d] offset ${__range_s}s) > 0)\n  or min by (raft_cluster_id) (min_over_time(oarlock_raft_leader_term{namespace=\"$namespace\",pod=~\"$cluster-[0-9]+\"}[${__range_s}s]) > 0)), 0))\nor clamp_min(max by () (max_over_time(oarlock_raft_term{namespace=\"$namespace\",pod=~\"$cluster-[0-9]+\"}[${__range_s}s]))\n  - (max by () (max_over_time(oarlock_raft_term{namespace=\"$namespace\",pod=~\"$cluster-[0-9]+\"}[1d] offset ${__range_s}s) > 0)\n  or min by () (min_over_time(oarlock_raft_term{namespace=\"$namespace\",pod=~\"$cluster-[0-9]+\"}[${__range_s}s]) > 0)), 0)",
          "instant": true,
-         "legendFormat": "changes",
+         "legendFormat": "elections",
          "range": false,
          "refId": "A"
         }
        ],
-       "title": "Leader changes",
+       "title": "Elections",
        "transparent": false,
        "type": "stat"
       },
@@ -298,26 +327,28 @@ data:
         "type": "prometheus",
         "uid": "${datasource}"
        },
-       "description": "Commands committed per second. Normal: the rate at which your clients write. If it is zero while clients are writing, the cluster cannot commit; check the panels 'Members' and 'Commit lag'.",
+       "description": "Ready members, and the number that spec.replicas requests. Without the operator's metrics, the expected number is the number of voters. Normal: both are equal. If fewer are ready, find the member in 'Member readiness', then run `kubectl get raft` and `kubectl describe pod`.",
        "fieldConfig": {
         "defaults": {
+         "mappings": [],
+         "noValue": "unknown",
          "thresholds": {
           "mode": "absolute",
           "steps": [
            {
-            "color": "green",
+            "color": "text",
             "value": null
            }
           ]
          },
-         "unit": "wps"
+         "unit": "none"
         },
         "overrides": []
        },
        "gridPos": {
         "h": 4,
-        "w": 3,
-        "x": 11,
+        "w": 4,
+        "x": 13,
         "y": 1
        },
        "id": 6,
@@ -333,7 +364,7 @@ data:
          ]
         },
         "showPercentChange": false,
-        "textMode": "value",
+        "textMode": "value_and_name",
         "wideLayout": true
        },
        "repeatDirection": "h",
@@ -343,14 +374,25 @@ data:
           "type": "prometheus",
           "uid": "${datasource}"
          },
-         "expr": "sum(rate(oarlock_raft_commit_latency_seconds_count{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
+         "expr": "sum(max by (pod) ((oarlock_member_ready{namespace=\"$namespace\",pod=~\"$cluster-[0-9]+\"} and timestamp(oarlock_member_ready{namespace=\"$namespace\",pod=~\"$cluster-[0-9]+\"}) > time() - 120))) or vector(0)",
          "instant": true,
-         "legendFormat": "committed",
+         "legendFormat": "ready",
          "range": false,
          "refId": "A"
+        },
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "expr": "max(oarlock_operator_cluster_desired_members{namespace=\"$namespace\",cluster=\"$cluster\"} and topk(1, oarlock_operator_cluster_seen_timestamp_seconds{namespace=\"$namespace\",cluster=\"$cluster\"})) or max(oarlock_raft_voters{namespace=\"$namespace\",pod=~\"$cluster-[0-9]+\"} and topk(1, (oarlock_raft_term{namespace=\"$namespace\",pod=~\"$cluster-[0-9]+\"} and timestamp(oarlock_raft_term{namespace=\"$namespace\",pod=~\"$cluster-[0-9]+\"}) > time() - 120) and (oarlock_raft_failure_tolerance{namespace=\"$namespace\",pod=~\"$cluster-[0-9]+\"} and timestamp(oarlock_raft_failure_tolerance{namespace=\"$namespace\",pod=~\"$cluster-[0-9]+\"}) > time() - 120) >= 0))",
+         "instant": true,
+         "legendFormat": "expected",
+         "range": false,
+         "refId": "B"
         }
        ],
-       "title": "Writes",
+       "title": "Members",
        "transparent": false,
        "type": "stat"
       },
@@ -359,34 +401,36 @@ data:
         "type": "prometheus",
         "uid": "${datasource}"
        },
-       "description": "Time from when the leader proposes a write until the write is committed. A commit needs a network round trip and a disk write on a majority of the voters. Normal: below 50 ms on local SSDs. If it is higher, check the panels 'Log write latency' and 'Time since peer contact'. This panel is empty while there are no writes.",
+       "description": "Number of additional voters that can fail before the quorum is lost. Only a leader reports it. Normal: 1 with three voters and 2 with five. If it is 0 with three or more voters, bring the unresponsive member back before you change anything else.",
        "fieldConfig": {
         "defaults": {
+         "mappings": [],
+         "noValue": "unknown",
          "thresholds": {
           "mode": "absolute",
           "steps": [
            {
-            "color": "green",
+            "color": "text",
             "value": null
            },
            {
             "color": "orange",
-            "value": 0.1
+            "value": 0
            },
            {
-            "color": "red",
-            "value": 0.5
+            "color": "green",
+            "value": 1
            }
           ]
          },
-         "unit": "s"
+         "unit": "none"
         },
         "overrides": []
        },
        "gridPos": {
         "h": 4,
         "w": 3,
-        "x": 14,
+        "x": 17,
         "y": 1
        },
        "id": 7,
@@ -412,14 +456,14 @@ data:
           "type": "prometheus",
           "uid": "${datasource}"
          },
-         "expr": "histogram_quantile(0.99, sum by (le) (rate(oarlock_raft_commit_latency_seconds_bucket{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval])))",
+         "expr": "max((oarlock_raft_failure_tolerance{namespace=\"$namespace\",pod=~\"$cluster-[0-9]+\"} and timestamp(oarlock_raft_failure_tolerance{namespace=\"$namespace\",pod=~\"$cluster-[0-9]+\"}) > time() - 120) and topk(1, (oarlock_raft_term{namespace=\"$namespace\",pod=~\"$cluster-[0-9]+\"} and timestamp(oarlock_raft_term{namespace=\"$namespace\",pod=~\"$cluster-[0-9]+\"}) > time() - 120) and (oarlock_raft_failure_tolerance{namespace=\"$namespace\",pod=~\"$cluster-[0-9]+\"} and timestamp(oarlock_raft_failure_tolerance{namespace=\"$namespace\",pod=~\"$cluster-[0-9]+\"}) > time() - 120) >= 0))",
          "instant": true,
-         "legendFormat": "p99",
+         "legendFormat": "tolerance",
          "range": false,
          "refId": "A"
         }
        ],
-       "title": "Commit latency, p99",
+       "title": "Failure tolerance",
        "transparent": false,
        "type": "stat"
       },
@@ -428,26 +472,32 @@ data:
         "type": "prometheus",
         "uid": "${datasource}"
        },
-       "description": "Free space on the member volume that has the least space left. Normal: at least a quarter of the volume. When half or more of the voters are low on space, the cluster rejects puts with status 507, but still serves reads and deletes. Increase spec.storage.size, or delete keys.",
+       "description": "HTTP and gRPC requests in the selected time range that failed because of a missing leader, a timeout, overload, a full disk or an internal error. Normal: 0. The rows 'HTTP' and 'etcd API' show all status codes. Requests that reach no member cannot be counted, so the number is unknown while all members are down. Members of release 0.3.0 do not report it.",
        "fieldConfig": {
         "defaults": {
+         "mappings": [],
+         "noValue": "unknown",
          "thresholds": {
           "mode": "absolute",
           "steps": [
            {
-            "color": "green",
+            "color": "text",
             "value": null
+           },
+           {
+            "color": "red",
+            "value": 1
            }
           ]
          },
-         "unit": "bytes"
+         "unit": "none"
         },
         "overrides": []
        },
        "gridPos": {
         "h": 4,
-        "w": 3,
-        "x": 17,
+        "w": 4,
+        "x": 20,
         "y": 1
        },
        "id": 8,
@@ -463,7 +513,7 @@ data:
          ]
         },
         "showPercentChange": false,
-        "textMode": "value",
+        "textMode": "value_and_name",
         "wideLayout": true
        },
        "repeatDirection": "h",
@@ -473,14 +523,14 @@ data:
           "type": "prometheus",
           "uid": "${datasource}"
          },
-         "expr": "min(oarlock_storage_free_bytes{namespace=\"$namespace\",pod=~\"$pod\"})",
+         "expr": "sum by (api) (max by (pod, api, started) (last_over_time(oarlock_client_errors_total{namespace=\"$namespace\",pod=~\"$cluster-[0-9]+\"}[${__range_s}s])) - (max by (pod, api, started) (last_over_time(oarlock_client_errors_total{namespace=\"$namespace\",pod=~\"$cluster-[0-9]+\"}[1h] offset ${__range_s}s)) or min by (pod, api, started) (min_over_time(oarlock_client_errors_total{namespace=\"$namespace\",pod=~\"$cluster-[0-9]+\"}[${__range_s}s]) and on (pod, instance) last_over_time(process_start_time_seconds{namespace=\"$namespace\",pod=~\"$cluster-[0-9]+\"}[${__range_s}s]) < time() - $__range_s - 120)) or max by (pod, api, started) (last_over_time(oarlock_client_errors_total{namespace=\"$namespace\",pod=~\"$cluster-[0-9]+\"}[${__range_s}s]))) and on () (oarlock_member_ready{namespace=\"$namespace\",pod=~\"$cluster-[0-9]+\"} and timestamp(oarlock_member_ready{namespace=\"$namespace\",pod=~\"$cluster-[0-9]+\"}) > time() - 120)",
          "instant": true,
-         "legendFormat": "free",
+         "legendFormat": "{{api}}",
          "range": false,
          "refId": "A"
         }
        ],
-       "title": "Lowest free space",
+       "title": "Client errors",
        "transparent": false,
        "type": "stat"
       },
@@ -489,358 +539,13 @@ data:
         "type": "prometheus",
         "uid": "${datasource}"
        },
-       "description": "Oarlock versions that the members run. Normal: one version, or two during a rolling update. If two versions persist, the RaftCluster's Progressing condition shows what the update is waiting for.",
+       "description": "Which member was the leader at each scrape. Normal: one bar at a time, and few changes. A gap is a period without a leader. If the leader changes often, see the description of 'Elections'.",
        "fieldConfig": {
         "defaults": {
-         "thresholds": {
-          "mode": "absolute",
-          "steps": [
-           {
-            "color": "green",
-            "value": null
-           }
-          ]
+         "color": {
+          "fixedColor": "transparent",
+          "mode": "fixed"
          },
-         "unit": "none"
-        },
-        "overrides": []
-       },
-       "gridPos": {
-        "h": 4,
-        "w": 2,
-        "x": 20,
-        "y": 1
-       },
-       "id": 9,
-       "options": {
-        "colorMode": "value",
-        "graphMode": "none",
-        "justifyMode": "auto",
-        "orientation": "auto",
-        "percentChangeColorMode": "standard",
-        "reduceOptions": {
-         "calcs": [
-          "lastNotNull"
-         ]
-        },
-        "showPercentChange": false,
-        "textMode": "name",
-        "wideLayout": true
-       },
-       "repeatDirection": "h",
-       "targets": [
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "count by (version) (oarlock_build_info{namespace=\"$namespace\",pod=~\"$pod\"})",
-         "instant": true,
-         "legendFormat": "{{version}}",
-         "range": false,
-         "refId": "A"
-        }
-       ],
-       "title": "Versions",
-       "transparent": false,
-       "type": "stat"
-      },
-      {
-       "datasource": {
-        "type": "prometheus",
-        "uid": "${datasource}"
-       },
-       "description": "Current revision of the store, which increases with every change. Normal: it grows as clients write, and decreases only if the cluster is recreated.",
-       "fieldConfig": {
-        "defaults": {
-         "thresholds": {
-          "mode": "absolute",
-          "steps": [
-           {
-            "color": "green",
-            "value": null
-           }
-          ]
-         },
-         "unit": "none"
-        },
-        "overrides": []
-       },
-       "gridPos": {
-        "h": 4,
-        "w": 2,
-        "x": 22,
-        "y": 1
-       },
-       "id": 10,
-       "options": {
-        "colorMode": "value",
-        "graphMode": "none",
-        "justifyMode": "auto",
-        "orientation": "auto",
-        "percentChangeColorMode": "standard",
-        "reduceOptions": {
-         "calcs": [
-          "lastNotNull"
-         ]
-        },
-        "showPercentChange": false,
-        "textMode": "value",
-        "wideLayout": true
-       },
-       "repeatDirection": "h",
-       "targets": [
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "max(oarlock_store_revision{namespace=\"$namespace\",pod=~\"$pod\"})",
-         "instant": true,
-         "legendFormat": "revision",
-         "range": false,
-         "refId": "A"
-        }
-       ],
-       "title": "Revision",
-       "transparent": false,
-       "type": "stat"
-      },
-      {
-       "collapsed": false,
-       "gridPos": {
-        "h": 1,
-        "w": 24,
-        "x": 0,
-        "y": 5
-       },
-       "id": 11,
-       "panels": [],
-       "title": "Members",
-       "type": "row"
-      },
-      {
-       "datasource": {
-        "type": "prometheus",
-        "uid": "${datasource}"
-       },
-       "description": "Whether each member's readiness probe succeeds. A voter that has lost contact with the leader stays ready, so that it can serve stale reads. Normal: all members are ready. If a member stays unready, check its log with `kubectl logs` and its state in 'Members by state'.",
-       "fieldConfig": {
-        "defaults": {
-         "mappings": [
-          {
-           "options": {
-            "0": {
-             "color": "red",
-             "index": 1,
-             "text": "not ready"
-            },
-            "1": {
-             "color": "green",
-             "index": 0,
-             "text": "ready"
-            }
-           },
-           "type": "value"
-          }
-         ],
-         "unit": "none"
-        },
-        "overrides": []
-       },
-       "gridPos": {
-        "h": 8,
-        "w": 6,
-        "x": 0,
-        "y": 6
-       },
-       "id": 12,
-       "options": {
-        "alignValue": "left",
-        "legend": {
-         "calcs": [],
-         "displayMode": "list",
-         "placement": "bottom",
-         "showLegend": true
-        },
-        "mergeValues": true,
-        "perPage": 20,
-        "rowHeight": 0.8,
-        "showValue": "never",
-        "tooltip": {
-         "mode": "single",
-         "sort": "asc"
-        }
-       },
-       "repeatDirection": "h",
-       "targets": [
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "oarlock_member_ready{namespace=\"$namespace\",pod=~\"$pod\"}",
-         "instant": false,
-         "legendFormat": "{{pod}}",
-         "range": true,
-         "refId": "A"
-        }
-       ],
-       "title": "Member readiness",
-       "transparent": false,
-       "type": "state-timeline"
-      },
-      {
-       "datasource": {
-        "type": "prometheus",
-        "uid": "${datasource}"
-       },
-       "description": "Number of members in each state. Normal: all members are Participating. A Replaying member is reading its log after a start. An Isolated member has no contact with a leader. An Idle member has an empty disk and waits for the operator. For Corrupt, Stale, Removed and Outdated members, see `oarlock status` or the RaftCluster's status.members.",
-       "fieldConfig": {
-        "defaults": {
-         "custom": {
-          "axisSoftMin": 0,
-          "drawStyle": "line",
-          "fillOpacity": 40,
-          "lineWidth": 1,
-          "showPoints": "auto",
-          "stacking": {
-           "mode": "normal"
-          }
-         },
-         "unit": "none"
-        },
-        "overrides": []
-       },
-       "gridPos": {
-        "h": 8,
-        "w": 6,
-        "x": 6,
-        "y": 6
-       },
-       "id": 13,
-       "options": {
-        "legend": {
-         "calcs": [
-          "lastNotNull",
-          "max"
-         ],
-         "displayMode": "table",
-         "placement": "bottom",
-         "showLegend": true
-        },
-        "tooltip": {
-         "mode": "multi",
-         "sort": "desc"
-        }
-       },
-       "repeatDirection": "h",
-       "targets": [
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "sum by (state) (oarlock_member_state{namespace=\"$namespace\",pod=~\"$pod\"})",
-         "instant": false,
-         "legendFormat": "{{state}}",
-         "range": true,
-         "refId": "A"
-        }
-       ],
-       "title": "Members by state",
-       "transparent": false,
-       "type": "timeseries"
-      },
-      {
-       "datasource": {
-        "type": "prometheus",
-        "uid": "${datasource}"
-       },
-       "description": "The series 'tolerance' is the number of additional voters that can fail before the quorum is lost. The series 'unresponsive' is the number of members that do not respond to the leader. Normal: the tolerance is 1 with three voters and 2 with five, and all members respond. If the tolerance is 0 with three or more voters, bring the unresponsive member back before you change anything else.",
-       "fieldConfig": {
-        "defaults": {
-         "custom": {
-          "axisSoftMin": 0,
-          "drawStyle": "line",
-          "fillOpacity": 8,
-          "lineWidth": 1,
-          "showPoints": "auto"
-         },
-         "unit": "none"
-        },
-        "overrides": []
-       },
-       "gridPos": {
-        "h": 8,
-        "w": 6,
-        "x": 12,
-        "y": 6
-       },
-       "id": 14,
-       "options": {
-        "legend": {
-         "calcs": [
-          "lastNotNull",
-          "max"
-         ],
-         "displayMode": "table",
-         "placement": "bottom",
-         "showLegend": true
-        },
-        "tooltip": {
-         "mode": "multi",
-         "sort": "desc"
-        }
-       },
-       "repeatDirection": "h",
-       "targets": [
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "max(oarlock_raft_failure_tolerance{namespace=\"$namespace\",pod=~\"$pod\"})",
-         "instant": false,
-         "legendFormat": "tolerance",
-         "range": true,
-         "refId": "A"
-        },
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "max(oarlock_raft_voters{namespace=\"$namespace\",pod=~\"$pod\"})",
-         "instant": false,
-         "legendFormat": "voters",
-         "range": true,
-         "refId": "B"
-        },
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "count(oarlock_raft_peer_in_contact{namespace=\"$namespace\",pod=~\"$pod\"} == 0) or vector(0)",
-         "instant": false,
-         "legendFormat": "unresponsive",
-         "range": true,
-         "refId": "C"
-        }
-       ],
-       "title": "Failure tolerance",
-       "transparent": false,
-       "type": "timeseries"
-      },
-      {
-       "datasource": {
-        "type": "prometheus",
-        "uid": "${datasource}"
-       },
-       "description": "Which member was the leader at each time. Normal: one bar at a time, and few changes. A gap is a period without a leader. If the leader changes often, see the description of 'Leader changes'.",
-       "fieldConfig": {
-        "defaults": {
          "mappings": [
           {
            "options": {
@@ -865,10 +570,10 @@ data:
        "gridPos": {
         "h": 8,
         "w": 6,
-        "x": 18,
-        "y": 6
+        "x": 0,
+        "y": 5
        },
-       "id": 15,
+       "id": 9,
        "options": {
         "alignValue": "left",
         "legend": {
@@ -893,7 +598,7 @@ data:
           "type": "prometheus",
           "uid": "${datasource}"
          },
-         "expr": "oarlock_raft_role{namespace=\"$namespace\",pod=~\"$pod\",role=\"leader\"}",
+         "expr": "max by (pod) ((oarlock_raft_role{namespace=\"$namespace\",pod=~\"$cluster-[0-9]+\",role=\"leader\"} and timestamp(oarlock_raft_role{namespace=\"$namespace\",pod=~\"$cluster-[0-9]+\",role=\"leader\"}) > time() - 120))",
          "instant": false,
          "legendFormat": "{{pod}}",
          "range": true,
@@ -905,57 +610,60 @@ data:
        "type": "state-timeline"
       },
       {
-       "collapsed": false,
-       "gridPos": {
-        "h": 1,
-        "w": 24,
-        "x": 0,
-        "y": 14
-       },
-       "id": 16,
-       "panels": [],
-       "title": "Elections",
-       "type": "row"
-      },
-      {
        "datasource": {
         "type": "prometheus",
         "uid": "${datasource}"
        },
-       "description": "Raft term of each member. Normal: all lines are equal and rarely increase. A member whose line is below the others is not receiving messages. If all lines keep increasing, no candidate can win the votes of a quorum.",
+       "description": "Whether each member can be scraped and is ready. A gap means that its Pod was not running. A voter that has lost contact with the leader stays ready, so that it can serve stale reads. Normal: all members are ready. Otherwise, check the member's log with `kubectl logs` and its state in 'Members by state'.",
        "fieldConfig": {
         "defaults": {
-         "custom": {
-          "axisSoftMin": 0,
-          "drawStyle": "line",
-          "fillOpacity": 8,
-          "lineWidth": 1,
-          "showPoints": "auto"
+         "color": {
+          "fixedColor": "transparent",
+          "mode": "fixed"
          },
+         "mappings": [
+          {
+           "options": {
+            "0": {
+             "color": "red",
+             "index": 1,
+             "text": "not ready"
+            },
+            "1": {
+             "color": "green",
+             "index": 0,
+             "text": "ready"
+            }
+           },
+           "type": "value"
+          }
+         ],
          "unit": "none"
         },
         "overrides": []
        },
        "gridPos": {
         "h": 8,
-        "w": 8,
-        "x": 0,
-        "y": 15
+        "w": 6,
+        "x": 6,
+        "y": 5
        },
-       "id": 17,
+       "id": 10,
        "options": {
+        "alignValue": "left",
         "legend": {
-         "calcs": [
-          "lastNotNull",
-          "max"
-         ],
-         "displayMode": "table",
+         "calcs": [],
+         "displayMode": "list",
          "placement": "bottom",
          "showLegend": true
         },
+        "mergeValues": true,
+        "perPage": 20,
+        "rowHeight": 0.8,
+        "showValue": "never",
         "tooltip": {
-         "mode": "multi",
-         "sort": "desc"
+         "mode": "single",
+         "sort": "asc"
         }
        },
        "repeatDirection": "h",
@@ -965,276 +673,16 @@ data:
           "type": "prometheus",
           "uid": "${datasource}"
          },
-         "expr": "oarlock_raft_term{namespace=\"$namespace\",pod=~\"$pod\"}",
+         "expr": "max by (pod) ((oarlock_member_ready{namespace=\"$namespace\",pod=~\"$cluster-[0-9]+\"} and timestamp(oarlock_member_ready{namespace=\"$namespace\",pod=~\"$cluster-[0-9]+\"}) > time() - 120)) or max by (pod) ((up{namespace=\"$namespace\",pod=~\"$cluster-[0-9]+\"} and timestamp(up{namespace=\"$namespace\",pod=~\"$cluster-[0-9]+\"}) > time() - 120) == 0)",
          "instant": false,
          "legendFormat": "{{pod}}",
          "range": true,
          "refId": "A"
         }
        ],
-       "title": "Term by member",
+       "title": "Member readiness",
        "transparent": false,
-       "type": "timeseries"
-      },
-      {
-       "datasource": {
-        "type": "prometheus",
-        "uid": "${datasource}"
-       },
-       "description": "Elections that each member started and won. Normal: 0. If many elections start and none is won, there is no quorum or a member has a one-way network partition. The panel 'Time since leader contact' shows which members are affected.",
-       "fieldConfig": {
-        "defaults": {
-         "custom": {
-          "axisSoftMin": 0,
-          "drawStyle": "line",
-          "fillOpacity": 8,
-          "lineWidth": 1,
-          "showPoints": "auto"
-         },
-         "unit": "none"
-        },
-        "overrides": []
-       },
-       "gridPos": {
-        "h": 8,
-        "w": 8,
-        "x": 8,
-        "y": 15
-       },
-       "id": 18,
-       "options": {
-        "legend": {
-         "calcs": [
-          "lastNotNull",
-          "max"
-         ],
-         "displayMode": "table",
-         "placement": "bottom",
-         "showLegend": true
-        },
-        "tooltip": {
-         "mode": "multi",
-         "sort": "desc"
-        }
-       },
-       "repeatDirection": "h",
-       "targets": [
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "sum by (pod) (increase(oarlock_raft_elections_started_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
-         "instant": false,
-         "legendFormat": "{{pod}} started",
-         "range": true,
-         "refId": "A"
-        },
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "sum by (pod) (increase(oarlock_raft_elections_won_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
-         "instant": false,
-         "legendFormat": "{{pod}} won",
-         "range": true,
-         "refId": "B"
-        }
-       ],
-       "title": "Elections",
-       "transparent": false,
-       "type": "timeseries"
-      },
-      {
-       "datasource": {
-        "type": "prometheus",
-        "uid": "${datasource}"
-       },
-       "description": "Leader changes that each member observed. Normal: 0. Each change interrupts the writes in progress. Unless the leadership was transferred, it also leaves the cluster without a leader for one to two seconds.",
-       "fieldConfig": {
-        "defaults": {
-         "custom": {
-          "axisSoftMin": 0,
-          "drawStyle": "line",
-          "fillOpacity": 8,
-          "lineWidth": 1,
-          "showPoints": "auto"
-         },
-         "unit": "none"
-        },
-        "overrides": []
-       },
-       "gridPos": {
-        "h": 8,
-        "w": 8,
-        "x": 16,
-        "y": 15
-       },
-       "id": 19,
-       "options": {
-        "legend": {
-         "calcs": [
-          "lastNotNull",
-          "max"
-         ],
-         "displayMode": "table",
-         "placement": "bottom",
-         "showLegend": true
-        },
-        "tooltip": {
-         "mode": "multi",
-         "sort": "desc"
-        }
-       },
-       "repeatDirection": "h",
-       "targets": [
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "sum by (pod) (increase(oarlock_raft_leader_changes_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
-         "instant": false,
-         "legendFormat": "{{pod}}",
-         "range": true,
-         "refId": "A"
-        }
-       ],
-       "title": "Leader changes by member",
-       "transparent": false,
-       "type": "timeseries"
-      },
-      {
-       "datasource": {
-        "type": "prometheus",
-        "uid": "${datasource}"
-       },
-       "description": "Time from when a member lost its leader until it learned of the next leader, with one point for each such period. Normal: below three seconds, and close to zero after a leadership transfer. Longer times indicate split votes or a missing quorum.",
-       "fieldConfig": {
-        "defaults": {
-         "custom": {
-          "axisSoftMin": 0,
-          "drawStyle": "line",
-          "fillOpacity": 8,
-          "lineWidth": 1,
-          "showPoints": "auto"
-         },
-         "unit": "s"
-        },
-        "overrides": []
-       },
-       "gridPos": {
-        "h": 8,
-        "w": 12,
-        "x": 0,
-        "y": 23
-       },
-       "id": 20,
-       "options": {
-        "legend": {
-         "calcs": [
-          "lastNotNull",
-          "max"
-         ],
-         "displayMode": "table",
-         "placement": "bottom",
-         "showLegend": true
-        },
-        "tooltip": {
-         "mode": "multi",
-         "sort": "desc"
-        }
-       },
-       "repeatDirection": "h",
-       "targets": [
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "histogram_quantile(0.99, sum by (le, pod) (rate(oarlock_raft_election_duration_seconds_bucket{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval])))",
-         "instant": false,
-         "legendFormat": "{{pod}}",
-         "range": true,
-         "refId": "A"
-        }
-       ],
-       "title": "Time without a leader, p99",
-       "transparent": false,
-       "type": "timeseries"
-      },
-      {
-       "datasource": {
-        "type": "prometheus",
-        "uid": "${datasource}"
-       },
-       "description": "Time since each member last received a message from a leader. Normal: below 0.2 s, and 0 on the leader. If a member's value exceeds the election timeout (1 to 2 s), that member is partitioned from the leader. If all lines rise, the cluster has no leader.",
-       "fieldConfig": {
-        "defaults": {
-         "custom": {
-          "axisSoftMin": 0,
-          "drawStyle": "line",
-          "fillOpacity": 8,
-          "lineWidth": 1,
-          "showPoints": "auto"
-         },
-         "unit": "s"
-        },
-        "overrides": []
-       },
-       "gridPos": {
-        "h": 8,
-        "w": 12,
-        "x": 12,
-        "y": 23
-       },
-       "id": 21,
-       "options": {
-        "legend": {
-         "calcs": [
-          "lastNotNull",
-          "max"
-         ],
-         "displayMode": "table",
-         "placement": "bottom",
-         "showLegend": true
-        },
-        "tooltip": {
-         "mode": "multi",
-         "sort": "desc"
-        }
-       },
-       "repeatDirection": "h",
-       "targets": [
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "oarlock_raft_leader_contact_age_seconds{namespace=\"$namespace\",pod=~\"$pod\"}",
-         "instant": false,
-         "legendFormat": "{{pod}}",
-         "range": true,
-         "refId": "A"
-        }
-       ],
-       "title": "Time since leader contact",
-       "transparent": false,
-       "type": "timeseries"
-      },
-      {
-       "collapsed": false,
-       "gridPos": {
-        "h": 1,
-        "w": 24,
-        "x": 0,
-        "y": 31
-       },
-       "id": 22,
-       "panels": [],
-       "title": "Replication",
-       "type": "row"
+       "type": "state-timeline"
       },
       {
        "datasource": {
@@ -1257,11 +705,11 @@ data:
        },
        "gridPos": {
         "h": 8,
-        "w": 8,
-        "x": 0,
-        "y": 32
+        "w": 6,
+        "x": 12,
+        "y": 5
        },
-       "id": 23,
+       "id": 11,
        "options": {
         "legend": {
          "calcs": [
@@ -1284,7 +732,7 @@ data:
           "type": "prometheus",
           "uid": "${datasource}"
          },
-         "expr": "oarlock_raft_commit_lag_entries{namespace=\"$namespace\",pod=~\"$pod\"}",
+         "expr": "max by (pod) ((oarlock_raft_commit_lag_entries{namespace=\"$namespace\",pod=~\"$cluster-[0-9]+\"} and timestamp(oarlock_raft_commit_lag_entries{namespace=\"$namespace\",pod=~\"$cluster-[0-9]+\"}) > time() - 120))",
          "instant": false,
          "legendFormat": "{{pod}}",
          "range": true,
@@ -1300,7 +748,7 @@ data:
         "type": "prometheus",
         "uid": "${datasource}"
        },
-       "description": "Committed entries that each member has not applied yet. Normal: close to 0. If the value rises, the member's disk or CPU is too slow for the load ('Apply latency', 'CPU usage'), or the member is replaying its log after a start.",
+       "description": "When the requests in 'Client errors' failed. Each point counts the errors since the previous point. Normal: 0. Errors that coincide with a gap in 'Leader history' were caused by the missing leader.",
        "fieldConfig": {
         "defaults": {
          "custom": {
@@ -1310,17 +758,18 @@ data:
           "lineWidth": 1,
           "showPoints": "auto"
          },
-         "unit": "short"
+         "unit": "none"
         },
         "overrides": []
        },
        "gridPos": {
         "h": 8,
-        "w": 8,
-        "x": 8,
-        "y": 32
+        "w": 6,
+        "x": 18,
+        "y": 5
        },
-       "id": 24,
+       "id": 12,
+       "interval": "1m",
        "options": {
         "legend": {
          "calcs": [
@@ -1343,4128 +792,5035 @@ data:
           "type": "prometheus",
           "uid": "${datasource}"
          },
-         "expr": "oarlock_raft_apply_lag_entries{namespace=\"$namespace\",pod=~\"$pod\"}",
+         "expr": "sum by (api) (max by (pod, api, started) (last_over_time(oarlock_client_errors_total{namespace=\"$namespace\",pod=~\"$cluster-[0-9]+\"}[$__interval])) - (max by (pod, api, started) (last_over_time(oarlock_client_errors_total{namespace=\"$namespace\",pod=~\"$cluster-[0-9]+\"}[1h] offset $__interval)) or min by (pod, api, started) (min_over_time(oarlock_client_errors_total{namespace=\"$namespace\",pod=~\"$cluster-[0-9]+\"}[$__interval]) and on (pod, instance) last_over_time(process_start_time_seconds{namespace=\"$namespace\",pod=~\"$cluster-[0-9]+\"}[$__interval]) < time() - $__interval_ms / 1000 - 120)) or max by (pod, api, started) (last_over_time(oarlock_client_errors_total{namespace=\"$namespace\",pod=~\"$cluster-[0-9]+\"}[$__interval])))",
          "instant": false,
-         "legendFormat": "{{pod}}",
+         "legendFormat": "{{api}}",
          "range": true,
          "refId": "A"
         }
        ],
-       "title": "Apply lag",
+       "title": "Client error history",
        "transparent": false,
        "type": "timeseries"
       },
       {
-       "datasource": {
-        "type": "prometheus",
-        "uid": "${datasource}"
-       },
-       "description": "Entries in the leader's log that each peer has not acknowledged yet. Normal: close to 0. If the value grows, the peer is down, partitioned or too slow for the load. If only just enough voters for a quorum keep up, one more failure stops all writes.",
-       "fieldConfig": {
-        "defaults": {
-         "custom": {
-          "axisSoftMin": 0,
-          "drawStyle": "line",
-          "fillOpacity": 8,
-          "lineWidth": 1,
-          "showPoints": "auto"
-         },
-         "unit": "short"
-        },
-        "overrides": []
-       },
-       "gridPos": {
-        "h": 8,
-        "w": 8,
-        "x": 16,
-        "y": 32
-       },
-       "id": 25,
-       "options": {
-        "legend": {
-         "calcs": [
-          "lastNotNull",
-          "max"
-         ],
-         "displayMode": "table",
-         "placement": "bottom",
-         "showLegend": true
-        },
-        "tooltip": {
-         "mode": "multi",
-         "sort": "desc"
-        }
-       },
-       "repeatDirection": "h",
-       "targets": [
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "oarlock_raft_peer_match_lag_entries{namespace=\"$namespace\",pod=~\"$pod\"}",
-         "instant": false,
-         "legendFormat": "{{peer}}",
-         "range": true,
-         "refId": "A"
-        }
-       ],
-       "title": "Replication lag by peer",
-       "transparent": false,
-       "type": "timeseries"
-      },
-      {
-       "datasource": {
-        "type": "prometheus",
-        "uid": "${datasource}"
-       },
-       "description": "Time since the leader last received a message from each peer. Normal: below 0.2 s. If a peer's value exceeds 2 s, that peer is down or partitioned from the leader.",
-       "fieldConfig": {
-        "defaults": {
-         "custom": {
-          "axisSoftMin": 0,
-          "drawStyle": "line",
-          "fillOpacity": 8,
-          "lineWidth": 1,
-          "showPoints": "auto"
-         },
-         "unit": "s"
-        },
-        "overrides": []
-       },
-       "gridPos": {
-        "h": 8,
-        "w": 8,
-        "x": 0,
-        "y": 40
-       },
-       "id": 26,
-       "options": {
-        "legend": {
-         "calcs": [
-          "lastNotNull",
-          "max"
-         ],
-         "displayMode": "table",
-         "placement": "bottom",
-         "showLegend": true
-        },
-        "tooltip": {
-         "mode": "multi",
-         "sort": "desc"
-        }
-       },
-       "repeatDirection": "h",
-       "targets": [
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "oarlock_raft_peer_contact_age_seconds{namespace=\"$namespace\",pod=~\"$pod\"}",
-         "instant": false,
-         "legendFormat": "{{peer}}",
-         "range": true,
-         "refId": "A"
-        }
-       ],
-       "title": "Time since peer contact",
-       "transparent": false,
-       "type": "timeseries"
-      },
-      {
-       "datasource": {
-        "type": "prometheus",
-        "uid": "${datasource}"
-       },
-       "description": "Time from when the leader proposes a write until the write is committed. Normal: p99 is below 50 ms on local SSDs. If 'Log write latency' is equally high, the disk is the cause. Otherwise, the cause is the network or CPU starvation. The series 'oldest' shows how long the oldest uncommitted write has waited, and keeps rising while no quorum acknowledges it.",
-       "fieldConfig": {
-        "defaults": {
-         "custom": {
-          "axisSoftMin": 0,
-          "drawStyle": "line",
-          "fillOpacity": 8,
-          "lineWidth": 1,
-          "showPoints": "auto"
-         },
-         "unit": "s"
-        },
-        "overrides": []
-       },
-       "gridPos": {
-        "h": 8,
-        "w": 8,
-        "x": 8,
-        "y": 40
-       },
-       "id": 27,
-       "options": {
-        "legend": {
-         "calcs": [
-          "lastNotNull",
-          "max"
-         ],
-         "displayMode": "table",
-         "placement": "bottom",
-         "showLegend": true
-        },
-        "tooltip": {
-         "mode": "multi",
-         "sort": "desc"
-        }
-       },
-       "repeatDirection": "h",
-       "targets": [
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "max(oarlock_raft_commit_wait_seconds{namespace=\"$namespace\",pod=~\"$pod\"})",
-         "instant": false,
-         "legendFormat": "oldest",
-         "range": true,
-         "refId": "A"
-        },
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "histogram_quantile(0.5, sum by (le) (rate(oarlock_raft_commit_latency_seconds_bucket{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval])))",
-         "instant": false,
-         "legendFormat": "p50",
-         "range": true,
-         "refId": "B"
-        },
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "histogram_quantile(0.9, sum by (le) (rate(oarlock_raft_commit_latency_seconds_bucket{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval])))",
-         "instant": false,
-         "legendFormat": "p90",
-         "range": true,
-         "refId": "C"
-        },
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "histogram_quantile(0.99, sum by (le) (rate(oarlock_raft_commit_latency_seconds_bucket{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval])))",
-         "instant": false,
-         "legendFormat": "p99",
-         "range": true,
-         "refId": "D"
-        }
-       ],
-       "title": "Commit latency",
-       "transparent": false,
-       "type": "timeseries"
-      },
-      {
-       "datasource": {
-        "type": "prometheus",
-        "uid": "${datasource}"
-       },
-       "description": "Log entries that each member appends, commits and applies per second. Normal: the rates are the same on all members. A member whose rates stay lower is falling behind the cluster.",
-       "fieldConfig": {
-        "defaults": {
-         "custom": {
-          "axisSoftMin": 0,
-          "drawStyle": "line",
-          "fillOpacity": 8,
-          "lineWidth": 1,
-          "showPoints": "auto"
-         },
-         "unit": "cps"
-        },
-        "overrides": []
-       },
-       "gridPos": {
-        "h": 8,
-        "w": 8,
-        "x": 16,
-        "y": 40
-       },
-       "id": 28,
-       "options": {
-        "legend": {
-         "calcs": [
-          "lastNotNull",
-          "max"
-         ],
-         "displayMode": "table",
-         "placement": "bottom",
-         "showLegend": true
-        },
-        "tooltip": {
-         "mode": "multi",
-         "sort": "desc"
-        }
-       },
-       "repeatDirection": "h",
-       "targets": [
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "deriv(oarlock_raft_last_index{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval])",
-         "instant": false,
-         "legendFormat": "{{pod}} appended",
-         "range": true,
-         "refId": "A"
-        },
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "deriv(oarlock_raft_commit_index{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval])",
-         "instant": false,
-         "legendFormat": "{{pod}} committed",
-         "range": true,
-         "refId": "B"
-        },
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "deriv(oarlock_raft_applied_index{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval])",
-         "instant": false,
-         "legendFormat": "{{pod}} applied",
-         "range": true,
-         "refId": "C"
-        }
-       ],
-       "title": "Log growth",
-       "transparent": false,
-       "type": "timeseries"
-      },
-      {
-       "datasource": {
-        "type": "prometheus",
-        "uid": "${datasource}"
-       },
-       "description": "Commands per second that the leader proposed, that followers forwarded to the leader, and that were rejected without being applied. Normal: no rejected commands. The panel 'Requests by status' shows the cause of a rejection: 412 is a failed precondition, 429 is overload, 503 is a missing leader, and 507 is a full disk.",
-       "fieldConfig": {
-        "defaults": {
-         "custom": {
-          "axisSoftMin": 0,
-          "drawStyle": "line",
-          "fillOpacity": 8,
-          "lineWidth": 1,
-          "showPoints": "auto"
-         },
-         "unit": "cps"
-        },
-        "overrides": []
-       },
-       "gridPos": {
-        "h": 8,
-        "w": 8,
-        "x": 0,
-        "y": 48
-       },
-       "id": 29,
-       "options": {
-        "legend": {
-         "calcs": [
-          "lastNotNull",
-          "max"
-         ],
-         "displayMode": "table",
-         "placement": "bottom",
-         "showLegend": true
-        },
-        "tooltip": {
-         "mode": "multi",
-         "sort": "desc"
-        }
-       },
-       "repeatDirection": "h",
-       "targets": [
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "sum by (pod) (rate(oarlock_commands_proposed_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
-         "instant": false,
-         "legendFormat": "{{pod}} proposed",
-         "range": true,
-         "refId": "A"
-        },
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "sum by (pod) (rate(oarlock_commands_forwarded_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
-         "instant": false,
-         "legendFormat": "{{pod}} forwarded",
-         "range": true,
-         "refId": "B"
-        },
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "sum by (pod) (rate(oarlock_commands_refused_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
-         "instant": false,
-         "legendFormat": "{{pod}} rejected",
-         "range": true,
-         "refId": "C"
-        }
-       ],
-       "title": "Commands",
-       "transparent": false,
-       "type": "timeseries"
-      },
-      {
-       "datasource": {
-        "type": "prometheus",
-        "uid": "${datasource}"
-       },
-       "description": "Linearizable reads that each member receives per second. A read waits for a round of heartbeats, so it costs a round trip to a quorum but no disk write. Normal: the rates depend on how your clients distribute their reads across the members.",
-       "fieldConfig": {
-        "defaults": {
-         "custom": {
-          "axisSoftMin": 0,
-          "drawStyle": "line",
-          "fillOpacity": 8,
-          "lineWidth": 1,
-          "showPoints": "auto"
-         },
-         "unit": "rps"
-        },
-        "overrides": []
-       },
-       "gridPos": {
-        "h": 8,
-        "w": 8,
-        "x": 8,
-        "y": 48
-       },
-       "id": 30,
-       "options": {
-        "legend": {
-         "calcs": [
-          "lastNotNull",
-          "max"
-         ],
-         "displayMode": "table",
-         "placement": "bottom",
-         "showLegend": true
-        },
-        "tooltip": {
-         "mode": "multi",
-         "sort": "desc"
-        }
-       },
-       "repeatDirection": "h",
-       "targets": [
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "sum by (pod) (rate(oarlock_reads_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
-         "instant": false,
-         "legendFormat": "{{pod}}",
-         "range": true,
-         "refId": "A"
-        }
-       ],
-       "title": "Linearizable reads",
-       "transparent": false,
-       "type": "timeseries"
-      },
-      {
-       "datasource": {
-        "type": "prometheus",
-        "uid": "${datasource}"
-       },
-       "description": "Time to apply one batch of entries to the store. Batches are kept short so that they do not delay heartbeats. Normal: below 10 ms. Values above 100 ms mean that the CPU is throttled, or that the store does not fit in the page cache.",
-       "fieldConfig": {
-        "defaults": {
-         "custom": {
-          "axisSoftMin": 0,
-          "drawStyle": "line",
-          "fillOpacity": 8,
-          "lineWidth": 1,
-          "showPoints": "auto"
-         },
-         "unit": "s"
-        },
-        "overrides": []
-       },
-       "gridPos": {
-        "h": 8,
-        "w": 8,
-        "x": 16,
-        "y": 48
-       },
-       "id": 31,
-       "options": {
-        "legend": {
-         "calcs": [
-          "lastNotNull",
-          "max"
-         ],
-         "displayMode": "table",
-         "placement": "bottom",
-         "showLegend": true
-        },
-        "tooltip": {
-         "mode": "multi",
-         "sort": "desc"
-        }
-       },
-       "repeatDirection": "h",
-       "targets": [
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "histogram_quantile(0.99, sum by (le, pod) (rate(oarlock_apply_seconds_bucket{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval])))",
-         "instant": false,
-         "legendFormat": "{{pod}}",
-         "range": true,
-         "refId": "A"
-        }
-       ],
-       "title": "Apply latency, p99",
-       "transparent": false,
-       "type": "timeseries"
-      },
-      {
-       "collapsed": false,
+       "collapsed": true,
        "gridPos": {
         "h": 1,
         "w": 24,
         "x": 0,
-        "y": 56
+        "y": 13
        },
-       "id": 32,
-       "panels": [],
+       "id": 13,
+       "panels": [
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "description": "Commands committed per second. Normal: the rate at which your clients write. If it is zero while clients are writing, the cluster cannot commit; check the panels 'Members' and 'Commit lag'.",
+         "fieldConfig": {
+          "defaults": {
+           "mappings": [],
+           "noValue": "unknown",
+           "thresholds": {
+            "mode": "absolute",
+            "steps": [
+             {
+              "color": "text",
+              "value": null
+             }
+            ]
+           },
+           "unit": "wps"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 4,
+          "w": 4,
+          "x": 0,
+          "y": 14
+         },
+         "id": 14,
+         "options": {
+          "colorMode": "value",
+          "graphMode": "none",
+          "justifyMode": "auto",
+          "orientation": "auto",
+          "percentChangeColorMode": "standard",
+          "reduceOptions": {
+           "calcs": [
+            "lastNotNull"
+           ]
+          },
+          "showPercentChange": false,
+          "textMode": "value",
+          "wideLayout": true
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "sum(rate(oarlock_raft_commit_latency_seconds_count{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
+           "instant": true,
+           "legendFormat": "committed",
+           "range": false,
+           "refId": "A"
+          }
+         ],
+         "title": "Writes",
+         "transparent": false,
+         "type": "stat"
+        },
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "description": "Time from when the leader proposes a write until the write is committed. A commit needs a network round trip and a disk write on a majority of the voters. Normal: below 50 ms on local SSDs. If it is higher, check the panels 'Log write latency' and 'Time since peer contact'. This panel has no value while there are no writes.",
+         "fieldConfig": {
+          "defaults": {
+           "mappings": [],
+           "noValue": "unknown",
+           "thresholds": {
+            "mode": "absolute",
+            "steps": [
+             {
+              "color": "text",
+              "value": null
+             },
+             {
+              "color": "green",
+              "value": 0
+             },
+             {
+              "color": "orange",
+              "value": 0.1
+             },
+             {
+              "color": "red",
+              "value": 0.5
+             }
+            ]
+           },
+           "unit": "s"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 4,
+          "w": 4,
+          "x": 4,
+          "y": 14
+         },
+         "id": 15,
+         "options": {
+          "colorMode": "value",
+          "graphMode": "none",
+          "justifyMode": "auto",
+          "orientation": "auto",
+          "percentChangeColorMode": "standard",
+          "reduceOptions": {
+           "calcs": [
+            "lastNotNull"
+           ]
+          },
+          "showPercentChange": false,
+          "textMode": "value",
+          "wideLayout": true
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "histogram_quantile(0.99, sum by (le) (rate(oarlock_raft_commit_latency_seconds_bucket{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval])))",
+           "instant": true,
+           "legendFormat": "p99",
+           "range": false,
+           "refId": "A"
+          }
+         ],
+         "title": "Commit latency, p99",
+         "transparent": false,
+         "type": "stat"
+        },
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "description": "Free space on the member volume that has the least space left. Normal: at least a quarter of the volume. When half or more of the voters are low on space, the cluster rejects puts with status 507, but still serves reads and deletes. Increase spec.storage.size, or delete keys.",
+         "fieldConfig": {
+          "defaults": {
+           "mappings": [],
+           "noValue": "unknown",
+           "thresholds": {
+            "mode": "absolute",
+            "steps": [
+             {
+              "color": "text",
+              "value": null
+             }
+            ]
+           },
+           "unit": "bytes"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 4,
+          "w": 4,
+          "x": 8,
+          "y": 14
+         },
+         "id": 16,
+         "options": {
+          "colorMode": "value",
+          "graphMode": "none",
+          "justifyMode": "auto",
+          "orientation": "auto",
+          "percentChangeColorMode": "standard",
+          "reduceOptions": {
+           "calcs": [
+            "lastNotNull"
+           ]
+          },
+          "showPercentChange": false,
+          "textMode": "value",
+          "wideLayout": true
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "min(oarlock_storage_free_bytes{namespace=\"$namespace\",pod=~\"$pod\"})",
+           "instant": true,
+           "legendFormat": "free",
+           "range": false,
+           "refId": "A"
+          }
+         ],
+         "title": "Lowest free space",
+         "transparent": false,
+         "type": "stat"
+        },
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "description": "Oarlock versions that the members run. Normal: one version, or two during a rolling update. If two versions persist, the RaftCluster's Progressing condition shows what the update is waiting for.",
+         "fieldConfig": {
+          "defaults": {
+           "mappings": [],
+           "noValue": "unknown",
+           "thresholds": {
+            "mode": "absolute",
+            "steps": [
+             {
+              "color": "text",
+              "value": null
+             }
+            ]
+           },
+           "unit": "none"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 4,
+          "w": 6,
+          "x": 12,
+          "y": 14
+         },
+         "id": 17,
+         "options": {
+          "colorMode": "value",
+          "graphMode": "none",
+          "justifyMode": "auto",
+          "orientation": "auto",
+          "percentChangeColorMode": "standard",
+          "reduceOptions": {
+           "calcs": [
+            "lastNotNull"
+           ]
+          },
+          "showPercentChange": false,
+          "textMode": "name",
+          "wideLayout": true
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "count by (version) (oarlock_build_info{namespace=\"$namespace\",pod=~\"$pod\"})",
+           "instant": true,
+           "legendFormat": "{{version}}",
+           "range": false,
+           "refId": "A"
+          }
+         ],
+         "title": "Versions",
+         "transparent": false,
+         "type": "stat"
+        },
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "description": "Current revision of the store, which increases with every change. Normal: it grows as clients write, and decreases only if the cluster is recreated.",
+         "fieldConfig": {
+          "defaults": {
+           "mappings": [],
+           "noValue": "unknown",
+           "thresholds": {
+            "mode": "absolute",
+            "steps": [
+             {
+              "color": "text",
+              "value": null
+             }
+            ]
+           },
+           "unit": "none"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 4,
+          "w": 6,
+          "x": 18,
+          "y": 14
+         },
+         "id": 18,
+         "options": {
+          "colorMode": "value",
+          "graphMode": "none",
+          "justifyMode": "auto",
+          "orientation": "auto",
+          "percentChangeColorMode": "standard",
+          "reduceOptions": {
+           "calcs": [
+            "lastNotNull"
+           ]
+          },
+          "showPercentChange": false,
+          "textMode": "value",
+          "wideLayout": true
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "max(oarlock_store_revision{namespace=\"$namespace\",pod=~\"$pod\"})",
+           "instant": true,
+           "legendFormat": "revision",
+           "range": false,
+           "refId": "A"
+          }
+         ],
+         "title": "Revision",
+         "transparent": false,
+         "type": "stat"
+        }
+       ],
+       "title": "Load, space and versions",
+       "type": "row"
+      },
+      {
+       "collapsed": true,
+       "gridPos": {
+        "h": 1,
+        "w": 24,
+        "x": 0,
+        "y": 18
+       },
+       "id": 19,
+       "panels": [
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "description": "Number of members in each state. Normal: all members are Participating. A Replaying member is reading its log after a start. An Isolated member has no contact with a leader. An Idle member has an empty disk and waits for the operator. For Corrupt, Stale, Removed and Outdated members, see `oarlock status` or the RaftCluster's status.members.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 40,
+            "lineWidth": 1,
+            "showPoints": "auto",
+            "stacking": {
+             "mode": "normal"
+            }
+           },
+           "unit": "none"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 8,
+          "w": 12,
+          "x": 0,
+          "y": 19
+         },
+         "id": 20,
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "sum by (state) (max by (pod, state) (oarlock_member_state{namespace=\"$namespace\",pod=~\"$pod\"}))",
+           "instant": false,
+           "legendFormat": "{{state}}",
+           "range": true,
+           "refId": "A"
+          }
+         ],
+         "title": "Members by state",
+         "transparent": false,
+         "type": "timeseries"
+        },
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "description": "Number of voters, and number of members that do not respond to the leader. Both are absent while there is no leader. Normal: all members respond. Otherwise, 'Time since peer contact' shows the member.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 8,
+            "lineWidth": 1,
+            "showPoints": "auto"
+           },
+           "unit": "none"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 8,
+          "w": 12,
+          "x": 12,
+          "y": 19
+         },
+         "id": 21,
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "max(oarlock_raft_voters{namespace=\"$namespace\",pod=~\"$pod\"})",
+           "instant": false,
+           "legendFormat": "voters",
+           "range": true,
+           "refId": "A"
+          },
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "sum(1 - max by (peer) (label_replace(oarlock_raft_peer_in_contact{namespace=\"$namespace\",pod=~\"$pod\"}, \"peer\", \"$1\", \"peer\", \"(.+-[0-9]+)-[^-]+\")))",
+           "instant": false,
+           "legendFormat": "unresponsive",
+           "range": true,
+           "refId": "B"
+          }
+         ],
+         "title": "Voters and unresponsive members",
+         "transparent": false,
+         "type": "timeseries"
+        }
+       ],
+       "title": "Members",
+       "type": "row"
+      },
+      {
+       "collapsed": true,
+       "gridPos": {
+        "h": 1,
+        "w": 24,
+        "x": 0,
+        "y": 27
+       },
+       "id": 22,
+       "panels": [
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "description": "Raft term of each member. Normal: all lines are equal and rarely increase. A member whose line is below the others is not receiving messages. If all lines keep increasing, no candidate can win the votes of a quorum.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 8,
+            "lineWidth": 1,
+            "showPoints": "auto"
+           },
+           "unit": "none"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 8,
+          "w": 8,
+          "x": 0,
+          "y": 28
+         },
+         "id": 23,
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "max by (pod) (oarlock_raft_term{namespace=\"$namespace\",pod=~\"$pod\"})",
+           "instant": false,
+           "legendFormat": "{{pod}}",
+           "range": true,
+           "refId": "A"
+          }
+         ],
+         "title": "Term by member",
+         "transparent": false,
+         "type": "timeseries"
+        },
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "description": "Elections that each member started and won. Normal: 0. If many elections start and none is won, there is no quorum or a member has a one-way network partition. The panel 'Time since leader contact' shows which members are affected.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 8,
+            "lineWidth": 1,
+            "showPoints": "auto"
+           },
+           "unit": "none"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 8,
+          "w": 8,
+          "x": 8,
+          "y": 28
+         },
+         "id": 24,
+         "interval": "1m",
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "sum by (pod) ((last_over_time(oarlock_raft_elections_started_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]) - last_over_time(oarlock_raft_elections_started_total{namespace=\"$namespace\",pod=~\"$pod\"}[1h] offset $__interval) >= 0 unless on (pod, instance) last_over_time(process_start_time_seconds{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]) - last_over_time(process_start_time_seconds{namespace=\"$namespace\",pod=~\"$pod\"}[1h] offset $__interval) > 0) or last_over_time(oarlock_raft_elections_started_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]))",
+           "instant": false,
+           "legendFormat": "{{pod}} started",
+           "range": true,
+           "refId": "A"
+          },
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "sum by (pod) ((last_over_time(oarlock_raft_elections_won_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]) - last_over_time(oarlock_raft_elections_won_total{namespace=\"$namespace\",pod=~\"$pod\"}[1h] offset $__interval) >= 0 unless on (pod, instance) last_over_time(process_start_time_seconds{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]) - last_over_time(process_start_time_seconds{namespace=\"$namespace\",pod=~\"$pod\"}[1h] offset $__interval) > 0) or last_over_time(oarlock_raft_elections_won_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]))",
+           "instant": false,
+           "legendFormat": "{{pod}} won",
+           "range": true,
+           "refId": "B"
+          }
+         ],
+         "title": "Elections by member",
+         "transparent": false,
+         "type": "timeseries"
+        },
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "description": "Leader changes that each member observed, including the first leader after its start. Normal: 0. Each change interrupts the writes in progress. Unless the leadership was transferred, it also leaves the cluster without a leader for one to two seconds.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 8,
+            "lineWidth": 1,
+            "showPoints": "auto"
+           },
+           "unit": "none"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 8,
+          "w": 8,
+          "x": 16,
+          "y": 28
+         },
+         "id": 25,
+         "interval": "1m",
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "sum by (pod) ((last_over_time(oarlock_raft_leader_changes_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]) - last_over_time(oarlock_raft_leader_changes_total{namespace=\"$namespace\",pod=~\"$pod\"}[1h] offset $__interval) >= 0 unless on (pod, instance) last_over_time(process_start_time_seconds{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]) - last_over_time(process_start_time_seconds{namespace=\"$namespace\",pod=~\"$pod\"}[1h] offset $__interval) > 0) or last_over_time(oarlock_raft_leader_changes_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]))",
+           "instant": false,
+           "legendFormat": "{{pod}}",
+           "range": true,
+           "refId": "A"
+          }
+         ],
+         "title": "Leader changes by member",
+         "transparent": false,
+         "type": "timeseries"
+        },
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "description": "Time from when a member lost its leader until it learned of the next leader. A point that covers several such periods shows their sum. The wait for the first leader after a start is not included. Normal: 0, or below three seconds for an election. Longer times indicate split votes or a missing quorum.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 8,
+            "lineWidth": 1,
+            "showPoints": "auto"
+           },
+           "unit": "s"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 8,
+          "w": 12,
+          "x": 0,
+          "y": 36
+         },
+         "id": 26,
+         "interval": "1m",
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "sum by (pod) ((last_over_time(oarlock_raft_election_duration_seconds_sum{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]) - last_over_time(oarlock_raft_election_duration_seconds_sum{namespace=\"$namespace\",pod=~\"$pod\"}[1h] offset $__interval) >= 0 unless on (pod, instance) last_over_time(process_start_time_seconds{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]) - last_over_time(process_start_time_seconds{namespace=\"$namespace\",pod=~\"$pod\"}[1h] offset $__interval) > 0) or last_over_time(oarlock_raft_election_duration_seconds_sum{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]))",
+           "instant": false,
+           "legendFormat": "{{pod}}",
+           "range": true,
+           "refId": "A"
+          }
+         ],
+         "title": "Time without a leader",
+         "transparent": false,
+         "type": "timeseries"
+        },
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "description": "Time since each member last received a message from a leader. Normal: below 0.2 s, and 0 on the leader. If a member's value exceeds the election timeout (1 to 2 s), that member is partitioned from the leader. If all lines rise, the cluster has no leader.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 8,
+            "lineWidth": 1,
+            "showPoints": "auto"
+           },
+           "unit": "s"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 8,
+          "w": 12,
+          "x": 12,
+          "y": 36
+         },
+         "id": 27,
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "max by (pod) (oarlock_raft_leader_contact_age_seconds{namespace=\"$namespace\",pod=~\"$pod\"})",
+           "instant": false,
+           "legendFormat": "{{pod}}",
+           "range": true,
+           "refId": "A"
+          }
+         ],
+         "title": "Time since leader contact",
+         "transparent": false,
+         "type": "timeseries"
+        }
+       ],
+       "title": "Elections",
+       "type": "row"
+      },
+      {
+       "collapsed": true,
+       "gridPos": {
+        "h": 1,
+        "w": 24,
+        "x": 0,
+        "y": 44
+       },
+       "id": 28,
+       "panels": [
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "description": "Committed entries that each member has not applied yet. Normal: close to 0. If the value rises, the member's disk or CPU is too slow for the load ('Apply latency', 'CPU usage'), or the member is replaying its log after a start.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 8,
+            "lineWidth": 1,
+            "showPoints": "auto"
+           },
+           "unit": "short"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 8,
+          "w": 8,
+          "x": 0,
+          "y": 45
+         },
+         "id": 29,
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "max by (pod) (oarlock_raft_apply_lag_entries{namespace=\"$namespace\",pod=~\"$pod\"})",
+           "instant": false,
+           "legendFormat": "{{pod}}",
+           "range": true,
+           "refId": "A"
+          }
+         ],
+         "title": "Apply lag",
+         "transparent": false,
+         "type": "timeseries"
+        },
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "description": "Entries in the leader's log that each peer has not acknowledged yet. Normal: close to 0. If the value grows, the peer is down, partitioned or too slow for the load. If only just enough voters for a quorum keep up, one more failure stops all writes.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 8,
+            "lineWidth": 1,
+            "showPoints": "auto"
+           },
+           "unit": "short"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 8,
+          "w": 8,
+          "x": 8,
+          "y": 45
+         },
+         "id": 30,
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "max by (peer) (label_replace(oarlock_raft_peer_match_lag_entries{namespace=\"$namespace\",pod=~\"$pod\"}, \"peer\", \"$1\", \"peer\", \"(.+-[0-9]+)-[^-]+\"))",
+           "instant": false,
+           "legendFormat": "{{peer}}",
+           "range": true,
+           "refId": "A"
+          }
+         ],
+         "title": "Replication lag by peer",
+         "transparent": false,
+         "type": "timeseries"
+        },
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "description": "Time since the leader last received a message from each peer. Normal: below 0.2 s. If a peer's value exceeds 2 s, that peer is down or partitioned from the leader.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 8,
+            "lineWidth": 1,
+            "showPoints": "auto"
+           },
+           "unit": "s"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 8,
+          "w": 8,
+          "x": 16,
+          "y": 45
+         },
+         "id": 31,
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "max by (peer) (label_replace(oarlock_raft_peer_contact_age_seconds{namespace=\"$namespace\",pod=~\"$pod\"}, \"peer\", \"$1\", \"peer\", \"(.+-[0-9]+)-[^-]+\"))",
+           "instant": false,
+           "legendFormat": "{{peer}}",
+           "range": true,
+           "refId": "A"
+          }
+         ],
+         "title": "Time since peer contact",
+         "transparent": false,
+         "type": "timeseries"
+        },
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "description": "Time from when the leader proposes a write until the write is committed. Normal: p99 is below 50 ms on local SSDs. If 'Log write latency' is equally high, the disk is the cause. Otherwise, the cause is the network or CPU starvation. The series 'oldest' shows how long the oldest uncommitted write has waited, and keeps rising while no quorum acknowledges it.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 8,
+            "lineWidth": 1,
+            "showPoints": "auto"
+           },
+           "unit": "s"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 8,
+          "w": 8,
+          "x": 0,
+          "y": 53
+         },
+         "id": 32,
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "max(oarlock_raft_commit_wait_seconds{namespace=\"$namespace\",pod=~\"$pod\"})",
+           "instant": false,
+           "legendFormat": "oldest",
+           "range": true,
+           "refId": "A"
+          },
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "histogram_quantile(0.5, sum by (le) (rate(oarlock_raft_commit_latency_seconds_bucket{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval])))",
+           "instant": false,
+           "legendFormat": "p50",
+           "range": true,
+           "refId": "B"
+          },
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "histogram_quantile(0.9, sum by (le) (rate(oarlock_raft_commit_latency_seconds_bucket{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval])))",
+           "instant": false,
+           "legendFormat": "p90",
+           "range": true,
+           "refId": "C"
+          },
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "histogram_quantile(0.99, sum by (le) (rate(oarlock_raft_commit_latency_seconds_bucket{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval])))",
+           "instant": false,
+           "legendFormat": "p99",
+           "range": true,
+           "refId": "D"
+          }
+         ],
+         "title": "Commit latency",
+         "transparent": false,
+         "type": "timeseries"
+        },
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "description": "Log entries that each member appends, commits and applies per second. Normal: the rates are the same on all members. A member whose rates stay lower is falling behind the cluster.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 8,
+            "lineWidth": 1,
+            "showPoints": "auto"
+           },
+           "unit": "cps"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 8,
+          "w": 8,
+          "x": 8,
+          "y": 53
+         },
+         "id": 33,
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "max by (pod) (deriv(oarlock_raft_last_index{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
+           "instant": false,
+           "legendFormat": "{{pod}} appended",
+           "range": true,
+           "refId": "A"
+          },
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "max by (pod) (deriv(oarlock_raft_commit_index{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
+           "instant": false,
+           "legendFormat": "{{pod}} committed",
+           "range": true,
+           "refId": "B"
+          },
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "max by (pod) (deriv(oarlock_raft_applied_index{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
+           "instant": false,
+           "legendFormat": "{{pod}} applied",
+           "range": true,
+           "refId": "C"
+          }
+         ],
+         "title": "Log growth",
+         "transparent": false,
+         "type": "timeseries"
+        },
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "description": "Commands per second that the leader proposed, that followers forwarded to the leader, and that were rejected without being applied. Normal: no rejected commands. The panel 'Requests by status' shows the cause of a rejection: 412 is a failed precondition, 429 is overload, 503 is a missing leader, and 507 is a full disk.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 8,
+            "lineWidth": 1,
+            "showPoints": "auto"
+           },
+           "unit": "cps"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 8,
+          "w": 8,
+          "x": 16,
+          "y": 53
+         },
+         "id": 34,
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "sum by (pod) (rate(oarlock_commands_proposed_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
+           "instant": false,
+           "legendFormat": "{{pod}} proposed",
+           "range": true,
+           "refId": "A"
+          },
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "sum by (pod) (rate(oarlock_commands_forwarded_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
+           "instant": false,
+           "legendFormat": "{{pod}} forwarded",
+           "range": true,
+           "refId": "B"
+          },
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "sum by (pod) (rate(oarlock_commands_refused_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
+           "instant": false,
+           "legendFormat": "{{pod}} rejected",
+           "range": true,
+           "refId": "C"
+          }
+         ],
+         "title": "Commands",
+         "transparent": false,
+         "type": "timeseries"
+        },
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "description": "Linearizable reads that each member receives per second. A read waits for a round of heartbeats, so it costs a round trip to a quorum but no disk write. Normal: the rates depend on how your clients distribute their reads across the members.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 8,
+            "lineWidth": 1,
+            "showPoints": "auto"
+           },
+           "unit": "rps"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 8,
+          "w": 8,
+          "x": 0,
+          "y": 61
+         },
+         "id": 35,
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "sum by (pod) (rate(oarlock_reads_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
+           "instant": false,
+           "legendFormat": "{{pod}}",
+           "range": true,
+           "refId": "A"
+          }
+         ],
+         "title": "Linearizable reads",
+         "transparent": false,
+         "type": "timeseries"
+        },
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "description": "Time to apply one batch of entries to the store. Batches are kept short so that they do not delay heartbeats. Normal: below 10 ms. Values above 100 ms mean that the CPU is throttled, or that the store does not fit in the page cache.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 8,
+            "lineWidth": 1,
+            "showPoints": "auto"
+           },
+           "unit": "s"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 8,
+          "w": 8,
+          "x": 8,
+          "y": 61
+         },
+         "id": 36,
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "histogram_quantile(0.99, sum by (le, pod) (rate(oarlock_apply_seconds_bucket{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval])))",
+           "instant": false,
+           "legendFormat": "{{pod}}",
+           "range": true,
+           "refId": "A"
+          }
+         ],
+         "title": "Apply latency, p99",
+         "transparent": false,
+         "type": "timeseries"
+        }
+       ],
+       "title": "Replication",
+       "type": "row"
+      },
+      {
+       "collapsed": true,
+       "gridPos": {
+        "h": 1,
+        "w": 24,
+        "x": 0,
+        "y": 69
+       },
+       "id": 37,
+       "panels": [
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "description": "Time for one write to the Raft log, including fdatasync. Every commit waits for such a write on a majority of the voters. Normal: below 10 ms on local SSDs, and below 30 ms on network disks. Above 100 ms, the volume is too slow or is shared with other workloads. Above 500 ms, expect leader elections.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 8,
+            "lineWidth": 1,
+            "showPoints": "auto"
+           },
+           "unit": "s"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 8,
+          "w": 8,
+          "x": 0,
+          "y": 70
+         },
+         "id": 38,
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "histogram_quantile(0.99, sum by (le, pod) (rate(oarlock_wal_fsync_seconds_bucket{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval])))",
+           "instant": false,
+           "legendFormat": "{{pod}}",
+           "range": true,
+           "refId": "A"
+          }
+         ],
+         "title": "Log write latency, p99",
+         "transparent": false,
+         "type": "timeseries"
+        },
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "description": "Median time for one write to the Raft log, including fdatasync. Normal: 0.2 to 5 ms. A high median indicates a slow disk. A low median with a high p99 indicates a disk that is shared with other workloads.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 8,
+            "lineWidth": 1,
+            "showPoints": "auto"
+           },
+           "unit": "s"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 8,
+          "w": 8,
+          "x": 8,
+          "y": 70
+         },
+         "id": 39,
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "histogram_quantile(0.5, sum by (le, pod) (rate(oarlock_wal_fsync_seconds_bucket{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval])))",
+           "instant": false,
+           "legendFormat": "{{pod}}",
+           "range": true,
+           "refId": "A"
+          }
+         ],
+         "title": "Log write latency, p50",
+         "transparent": false,
+         "type": "timeseries"
+        },
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "description": "Bytes per second that each member writes to its Raft log. Normal: about equal on all members, and slightly more than the clients write.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 8,
+            "lineWidth": 1,
+            "showPoints": "auto"
+           },
+           "unit": "binBps"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 8,
+          "w": 8,
+          "x": 16,
+          "y": 70
+         },
+         "id": 40,
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "sum by (pod) (rate(oarlock_wal_written_bytes_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
+           "instant": false,
+           "legendFormat": "{{pod}}",
+           "range": true,
+           "refId": "A"
+          }
+         ],
+         "title": "Log write throughput",
+         "transparent": false,
+         "type": "timeseries"
+        },
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "description": "Size of each member's Raft log on disk. Normal: a sawtooth pattern, because old segments are deleted after each snapshot. If the log grows for hours, snapshots are failing (see 'Snapshots'), or a snapshot transfer or a slow peer still needs the segments.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 8,
+            "lineWidth": 1,
+            "showPoints": "auto"
+           },
+           "unit": "bytes"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 8,
+          "w": 8,
+          "x": 0,
+          "y": 78
+         },
+         "id": 41,
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "max by (pod) (oarlock_wal_bytes{namespace=\"$namespace\",pod=~\"$pod\"})",
+           "instant": false,
+           "legendFormat": "{{pod}}",
+           "range": true,
+           "refId": "A"
+          }
+         ],
+         "title": "Log size",
+         "transparent": false,
+         "type": "timeseries"
+        },
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "description": "Free space on each member's volume. Normal: enough for the log, the store and two snapshots to grow. If the free space approaches 0, increase spec.storage.size. The operator then expands the volumes immediately if their StorageClass allows it. The series 'quarantined' shows the size of the old data that was kept on the volume when a member was reset. You must delete any quarantined data that the member does not delete automatically.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 8,
+            "lineWidth": 1,
+            "showPoints": "auto"
+           },
+           "unit": "bytes"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 8,
+          "w": 8,
+          "x": 8,
+          "y": 78
+         },
+         "id": 42,
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "max by (pod) (oarlock_storage_free_bytes{namespace=\"$namespace\",pod=~\"$pod\"})",
+           "instant": false,
+           "legendFormat": "{{pod}}",
+           "range": true,
+           "refId": "A"
+          },
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "max by (pod) (oarlock_storage_quarantine_bytes{namespace=\"$namespace\",pod=~\"$pod\"})",
+           "instant": false,
+           "legendFormat": "{{pod}} quarantined",
+           "range": true,
+           "refId": "B"
+          }
+         ],
+         "title": "Free disk space",
+         "transparent": false,
+         "type": "timeseries"
+        },
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "description": "Disk problems of each member. Normal: all series are 0. If half or more of the voters are 'low on space', puts are rejected until space is freed. The series 'failed' means that a write failed and the member is stopping; replace its volume. The series 'truncated' shows the size of an incomplete log write that the member discarded at its last start, for example after a power failure. If that write contained committed entries, the other members still have them.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 8,
+            "lineWidth": 1,
+            "showPoints": "auto"
+           },
+           "unit": "none"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 8,
+          "w": 8,
+          "x": 16,
+          "y": 78
+         },
+         "id": 43,
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "max by (pod) (oarlock_storage_low_on_space{namespace=\"$namespace\",pod=~\"$pod\"})",
+           "instant": false,
+           "legendFormat": "{{pod}} low on space",
+           "range": true,
+           "refId": "A"
+          },
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "max by (pod) (1 - oarlock_storage_healthy{namespace=\"$namespace\",pod=~\"$pod\"})",
+           "instant": false,
+           "legendFormat": "{{pod}} failed",
+           "range": true,
+           "refId": "B"
+          },
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "max by (pod) (oarlock_wal_cut_bytes{namespace=\"$namespace\",pod=~\"$pod\"})",
+           "instant": false,
+           "legendFormat": "{{pod}} truncated",
+           "range": true,
+           "refId": "C"
+          }
+         ],
+         "title": "Disk faults",
+         "transparent": false,
+         "type": "timeseries"
+        }
+       ],
        "title": "Disk",
        "type": "row"
       },
       {
-       "datasource": {
-        "type": "prometheus",
-        "uid": "${datasource}"
-       },
-       "description": "Time for one write to the Raft log, including fdatasync. Every commit waits for such a write on a majority of the voters. Normal: below 10 ms on local SSDs, and below 30 ms on network disks. Above 100 ms, the volume is too slow or is shared with other workloads. Above 500 ms, expect leader elections.",
-       "fieldConfig": {
-        "defaults": {
-         "custom": {
-          "axisSoftMin": 0,
-          "drawStyle": "line",
-          "fillOpacity": 8,
-          "lineWidth": 1,
-          "showPoints": "auto"
-         },
-         "unit": "s"
-        },
-        "overrides": []
-       },
-       "gridPos": {
-        "h": 8,
-        "w": 8,
-        "x": 0,
-        "y": 57
-       },
-       "id": 33,
-       "options": {
-        "legend": {
-         "calcs": [
-          "lastNotNull",
-          "max"
-         ],
-         "displayMode": "table",
-         "placement": "bottom",
-         "showLegend": true
-        },
-        "tooltip": {
-         "mode": "multi",
-         "sort": "desc"
-        }
-       },
-       "repeatDirection": "h",
-       "targets": [
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "histogram_quantile(0.99, sum by (le, pod) (rate(oarlock_wal_fsync_seconds_bucket{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval])))",
-         "instant": false,
-         "legendFormat": "{{pod}}",
-         "range": true,
-         "refId": "A"
-        }
-       ],
-       "title": "Log write latency, p99",
-       "transparent": false,
-       "type": "timeseries"
-      },
-      {
-       "datasource": {
-        "type": "prometheus",
-        "uid": "${datasource}"
-       },
-       "description": "Median time for one write to the Raft log, including fdatasync. Normal: 0.2 to 5 ms. A high median indicates a slow disk. A low median with a high p99 indicates a disk that is shared with other workloads.",
-       "fieldConfig": {
-        "defaults": {
-         "custom": {
-          "axisSoftMin": 0,
-          "drawStyle": "line",
-          "fillOpacity": 8,
-          "lineWidth": 1,
-          "showPoints": "auto"
-         },
-         "unit": "s"
-        },
-        "overrides": []
-       },
-       "gridPos": {
-        "h": 8,
-        "w": 8,
-        "x": 8,
-        "y": 57
-       },
-       "id": 34,
-       "options": {
-        "legend": {
-         "calcs": [
-          "lastNotNull",
-          "max"
-         ],
-         "displayMode": "table",
-         "placement": "bottom",
-         "showLegend": true
-        },
-        "tooltip": {
-         "mode": "multi",
-         "sort": "desc"
-        }
-       },
-       "repeatDirection": "h",
-       "targets": [
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "histogram_quantile(0.5, sum by (le, pod) (rate(oarlock_wal_fsync_seconds_bucket{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval])))",
-         "instant": false,
-         "legendFormat": "{{pod}}",
-         "range": true,
-         "refId": "A"
-        }
-       ],
-       "title": "Log write latency, p50",
-       "transparent": false,
-       "type": "timeseries"
-      },
-      {
-       "datasource": {
-        "type": "prometheus",
-        "uid": "${datasource}"
-       },
-       "description": "Bytes per second that each member writes to its Raft log. Normal: about equal on all members, and slightly more than the clients write.",
-       "fieldConfig": {
-        "defaults": {
-         "custom": {
-          "axisSoftMin": 0,
-          "drawStyle": "line",
-          "fillOpacity": 8,
-          "lineWidth": 1,
-          "showPoints": "auto"
-         },
-         "unit": "binBps"
-        },
-        "overrides": []
-       },
-       "gridPos": {
-        "h": 8,
-        "w": 8,
-        "x": 16,
-        "y": 57
-       },
-       "id": 35,
-       "options": {
-        "legend": {
-         "calcs": [
-          "lastNotNull",
-          "max"
-         ],
-         "displayMode": "table",
-         "placement": "bottom",
-         "showLegend": true
-        },
-        "tooltip": {
-         "mode": "multi",
-         "sort": "desc"
-        }
-       },
-       "repeatDirection": "h",
-       "targets": [
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "sum by (pod) (rate(oarlock_wal_written_bytes_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
-         "instant": false,
-         "legendFormat": "{{pod}}",
-         "range": true,
-         "refId": "A"
-        }
-       ],
-       "title": "Log write throughput",
-       "transparent": false,
-       "type": "timeseries"
-      },
-      {
-       "datasource": {
-        "type": "prometheus",
-        "uid": "${datasource}"
-       },
-       "description": "Size of each member's Raft log on disk. Normal: a sawtooth pattern, because old segments are deleted after each snapshot. If the log grows for hours, snapshots are failing (see 'Snapshots'), or a snapshot transfer or a slow peer still needs the segments.",
-       "fieldConfig": {
-        "defaults": {
-         "custom": {
-          "axisSoftMin": 0,
-          "drawStyle": "line",
-          "fillOpacity": 8,
-          "lineWidth": 1,
-          "showPoints": "auto"
-         },
-         "unit": "bytes"
-        },
-        "overrides": []
-       },
-       "gridPos": {
-        "h": 8,
-        "w": 8,
-        "x": 0,
-        "y": 65
-       },
-       "id": 36,
-       "options": {
-        "legend": {
-         "calcs": [
-          "lastNotNull",
-          "max"
-         ],
-         "displayMode": "table",
-         "placement": "bottom",
-         "showLegend": true
-        },
-        "tooltip": {
-         "mode": "multi",
-         "sort": "desc"
-        }
-       },
-       "repeatDirection": "h",
-       "targets": [
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "oarlock_wal_bytes{namespace=\"$namespace\",pod=~\"$pod\"}",
-         "instant": false,
-         "legendFormat": "{{pod}}",
-         "range": true,
-         "refId": "A"
-        }
-       ],
-       "title": "Log size",
-       "transparent": false,
-       "type": "timeseries"
-      },
-      {
-       "datasource": {
-        "type": "prometheus",
-        "uid": "${datasource}"
-       },
-       "description": "Free space on each member's volume. Normal: enough for the log, the store and two snapshots to grow. If the free space approaches 0, increase spec.storage.size. The operator then expands the volumes immediately if their StorageClass allows it. The series 'quarantined' shows the size of the old data that was kept on the volume when a member was reset. You must delete any quarantined data that the member does not delete automatically.",
-       "fieldConfig": {
-        "defaults": {
-         "custom": {
-          "axisSoftMin": 0,
-          "drawStyle": "line",
-          "fillOpacity": 8,
-          "lineWidth": 1,
-          "showPoints": "auto"
-         },
-         "unit": "bytes"
-        },
-        "overrides": []
-       },
-       "gridPos": {
-        "h": 8,
-        "w": 8,
-        "x": 8,
-        "y": 65
-       },
-       "id": 37,
-       "options": {
-        "legend": {
-         "calcs": [
-          "lastNotNull",
-          "max"
-         ],
-         "displayMode": "table",
-         "placement": "bottom",
-         "showLegend": true
-        },
-        "tooltip": {
-         "mode": "multi",
-         "sort": "desc"
-        }
-       },
-       "repeatDirection": "h",
-       "targets": [
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "oarlock_storage_free_bytes{namespace=\"$namespace\",pod=~\"$pod\"}",
-         "instant": false,
-         "legendFormat": "{{pod}}",
-         "range": true,
-         "refId": "A"
-        },
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "oarlock_storage_quarantine_bytes{namespace=\"$namespace\",pod=~\"$pod\"}",
-         "instant": false,
-         "legendFormat": "{{pod}} quarantined",
-         "range": true,
-         "refId": "B"
-        }
-       ],
-       "title": "Free disk space",
-       "transparent": false,
-       "type": "timeseries"
-      },
-      {
-       "datasource": {
-        "type": "prometheus",
-        "uid": "${datasource}"
-       },
-       "description": "Disk problems of each member. Normal: all series are 0. If half or more of the voters are 'low on space', puts are rejected until space is freed. The series 'failed' means that a write failed and the member is stopping; replace its volume. The series 'truncated' shows the size of an incomplete log write that the member discarded at its last start, for example after a power failure. If that write contained committed entries, the other members still have them.",
-       "fieldConfig": {
-        "defaults": {
-         "custom": {
-          "axisSoftMin": 0,
-          "drawStyle": "line",
-          "fillOpacity": 8,
-          "lineWidth": 1,
-          "showPoints": "auto"
-         },
-         "unit": "none"
-        },
-        "overrides": []
-       },
-       "gridPos": {
-        "h": 8,
-        "w": 8,
-        "x": 16,
-        "y": 65
-       },
-       "id": 38,
-       "options": {
-        "legend": {
-         "calcs": [
-          "lastNotNull",
-          "max"
-         ],
-         "displayMode": "table",
-         "placement": "bottom",
-         "showLegend": true
-        },
-        "tooltip": {
-         "mode": "multi",
-         "sort": "desc"
-        }
-       },
-       "repeatDirection": "h",
-       "targets": [
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "oarlock_storage_low_on_space{namespace=\"$namespace\",pod=~\"$pod\"}",
-         "instant": false,
-         "legendFormat": "{{pod}} low on space",
-         "range": true,
-         "refId": "A"
-        },
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "1 - oarlock_storage_healthy{namespace=\"$namespace\",pod=~\"$pod\"}",
-         "instant": false,
-         "legendFormat": "{{pod}} failed",
-         "range": true,
-         "refId": "B"
-        },
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "oarlock_wal_cut_bytes{namespace=\"$namespace\",pod=~\"$pod\"}",
-         "instant": false,
-         "legendFormat": "{{pod}} truncated",
-         "range": true,
-         "refId": "C"
-        }
-       ],
-       "title": "Disk faults",
-       "transparent": false,
-       "type": "timeseries"
-      },
-      {
-       "collapsed": false,
+       "collapsed": true,
        "gridPos": {
         "h": 1,
         "w": 24,
         "x": 0,
-        "y": 73
+        "y": 86
        },
-       "id": 39,
-       "panels": [],
+       "id": 44,
+       "panels": [
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "description": "Snapshots that each member took, installed from the leader, failed to take or fetch, or found damaged. Normal: some are taken and none fail. A member installs a snapshot only if it is new or was down for a long time. Most failures are caused by a full disk; the member's log and the RaftCluster's status.members show the error. A damaged snapshot means that the disk corrupted data. The member then takes a new snapshot, and keeps the damaged one in a file named damaged-* for inspection. You should still replace that member.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 8,
+            "lineWidth": 1,
+            "showPoints": "auto"
+           },
+           "unit": "none"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 8,
+          "w": 8,
+          "x": 0,
+          "y": 87
+         },
+         "id": 45,
+         "interval": "1m",
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "sum by (pod) ((last_over_time(oarlock_snapshot_count_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]) - last_over_time(oarlock_snapshot_count_total{namespace=\"$namespace\",pod=~\"$pod\"}[1h] offset $__interval) >= 0 unless on (pod, instance) last_over_time(process_start_time_seconds{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]) - last_over_time(process_start_time_seconds{namespace=\"$namespace\",pod=~\"$pod\"}[1h] offset $__interval) > 0) or last_over_time(oarlock_snapshot_count_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]))",
+           "instant": false,
+           "legendFormat": "{{pod}} taken",
+           "range": true,
+           "refId": "A"
+          },
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "sum by (pod) ((last_over_time(oarlock_snapshot_installed_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]) - last_over_time(oarlock_snapshot_installed_total{namespace=\"$namespace\",pod=~\"$pod\"}[1h] offset $__interval) >= 0 unless on (pod, instance) last_over_time(process_start_time_seconds{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]) - last_over_time(process_start_time_seconds{namespace=\"$namespace\",pod=~\"$pod\"}[1h] offset $__interval) > 0) or last_over_time(oarlock_snapshot_installed_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]))",
+           "instant": false,
+           "legendFormat": "{{pod}} installed",
+           "range": true,
+           "refId": "B"
+          },
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "sum by (pod) ((last_over_time(oarlock_snapshot_failures_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]) - last_over_time(oarlock_snapshot_failures_total{namespace=\"$namespace\",pod=~\"$pod\"}[1h] offset $__interval) >= 0 unless on (pod, instance) last_over_time(process_start_time_seconds{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]) - last_over_time(process_start_time_seconds{namespace=\"$namespace\",pod=~\"$pod\"}[1h] offset $__interval) > 0) or last_over_time(oarlock_snapshot_failures_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]))",
+           "instant": false,
+           "legendFormat": "{{pod}} failed",
+           "range": true,
+           "refId": "C"
+          },
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "max by (pod) (oarlock_snapshots_damaged{namespace=\"$namespace\",pod=~\"$pod\"})",
+           "instant": false,
+           "legendFormat": "{{pod}} damaged",
+           "range": true,
+           "refId": "D"
+          }
+         ],
+         "title": "Snapshots",
+         "transparent": false,
+         "type": "timeseries"
+        },
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "description": "Log entries that each member has applied since its last snapshot, and may have to replay after a crash. Normal: a sawtooth pattern. If the value grows for hours, snapshots are failing.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 8,
+            "lineWidth": 1,
+            "showPoints": "auto"
+           },
+           "unit": "short"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 8,
+          "w": 8,
+          "x": 8,
+          "y": 87
+         },
+         "id": 46,
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "max by (pod) (oarlock_raft_applied_index{namespace=\"$namespace\",pod=~\"$pod\"} - oarlock_snapshot_last_index{namespace=\"$namespace\",pod=~\"$pod\"})",
+           "instant": false,
+           "legendFormat": "{{pod}}",
+           "range": true,
+           "refId": "A"
+          }
+         ],
+         "title": "Entries since the last snapshot",
+         "transparent": false,
+         "type": "timeseries"
+        },
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "description": "Size of each member's latest snapshot. Normal: it grows and shrinks with the data. The volume needs space for two snapshots in addition to the log and the store.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 8,
+            "lineWidth": 1,
+            "showPoints": "auto"
+           },
+           "unit": "bytes"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 8,
+          "w": 8,
+          "x": 16,
+          "y": 87
+         },
+         "id": 47,
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "max by (pod) (oarlock_snapshot_bytes{namespace=\"$namespace\",pod=~\"$pod\"})",
+           "instant": false,
+           "legendFormat": "{{pod}}",
+           "range": true,
+           "refId": "A"
+          }
+         ],
+         "title": "Snapshot size",
+         "transparent": false,
+         "type": "timeseries"
+        },
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "description": "Time to copy, checksum and publish a snapshot, with one point for each snapshot. Normal: a few seconds per GiB. Writes continue during a snapshot. If 'Log write latency' rises at the same time, the disk is too slow to handle both.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 8,
+            "lineWidth": 1,
+            "showPoints": "auto"
+           },
+           "unit": "s"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 8,
+          "w": 8,
+          "x": 0,
+          "y": 95
+         },
+         "id": 48,
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "histogram_quantile(0.99, sum by (le, pod) (rate(oarlock_snapshot_seconds_bucket{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval])))",
+           "instant": false,
+           "legendFormat": "{{pod}}",
+           "range": true,
+           "refId": "A"
+          }
+         ],
+         "title": "Snapshot duration, p99",
+         "transparent": false,
+         "type": "timeseries"
+        },
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "description": "Bytes per second that each member writes to its disk for snapshots. Normal: one burst for each snapshot.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 8,
+            "lineWidth": 1,
+            "showPoints": "auto"
+           },
+           "unit": "binBps"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 8,
+          "w": 8,
+          "x": 8,
+          "y": 95
+         },
+         "id": 49,
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "sum by (pod) (rate(oarlock_snapshot_written_bytes_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
+           "instant": false,
+           "legendFormat": "{{pod}}",
+           "range": true,
+           "refId": "A"
+          }
+         ],
+         "title": "Snapshot write throughput",
+         "transparent": false,
+         "type": "timeseries"
+        },
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "description": "Bytes per second of snapshot transfers between members. Normal: 0, or a burst after a member was added. Repeated transfers to the same member mean that it falls behind faster than it can catch up.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 8,
+            "lineWidth": 1,
+            "showPoints": "auto"
+           },
+           "unit": "binBps"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 8,
+          "w": 8,
+          "x": 16,
+          "y": 95
+         },
+         "id": 50,
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "sum by (pod, direction) (rate(oarlock_peer_snapshot_bytes_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
+           "instant": false,
+           "legendFormat": "{{pod}} {{direction}}",
+           "range": true,
+           "refId": "A"
+          }
+         ],
+         "title": "Snapshot transfers",
+         "transparent": false,
+         "type": "timeseries"
+        }
+       ],
        "title": "Snapshots",
        "type": "row"
       },
       {
-       "datasource": {
-        "type": "prometheus",
-        "uid": "${datasource}"
-       },
-       "description": "Snapshots that each member took, installed from the leader, failed to take or fetch, or found damaged. Normal: some are taken and none fail. A member installs a snapshot only if it is new or was down for a long time. Most failures are caused by a full disk; the member's log and the RaftCluster's status.members show the error. A damaged snapshot means that the disk corrupted data. The member then takes a new snapshot, and keeps the damaged one in a file named damaged-* for inspection. You should still replace that member.",
-       "fieldConfig": {
-        "defaults": {
-         "custom": {
-          "axisSoftMin": 0,
-          "drawStyle": "line",
-          "fillOpacity": 8,
-          "lineWidth": 1,
-          "showPoints": "auto"
-         },
-         "unit": "none"
-        },
-        "overrides": []
-       },
-       "gridPos": {
-        "h": 8,
-        "w": 8,
-        "x": 0,
-        "y": 74
-       },
-       "id": 40,
-       "options": {
-        "legend": {
-         "calcs": [
-          "lastNotNull",
-          "max"
-         ],
-         "displayMode": "table",
-         "placement": "bottom",
-         "showLegend": true
-        },
-        "tooltip": {
-         "mode": "multi",
-         "sort": "desc"
-        }
-       },
-       "repeatDirection": "h",
-       "targets": [
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "sum by (pod) (increase(oarlock_snapshot_count_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
-         "instant": false,
-         "legendFormat": "{{pod}} taken",
-         "range": true,
-         "refId": "A"
-        },
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "sum by (pod) (increase(oarlock_snapshot_installed_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
-         "instant": false,
-         "legendFormat": "{{pod}} installed",
-         "range": true,
-         "refId": "B"
-        },
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "sum by (pod) (increase(oarlock_snapshot_failures_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
-         "instant": false,
-         "legendFormat": "{{pod}} failed",
-         "range": true,
-         "refId": "C"
-        },
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "oarlock_snapshots_damaged{namespace=\"$namespace\",pod=~\"$pod\"}",
-         "instant": false,
-         "legendFormat": "{{pod}} damaged",
-         "range": true,
-         "refId": "D"
-        }
-       ],
-       "title": "Snapshots",
-       "transparent": false,
-       "type": "timeseries"
-      },
-      {
-       "datasource": {
-        "type": "prometheus",
-        "uid": "${datasource}"
-       },
-       "description": "Log entries that each member has applied since its last snapshot, and may have to replay after a crash. Normal: a sawtooth pattern. If the value grows for hours, snapshots are failing.",
-       "fieldConfig": {
-        "defaults": {
-         "custom": {
-          "axisSoftMin": 0,
-          "drawStyle": "line",
-          "fillOpacity": 8,
-          "lineWidth": 1,
-          "showPoints": "auto"
-         },
-         "unit": "short"
-        },
-        "overrides": []
-       },
-       "gridPos": {
-        "h": 8,
-        "w": 8,
-        "x": 8,
-        "y": 74
-       },
-       "id": 41,
-       "options": {
-        "legend": {
-         "calcs": [
-          "lastNotNull",
-          "max"
-         ],
-         "displayMode": "table",
-         "placement": "bottom",
-         "showLegend": true
-        },
-        "tooltip": {
-         "mode": "multi",
-         "sort": "desc"
-        }
-       },
-       "repeatDirection": "h",
-       "targets": [
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "oarlock_raft_applied_index{namespace=\"$namespace\",pod=~\"$pod\"} - oarlock_snapshot_last_index{namespace=\"$namespace\",pod=~\"$pod\"}",
-         "instant": false,
-         "legendFormat": "{{pod}}",
-         "range": true,
-         "refId": "A"
-        }
-       ],
-       "title": "Entries since the last snapshot",
-       "transparent": false,
-       "type": "timeseries"
-      },
-      {
-       "datasource": {
-        "type": "prometheus",
-        "uid": "${datasource}"
-       },
-       "description": "Size of each member's latest snapshot. Normal: it grows and shrinks with the data. The volume needs space for two snapshots in addition to the log and the store.",
-       "fieldConfig": {
-        "defaults": {
-         "custom": {
-          "axisSoftMin": 0,
-          "drawStyle": "line",
-          "fillOpacity": 8,
-          "lineWidth": 1,
-          "showPoints": "auto"
-         },
-         "unit": "bytes"
-        },
-        "overrides": []
-       },
-       "gridPos": {
-        "h": 8,
-        "w": 8,
-        "x": 16,
-        "y": 74
-       },
-       "id": 42,
-       "options": {
-        "legend": {
-         "calcs": [
-          "lastNotNull",
-          "max"
-         ],
-         "displayMode": "table",
-         "placement": "bottom",
-         "showLegend": true
-        },
-        "tooltip": {
-         "mode": "multi",
-         "sort": "desc"
-        }
-       },
-       "repeatDirection": "h",
-       "targets": [
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "oarlock_snapshot_bytes{namespace=\"$namespace\",pod=~\"$pod\"}",
-         "instant": false,
-         "legendFormat": "{{pod}}",
-         "range": true,
-         "refId": "A"
-        }
-       ],
-       "title": "Snapshot size",
-       "transparent": false,
-       "type": "timeseries"
-      },
-      {
-       "datasource": {
-        "type": "prometheus",
-        "uid": "${datasource}"
-       },
-       "description": "Time to copy, checksum and publish a snapshot, with one point for each snapshot. Normal: a few seconds per GiB. Writes continue during a snapshot. If 'Log write latency' rises at the same time, the disk is too slow to handle both.",
-       "fieldConfig": {
-        "defaults": {
-         "custom": {
-          "axisSoftMin": 0,
-          "drawStyle": "line",
-          "fillOpacity": 8,
-          "lineWidth": 1,
-          "showPoints": "auto"
-         },
-         "unit": "s"
-        },
-        "overrides": []
-       },
-       "gridPos": {
-        "h": 8,
-        "w": 8,
-        "x": 0,
-        "y": 82
-       },
-       "id": 43,
-       "options": {
-        "legend": {
-         "calcs": [
-          "lastNotNull",
-          "max"
-         ],
-         "displayMode": "table",
-         "placement": "bottom",
-         "showLegend": true
-        },
-        "tooltip": {
-         "mode": "multi",
-         "sort": "desc"
-        }
-       },
-       "repeatDirection": "h",
-       "targets": [
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "histogram_quantile(0.99, sum by (le, pod) (rate(oarlock_snapshot_seconds_bucket{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval])))",
-         "instant": false,
-         "legendFormat": "{{pod}}",
-         "range": true,
-         "refId": "A"
-        }
-       ],
-       "title": "Snapshot duration, p99",
-       "transparent": false,
-       "type": "timeseries"
-      },
-      {
-       "datasource": {
-        "type": "prometheus",
-        "uid": "${datasource}"
-       },
-       "description": "Bytes per second that each member writes to its disk for snapshots. Normal: one burst for each snapshot.",
-       "fieldConfig": {
-        "defaults": {
-         "custom": {
-          "axisSoftMin": 0,
-          "drawStyle": "line",
-          "fillOpacity": 8,
-          "lineWidth": 1,
-          "showPoints": "auto"
-         },
-         "unit": "binBps"
-        },
-        "overrides": []
-       },
-       "gridPos": {
-        "h": 8,
-        "w": 8,
-        "x": 8,
-        "y": 82
-       },
-       "id": 44,
-       "options": {
-        "legend": {
-         "calcs": [
-          "lastNotNull",
-          "max"
-         ],
-         "displayMode": "table",
-         "placement": "bottom",
-         "showLegend": true
-        },
-        "tooltip": {
-         "mode": "multi",
-         "sort": "desc"
-        }
-       },
-       "repeatDirection": "h",
-       "targets": [
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "sum by (pod) (rate(oarlock_snapshot_written_bytes_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
-         "instant": false,
-         "legendFormat": "{{pod}}",
-         "range": true,
-         "refId": "A"
-        }
-       ],
-       "title": "Snapshot write throughput",
-       "transparent": false,
-       "type": "timeseries"
-      },
-      {
-       "datasource": {
-        "type": "prometheus",
-        "uid": "${datasource}"
-       },
-       "description": "Bytes per second of snapshot transfers between members. Normal: 0, or a burst after a member was added. Repeated transfers to the same member mean that it falls behind faster than it can catch up.",
-       "fieldConfig": {
-        "defaults": {
-         "custom": {
-          "axisSoftMin": 0,
-          "drawStyle": "line",
-          "fillOpacity": 8,
-          "lineWidth": 1,
-          "showPoints": "auto"
-         },
-         "unit": "binBps"
-        },
-        "overrides": []
-       },
-       "gridPos": {
-        "h": 8,
-        "w": 8,
-        "x": 16,
-        "y": 82
-       },
-       "id": 45,
-       "options": {
-        "legend": {
-         "calcs": [
-          "lastNotNull",
-          "max"
-         ],
-         "displayMode": "table",
-         "placement": "bottom",
-         "showLegend": true
-        },
-        "tooltip": {
-         "mode": "multi",
-         "sort": "desc"
-        }
-       },
-       "repeatDirection": "h",
-       "targets": [
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "sum by (pod, direction) (rate(oarlock_peer_snapshot_bytes_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
-         "instant": false,
-         "legendFormat": "{{pod}} {{direction}}",
-         "range": true,
-         "refId": "A"
-        }
-       ],
-       "title": "Snapshot transfers",
-       "transparent": false,
-       "type": "timeseries"
-      },
-      {
-       "collapsed": false,
+       "collapsed": true,
        "gridPos": {
         "h": 1,
         "w": 24,
         "x": 0,
-        "y": 90
+        "y": 103
        },
-       "id": 46,
-       "panels": [],
+       "id": 51,
+       "panels": [
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "description": "HTTP requests per second on all selected members, by route, including probes and scrapes. Normal: the rate at which your clients send requests.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 8,
+            "lineWidth": 1,
+            "showPoints": "auto"
+           },
+           "unit": "reqps"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 8,
+          "w": 12,
+          "x": 0,
+          "y": 104
+         },
+         "id": 52,
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "sum by (route) (rate(oarlock_http_requests_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
+           "instant": false,
+           "legendFormat": "{{route}}",
+           "range": true,
+           "refId": "A"
+          }
+         ],
+         "title": "Requests by route",
+         "transparent": false,
+         "type": "timeseries"
+        },
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "description": "HTTP requests per second, by status code. Normal: 200 and 201, and also 404 and 412, depending on what clients request. Status 401 means an invalid token, 429 means overload, 503 means no leader or no quorum, 504 means a write with an unknown outcome, and 507 means a full disk.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 8,
+            "lineWidth": 1,
+            "showPoints": "auto"
+           },
+           "unit": "reqps"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 8,
+          "w": 12,
+          "x": 12,
+          "y": 104
+         },
+         "id": 53,
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "sum by (code) (rate(oarlock_http_requests_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
+           "instant": false,
+           "legendFormat": "{{code}}",
+           "range": true,
+           "refId": "A"
+          }
+         ],
+         "title": "Requests by status",
+         "transparent": false,
+         "type": "timeseries"
+        },
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "description": "Time until the response is complete, by route. Normal: writes take slightly longer than 'Commit latency', and reads take a few milliseconds. A watch or a long poll lasts as long as its client requested.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 8,
+            "lineWidth": 1,
+            "showPoints": "auto"
+           },
+           "unit": "s"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 8,
+          "w": 12,
+          "x": 0,
+          "y": 112
+         },
+         "id": 54,
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "histogram_quantile(0.99, sum by (le, route) (rate(oarlock_http_request_seconds_bucket{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval])))",
+           "instant": false,
+           "legendFormat": "{{route}}",
+           "range": true,
+           "refId": "A"
+          }
+         ],
+         "title": "Request duration, p99",
+         "transparent": false,
+         "type": "timeseries"
+        },
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "description": "Connections that were closed because of a limit or a malformed request, by port and reason. Normal: 0. Otherwise, the reason shows whether a client is broken, is too slow, or opens connections without reusing them.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 8,
+            "lineWidth": 1,
+            "showPoints": "auto"
+           },
+           "unit": "none"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 8,
+          "w": 12,
+          "x": 12,
+          "y": 112
+         },
+         "id": 55,
+         "interval": "1m",
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "sum by (port, reason) ((last_over_time(oarlock_http_connections_rejected_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]) - last_over_time(oarlock_http_connections_rejected_total{namespace=\"$namespace\",pod=~\"$pod\"}[1h] offset $__interval) >= 0 unless on (pod, instance) last_over_time(process_start_time_seconds{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]) - last_over_time(process_start_time_seconds{namespace=\"$namespace\",pod=~\"$pod\"}[1h] offset $__interval) > 0) or last_over_time(oarlock_http_connections_rejected_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]))",
+           "instant": false,
+           "legendFormat": "{{port}} {{reason}}",
+           "range": true,
+           "refId": "A"
+          }
+         ],
+         "title": "Rejected connections",
+         "transparent": false,
+         "type": "timeseries"
+        },
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "description": "Memory used by writes that are waiting for their result, by log entries that are waiting to be written to disk, and by large request bodies that are still being received. Normal: below a few MiB. If any of these three values reaches 64 MiB, the member responds with status 429. This happens when clients write faster than the cluster can commit, or upload their requests too slowly.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 8,
+            "lineWidth": 1,
+            "showPoints": "auto"
+           },
+           "unit": "bytes"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 8,
+          "w": 8,
+          "x": 0,
+          "y": 120
+         },
+         "id": 56,
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "max by (pod) (oarlock_commands_in_flight_bytes{namespace=\"$namespace\",pod=~\"$pod\"})",
+           "instant": false,
+           "legendFormat": "{{pod}} writes in flight",
+           "range": true,
+           "refId": "A"
+          },
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "max by (pod) (oarlock_wal_waiting_bytes{namespace=\"$namespace\",pod=~\"$pod\"})",
+           "instant": false,
+           "legendFormat": "{{pod}} waiting for disk",
+           "range": true,
+           "refId": "B"
+          },
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "max by (pod) (oarlock_http_reading_bytes{namespace=\"$namespace\",pod=~\"$pod\"})",
+           "instant": false,
+           "legendFormat": "{{pod}} request bodies",
+           "range": true,
+           "refId": "C"
+          }
+         ],
+         "title": "Buffered bytes",
+         "transparent": false,
+         "type": "timeseries"
+        },
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "description": "Linearizable reads that are waiting for a response, idempotency keys (each is kept for five minutes), and clients that are downloading a snapshot. Normal: almost no waiting reads, and a number of idempotency keys that rises and falls with the write rate. Above 65,536 reads, 1,048,576 keys or 4 downloads, the member responds with status 429.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 8,
+            "lineWidth": 1,
+            "showPoints": "auto"
+           },
+           "unit": "none"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 8,
+          "w": 8,
+          "x": 8,
+          "y": 120
+         },
+         "id": 57,
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "max by (pod) (oarlock_reads_waiting{namespace=\"$namespace\",pod=~\"$pod\"})",
+           "instant": false,
+           "legendFormat": "{{pod}} reads",
+           "range": true,
+           "refId": "A"
+          },
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "max by (pod) (oarlock_snapshot_readers{namespace=\"$namespace\",pod=~\"$pod\"})",
+           "instant": false,
+           "legendFormat": "{{pod}} downloads",
+           "range": true,
+           "refId": "B"
+          },
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "max by (pod) (oarlock_idempotency_records{namespace=\"$namespace\",pod=~\"$pod\"})",
+           "instant": false,
+           "legendFormat": "{{pod}} idempotency keys",
+           "range": true,
+           "refId": "C"
+          }
+         ],
+         "title": "Pending reads, idempotency keys and downloads",
+         "transparent": false,
+         "type": "timeseries"
+        },
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "description": "Open watches, including requests that are waiting for a change or a lock, and active leases. Normal: the numbers depend on your clients, and watches move to other members when a member restarts. The series 'closed' counts watches that were closed because the client read nothing for ten seconds; such a client can resume where it stopped. A cluster can have at most 100,000 leases.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 8,
+            "lineWidth": 1,
+            "showPoints": "auto"
+           },
+           "unit": "short"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 8,
+          "w": 8,
+          "x": 16,
+          "y": 120
+         },
+         "id": 58,
+         "interval": "1m",
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "max by (pod) (oarlock_watchers{namespace=\"$namespace\",pod=~\"$pod\"})",
+           "instant": false,
+           "legendFormat": "{{pod}} watches",
+           "range": true,
+           "refId": "A"
+          },
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "sum by (pod) ((last_over_time(oarlock_watchers_cut_off_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]) - last_over_time(oarlock_watchers_cut_off_total{namespace=\"$namespace\",pod=~\"$pod\"}[1h] offset $__interval) >= 0 unless on (pod, instance) last_over_time(process_start_time_seconds{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]) - last_over_time(process_start_time_seconds{namespace=\"$namespace\",pod=~\"$pod\"}[1h] offset $__interval) > 0) or last_over_time(oarlock_watchers_cut_off_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]))",
+           "instant": false,
+           "legendFormat": "{{pod}} closed",
+           "range": true,
+           "refId": "B"
+          },
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "max(oarlock_leases{namespace=\"$namespace\",pod=~\"$pod\"})",
+           "instant": false,
+           "legendFormat": "leases",
+           "range": true,
+           "refId": "C"
+          }
+         ],
+         "title": "Watches and leases",
+         "transparent": false,
+         "type": "timeseries"
+        }
+       ],
        "title": "HTTP",
        "type": "row"
       },
       {
-       "datasource": {
-        "type": "prometheus",
-        "uid": "${datasource}"
-       },
-       "description": "HTTP requests per second on all selected members, by route, including probes and scrapes. Normal: the rate at which your clients send requests.",
-       "fieldConfig": {
-        "defaults": {
-         "custom": {
-          "axisSoftMin": 0,
-          "drawStyle": "line",
-          "fillOpacity": 8,
-          "lineWidth": 1,
-          "showPoints": "auto"
-         },
-         "unit": "reqps"
-        },
-        "overrides": []
-       },
-       "gridPos": {
-        "h": 8,
-        "w": 12,
-        "x": 0,
-        "y": 91
-       },
-       "id": 47,
-       "options": {
-        "legend": {
-         "calcs": [
-          "lastNotNull",
-          "max"
-         ],
-         "displayMode": "table",
-         "placement": "bottom",
-         "showLegend": true
-        },
-        "tooltip": {
-         "mode": "multi",
-         "sort": "desc"
-        }
-       },
-       "repeatDirection": "h",
-       "targets": [
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "sum by (route) (rate(oarlock_http_requests_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
-         "instant": false,
-         "legendFormat": "{{route}}",
-         "range": true,
-         "refId": "A"
-        }
-       ],
-       "title": "Requests by route",
-       "transparent": false,
-       "type": "timeseries"
-      },
-      {
-       "datasource": {
-        "type": "prometheus",
-        "uid": "${datasource}"
-       },
-       "description": "HTTP requests per second, by status code. Normal: 200 and 201, and also 404 and 412, depending on what clients request. Status 401 means an invalid token, 429 means overload, 503 means no leader or no quorum, 504 means a write with an unknown outcome, and 507 means a full disk.",
-       "fieldConfig": {
-        "defaults": {
-         "custom": {
-          "axisSoftMin": 0,
-          "drawStyle": "line",
-          "fillOpacity": 8,
-          "lineWidth": 1,
-          "showPoints": "auto"
-         },
-         "unit": "reqps"
-        },
-        "overrides": []
-       },
-       "gridPos": {
-        "h": 8,
-        "w": 12,
-        "x": 12,
-        "y": 91
-       },
-       "id": 48,
-       "options": {
-        "legend": {
-         "calcs": [
-          "lastNotNull",
-          "max"
-         ],
-         "displayMode": "table",
-         "placement": "bottom",
-         "showLegend": true
-        },
-        "tooltip": {
-         "mode": "multi",
-         "sort": "desc"
-        }
-       },
-       "repeatDirection": "h",
-       "targets": [
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "sum by (code) (rate(oarlock_http_requests_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
-         "instant": false,
-         "legendFormat": "{{code}}",
-         "range": true,
-         "refId": "A"
-        }
-       ],
-       "title": "Requests by status",
-       "transparent": false,
-       "type": "timeseries"
-      },
-      {
-       "datasource": {
-        "type": "prometheus",
-        "uid": "${datasource}"
-       },
-       "description": "Time until the response is complete, by route. Normal: writes take slightly longer than 'Commit latency', and reads take a few milliseconds. A watch or a long poll lasts as long as its client requested.",
-       "fieldConfig": {
-        "defaults": {
-         "custom": {
-          "axisSoftMin": 0,
-          "drawStyle": "line",
-          "fillOpacity": 8,
-          "lineWidth": 1,
-          "showPoints": "auto"
-         },
-         "unit": "s"
-        },
-        "overrides": []
-       },
-       "gridPos": {
-        "h": 8,
-        "w": 12,
-        "x": 0,
-        "y": 99
-       },
-       "id": 49,
-       "options": {
-        "legend": {
-         "calcs": [
-          "lastNotNull",
-          "max"
-         ],
-         "displayMode": "table",
-         "placement": "bottom",
-         "showLegend": true
-        },
-        "tooltip": {
-         "mode": "multi",
-         "sort": "desc"
-        }
-       },
-       "repeatDirection": "h",
-       "targets": [
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "histogram_quantile(0.99, sum by (le, route) (rate(oarlock_http_request_seconds_bucket{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval])))",
-         "instant": false,
-         "legendFormat": "{{route}}",
-         "range": true,
-         "refId": "A"
-        }
-       ],
-       "title": "Request duration, p99",
-       "transparent": false,
-       "type": "timeseries"
-      },
-      {
-       "datasource": {
-        "type": "prometheus",
-        "uid": "${datasource}"
-       },
-       "description": "Connections that were closed because of a limit or a malformed request, by port and reason. Normal: 0. Otherwise, the reason shows whether a client is broken, is too slow, or opens connections without reusing them.",
-       "fieldConfig": {
-        "defaults": {
-         "custom": {
-          "axisSoftMin": 0,
-          "drawStyle": "line",
-          "fillOpacity": 8,
-          "lineWidth": 1,
-          "showPoints": "auto"
-         },
-         "unit": "none"
-        },
-        "overrides": []
-       },
-       "gridPos": {
-        "h": 8,
-        "w": 12,
-        "x": 12,
-        "y": 99
-       },
-       "id": 50,
-       "options": {
-        "legend": {
-         "calcs": [
-          "lastNotNull",
-          "max"
-         ],
-         "displayMode": "table",
-         "placement": "bottom",
-         "showLegend": true
-        },
-        "tooltip": {
-         "mode": "multi",
-         "sort": "desc"
-        }
-       },
-       "repeatDirection": "h",
-       "targets": [
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "sum by (port, reason) (increase(oarlock_http_connections_rejected_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
-         "instant": false,
-         "legendFormat": "{{port}} {{reason}}",
-         "range": true,
-         "refId": "A"
-        }
-       ],
-       "title": "Rejected connections",
-       "transparent": false,
-       "type": "timeseries"
-      },
-      {
-       "datasource": {
-        "type": "prometheus",
-        "uid": "${datasource}"
-       },
-       "description": "Memory used by writes that are waiting for their result, by log entries that are waiting to be written to disk, and by large request bodies that are still being received. Normal: below a few MiB. If any of these three values reaches 64 MiB, the member responds with status 429. This happens when clients write faster than the cluster can commit, or upload their requests too slowly.",
-       "fieldConfig": {
-        "defaults": {
-         "custom": {
-          "axisSoftMin": 0,
-          "drawStyle": "line",
-          "fillOpacity": 8,
-          "lineWidth": 1,
-          "showPoints": "auto"
-         },
-         "unit": "bytes"
-        },
-        "overrides": []
-       },
-       "gridPos": {
-        "h": 8,
-        "w": 8,
-        "x": 0,
-        "y": 107
-       },
-       "id": 51,
-       "options": {
-        "legend": {
-         "calcs": [
-          "lastNotNull",
-          "max"
-         ],
-         "displayMode": "table",
-         "placement": "bottom",
-         "showLegend": true
-        },
-        "tooltip": {
-         "mode": "multi",
-         "sort": "desc"
-        }
-       },
-       "repeatDirection": "h",
-       "targets": [
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "oarlock_commands_in_flight_bytes{namespace=\"$namespace\",pod=~\"$pod\"}",
-         "instant": false,
-         "legendFormat": "{{pod}} writes in flight",
-         "range": true,
-         "refId": "A"
-        },
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "oarlock_wal_waiting_bytes{namespace=\"$namespace\",pod=~\"$pod\"}",
-         "instant": false,
-         "legendFormat": "{{pod}} waiting for disk",
-         "range": true,
-         "refId": "B"
-        },
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "oarlock_http_reading_bytes{namespace=\"$namespace\",pod=~\"$pod\"}",
-         "instant": false,
-         "legendFormat": "{{pod}} request bodies",
-         "range": true,
-         "refId": "C"
-        }
-       ],
-       "title": "Buffered bytes",
-       "transparent": false,
-       "type": "timeseries"
-      },
-      {
-       "datasource": {
-        "type": "prometheus",
-        "uid": "${datasource}"
-       },
-       "description": "Linearizable reads that are waiting for a response, idempotency keys (each is kept for five minutes), and clients that are downloading a snapshot. Normal: almost no waiting reads, and a number of idempotency keys that rises and falls with the write rate. Above 65,536 reads, 1,048,576 keys or 4 downloads, the member responds with status 429.",
-       "fieldConfig": {
-        "defaults": {
-         "custom": {
-          "axisSoftMin": 0,
-          "drawStyle": "line",
-          "fillOpacity": 8,
-          "lineWidth": 1,
-          "showPoints": "auto"
-         },
-         "unit": "none"
-        },
-        "overrides": []
-       },
-       "gridPos": {
-        "h": 8,
-        "w": 8,
-        "x": 8,
-        "y": 107
-       },
-       "id": 52,
-       "options": {
-        "legend": {
-         "calcs": [
-          "lastNotNull",
-          "max"
-         ],
-         "displayMode": "table",
-         "placement": "bottom",
-         "showLegend": true
-        },
-        "tooltip": {
-         "mode": "multi",
-         "sort": "desc"
-        }
-       },
-       "repeatDirection": "h",
-       "targets": [
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "oarlock_reads_waiting{namespace=\"$namespace\",pod=~\"$pod\"}",
-         "instant": false,
-         "legendFormat": "{{pod}} reads",
-         "range": true,
-         "refId": "A"
-        },
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "oarlock_snapshot_readers{namespace=\"$namespace\",pod=~\"$pod\"}",
-         "instant": false,
-         "legendFormat": "{{pod}} downloads",
-         "range": true,
-         "refId": "B"
-        },
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "oarlock_idempotency_records{namespace=\"$namespace\",pod=~\"$pod\"}",
-         "instant": false,
-         "legendFormat": "{{pod}} idempotency keys",
-         "range": true,
-         "refId": "C"
-        }
-       ],
-       "title": "Pending reads, idempotency keys and downloads",
-       "transparent": false,
-       "type": "timeseries"
-      },
-      {
-       "datasource": {
-        "type": "prometheus",
-        "uid": "${datasource}"
-       },
-       "description": "Open watches, including requests that are waiting for a change or a lock, and active leases. Normal: the numbers depend on your clients, and watches move to other members when a member restarts. The series 'closed' counts watches that were closed because the client read nothing for ten seconds; such a client can resume where it stopped. A cluster can have at most 100,000 leases.",
-       "fieldConfig": {
-        "defaults": {
-         "custom": {
-          "axisSoftMin": 0,
-          "drawStyle": "line",
-          "fillOpacity": 8,
-          "lineWidth": 1,
-          "showPoints": "auto"
-         },
-         "unit": "short"
-        },
-        "overrides": []
-       },
-       "gridPos": {
-        "h": 8,
-        "w": 8,
-        "x": 16,
-        "y": 107
-       },
-       "id": 53,
-       "options": {
-        "legend": {
-         "calcs": [
-          "lastNotNull",
-          "max"
-         ],
-         "displayMode": "table",
-         "placement": "bottom",
-         "showLegend": true
-        },
-        "tooltip": {
-         "mode": "multi",
-         "sort": "desc"
-        }
-       },
-       "repeatDirection": "h",
-       "targets": [
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "oarlock_watchers{namespace=\"$namespace\",pod=~\"$pod\"}",
-         "instant": false,
-         "legendFormat": "{{pod}} watches",
-         "range": true,
-         "refId": "A"
-        },
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "sum by (pod) (increase(oarlock_watchers_cut_off_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
-         "instant": false,
-         "legendFormat": "{{pod}} closed",
-         "range": true,
-         "refId": "B"
-        },
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "max(oarlock_leases{namespace=\"$namespace\",pod=~\"$pod\"})",
-         "instant": false,
-         "legendFormat": "leases",
-         "range": true,
-         "refId": "C"
-        }
-       ],
-       "title": "Watches and leases",
-       "transparent": false,
-       "type": "timeseries"
-      },
-      {
-       "collapsed": false,
+       "collapsed": true,
        "gridPos": {
         "h": 1,
         "w": 24,
         "x": 0,
-        "y": 115
+        "y": 128
        },
-       "id": 54,
-       "panels": [],
+       "id": 59,
+       "panels": [
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "description": "Calls of etcd's API per second on all selected members, over gRPC and the JSON gateway. A stream is counted when it ends. Normal: the rate at which your clients make calls.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 8,
+            "lineWidth": 1,
+            "showPoints": "auto"
+           },
+           "unit": "reqps"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 8,
+          "w": 8,
+          "x": 0,
+          "y": 129
+         },
+         "id": 60,
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "sum by (method) (rate(oarlock_etcd_calls_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
+           "instant": false,
+           "legendFormat": "{{method}}",
+           "range": true,
+           "refId": "A"
+          }
+         ],
+         "title": "etcd API calls by method",
+         "transparent": false,
+         "type": "timeseries"
+        },
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "description": "Calls of etcd's API per second, by gRPC status code. Normal: almost all calls succeed, and clients cancel their streams. The status Unavailable means that there is no leader, or that it is unknown whether a write took effect. The status ResourceExhausted means overload or a full disk.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 8,
+            "lineWidth": 1,
+            "showPoints": "auto"
+           },
+           "unit": "reqps"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 8,
+          "w": 8,
+          "x": 8,
+          "y": 129
+         },
+         "id": 61,
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "sum by (code) (rate(oarlock_etcd_calls_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
+           "instant": false,
+           "legendFormat": "{{code}}",
+           "range": true,
+           "refId": "A"
+          }
+         ],
+         "title": "etcd API calls by status",
+         "transparent": false,
+         "type": "timeseries"
+        },
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "description": "Time until a call ended, by method. Normal: writes take slightly longer than 'Commit latency', and reads take a few milliseconds. A stream, or a call that waits for a lock, can last indefinitely.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 8,
+            "lineWidth": 1,
+            "showPoints": "auto"
+           },
+           "unit": "s"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 8,
+          "w": 8,
+          "x": 16,
+          "y": 129
+         },
+         "id": 62,
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "histogram_quantile(0.99, sum by (le, method) (rate(oarlock_etcd_call_seconds_bucket{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval])))",
+           "instant": false,
+           "legendFormat": "{{method}}",
+           "range": true,
+           "refId": "A"
+          }
+         ],
+         "title": "etcd API call duration, p99",
+         "transparent": false,
+         "type": "timeseries"
+        },
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "description": "Open HTTP/2 connections, and open calls including watch and keepalive streams. Normal: the numbers depend on your clients. If they grow for hours, a client is leaking connections or streams.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 8,
+            "lineWidth": 1,
+            "showPoints": "auto"
+           },
+           "unit": "short"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 8,
+          "w": 8,
+          "x": 0,
+          "y": 137
+         },
+         "id": 63,
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "max by (pod) (oarlock_grpc_connections{namespace=\"$namespace\",pod=~\"$pod\"})",
+           "instant": false,
+           "legendFormat": "{{pod}} connections",
+           "range": true,
+           "refId": "A"
+          },
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "max by (pod) (oarlock_grpc_streams{namespace=\"$namespace\",pod=~\"$pod\"})",
+           "instant": false,
+           "legendFormat": "{{pod}} calls",
+           "range": true,
+           "refId": "B"
+          }
+         ],
+         "title": "gRPC connections and calls",
+         "transparent": false,
+         "type": "timeseries"
+        },
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "description": "Memory used by gRPC responses that are waiting for their clients to read them. Normal: below a few MiB. A high value means that clients read large ranges or many events more slowly than the member sends them.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 8,
+            "lineWidth": 1,
+            "showPoints": "auto"
+           },
+           "unit": "bytes"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 8,
+          "w": 8,
+          "x": 8,
+          "y": 137
+         },
+         "id": 64,
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "max by (pod) (oarlock_grpc_queued_bytes{namespace=\"$namespace\",pod=~\"$pod\"})",
+           "instant": false,
+           "legendFormat": "{{pod}}",
+           "range": true,
+           "refId": "A"
+          }
+         ],
+         "title": "Queued gRPC responses",
+         "transparent": false,
+         "type": "timeseries"
+        },
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "description": "gRPC calls that a member ended because they exceeded a limit or were malformed. The panel also shows the watches that a member rejected because it already had 100,000, and the watches that are stalled because their client is not reading. Normal: all series are 0.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 8,
+            "lineWidth": 1,
+            "showPoints": "auto"
+           },
+           "unit": "none"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 8,
+          "w": 8,
+          "x": 16,
+          "y": 137
+         },
+         "id": 65,
+         "interval": "1m",
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "sum by (reason) ((last_over_time(oarlock_grpc_calls_rejected_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]) - last_over_time(oarlock_grpc_calls_rejected_total{namespace=\"$namespace\",pod=~\"$pod\"}[1h] offset $__interval) >= 0 unless on (pod, instance) last_over_time(process_start_time_seconds{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]) - last_over_time(process_start_time_seconds{namespace=\"$namespace\",pod=~\"$pod\"}[1h] offset $__interval) > 0) or last_over_time(oarlock_grpc_calls_rejected_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]))",
+           "instant": false,
+           "legendFormat": "calls: {{reason}}",
+           "range": true,
+           "refId": "A"
+          },
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "sum by (pod) ((last_over_time(oarlock_watchers_rejected_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]) - last_over_time(oarlock_watchers_rejected_total{namespace=\"$namespace\",pod=~\"$pod\"}[1h] offset $__interval) >= 0 unless on (pod, instance) last_over_time(process_start_time_seconds{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]) - last_over_time(process_start_time_seconds{namespace=\"$namespace\",pod=~\"$pod\"}[1h] offset $__interval) > 0) or last_over_time(oarlock_watchers_rejected_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]))",
+           "instant": false,
+           "legendFormat": "{{pod}} watches rejected",
+           "range": true,
+           "refId": "B"
+          },
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "max by (pod) (oarlock_watchers_stalled{namespace=\"$namespace\",pod=~\"$pod\"})",
+           "instant": false,
+           "legendFormat": "{{pod}} watches stalled",
+           "range": true,
+           "refId": "C"
+          }
+         ],
+         "title": "Rejected gRPC calls and stalled watches",
+         "transparent": false,
+         "type": "timeseries"
+        }
+       ],
        "title": "etcd API",
        "type": "row"
       },
       {
-       "datasource": {
-        "type": "prometheus",
-        "uid": "${datasource}"
-       },
-       "description": "Calls of etcd's API per second on all selected members, over gRPC and the JSON gateway. A stream is counted when it ends. Normal: the rate at which your clients make calls.",
-       "fieldConfig": {
-        "defaults": {
-         "custom": {
-          "axisSoftMin": 0,
-          "drawStyle": "line",
-          "fillOpacity": 8,
-          "lineWidth": 1,
-          "showPoints": "auto"
-         },
-         "unit": "reqps"
-        },
-        "overrides": []
-       },
-       "gridPos": {
-        "h": 8,
-        "w": 8,
-        "x": 0,
-        "y": 116
-       },
-       "id": 55,
-       "options": {
-        "legend": {
-         "calcs": [
-          "lastNotNull",
-          "max"
-         ],
-         "displayMode": "table",
-         "placement": "bottom",
-         "showLegend": true
-        },
-        "tooltip": {
-         "mode": "multi",
-         "sort": "desc"
-        }
-       },
-       "repeatDirection": "h",
-       "targets": [
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "sum by (method) (rate(oarlock_etcd_calls_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
-         "instant": false,
-         "legendFormat": "{{method}}",
-         "range": true,
-         "refId": "A"
-        }
-       ],
-       "title": "etcd API calls by method",
-       "transparent": false,
-       "type": "timeseries"
-      },
-      {
-       "datasource": {
-        "type": "prometheus",
-        "uid": "${datasource}"
-       },
-       "description": "Calls of etcd's API per second, by gRPC status code. Normal: almost all calls succeed, and clients cancel their streams. The status Unavailable means that there is no leader, or that it is unknown whether a write took effect. The status ResourceExhausted means overload or a full disk.",
-       "fieldConfig": {
-        "defaults": {
-         "custom": {
-          "axisSoftMin": 0,
-          "drawStyle": "line",
-          "fillOpacity": 8,
-          "lineWidth": 1,
-          "showPoints": "auto"
-         },
-         "unit": "reqps"
-        },
-        "overrides": []
-       },
-       "gridPos": {
-        "h": 8,
-        "w": 8,
-        "x": 8,
-        "y": 116
-       },
-       "id": 56,
-       "options": {
-        "legend": {
-         "calcs": [
-          "lastNotNull",
-          "max"
-         ],
-         "displayMode": "table",
-         "placement": "bottom",
-         "showLegend": true
-        },
-        "tooltip": {
-         "mode": "multi",
-         "sort": "desc"
-        }
-       },
-       "repeatDirection": "h",
-       "targets": [
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "sum by (code) (rate(oarlock_etcd_calls_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
-         "instant": false,
-         "legendFormat": "{{code}}",
-         "range": true,
-         "refId": "A"
-        }
-       ],
-       "title": "etcd API calls by status",
-       "transparent": false,
-       "type": "timeseries"
-      },
-      {
-       "datasource": {
-        "type": "prometheus",
-        "uid": "${datasource}"
-       },
-       "description": "Time until a call ended, by method. Normal: writes take slightly longer than 'Commit latency', and reads take a few milliseconds. A stream, or a call that waits for a lock, can last indefinitely.",
-       "fieldConfig": {
-        "defaults": {
-         "custom": {
-          "axisSoftMin": 0,
-          "drawStyle": "line",
-          "fillOpacity": 8,
-          "lineWidth": 1,
-          "showPoints": "auto"
-         },
-         "unit": "s"
-        },
-        "overrides": []
-       },
-       "gridPos": {
-        "h": 8,
-        "w": 8,
-        "x": 16,
-        "y": 116
-       },
-       "id": 57,
-       "options": {
-        "legend": {
-         "calcs": [
-          "lastNotNull",
-          "max"
-         ],
-         "displayMode": "table",
-         "placement": "bottom",
-         "showLegend": true
-        },
-        "tooltip": {
-         "mode": "multi",
-         "sort": "desc"
-        }
-       },
-       "repeatDirection": "h",
-       "targets": [
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "histogram_quantile(0.99, sum by (le, method) (rate(oarlock_etcd_call_seconds_bucket{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval])))",
-         "instant": false,
-         "legendFormat": "{{method}}",
-         "range": true,
-         "refId": "A"
-        }
-       ],
-       "title": "etcd API call duration, p99",
-       "transparent": false,
-       "type": "timeseries"
-      },
-      {
-       "datasource": {
-        "type": "prometheus",
-        "uid": "${datasource}"
-       },
-       "description": "Open HTTP/2 connections, and open calls including watch and keepalive streams. Normal: the numbers depend on your clients. If they grow for hours, a client is leaking connections or streams.",
-       "fieldConfig": {
-        "defaults": {
-         "custom": {
-          "axisSoftMin": 0,
-          "drawStyle": "line",
-          "fillOpacity": 8,
-          "lineWidth": 1,
-          "showPoints": "auto"
-         },
-         "unit": "short"
-        },
-        "overrides": []
-       },
-       "gridPos": {
-        "h": 8,
-        "w": 8,
-        "x": 0,
-        "y": 124
-       },
-       "id": 58,
-       "options": {
-        "legend": {
-         "calcs": [
-          "lastNotNull",
-          "max"
-         ],
-         "displayMode": "table",
-         "placement": "bottom",
-         "showLegend": true
-        },
-        "tooltip": {
-         "mode": "multi",
-         "sort": "desc"
-        }
-       },
-       "repeatDirection": "h",
-       "targets": [
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "oarlock_grpc_connections{namespace=\"$namespace\",pod=~\"$pod\"}",
-         "instant": false,
-         "legendFormat": "{{pod}} connections",
-         "range": true,
-         "refId": "A"
-        },
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "oarlock_grpc_streams{namespace=\"$namespace\",pod=~\"$pod\"}",
-         "instant": false,
-         "legendFormat": "{{pod}} calls",
-         "range": true,
-         "refId": "B"
-        }
-       ],
-       "title": "gRPC connections and calls",
-       "transparent": false,
-       "type": "timeseries"
-      },
-      {
-       "datasource": {
-        "type": "prometheus",
-        "uid": "${datasource}"
-       },
-       "description": "Memory used by gRPC responses that are waiting for their clients to read them. Normal: below a few MiB. A high value means that clients read large ranges or many events more slowly than the member sends them.",
-       "fieldConfig": {
-        "defaults": {
-         "custom": {
-          "axisSoftMin": 0,
-          "drawStyle": "line",
-          "fillOpacity": 8,
-          "lineWidth": 1,
-          "showPoints": "auto"
-         },
-         "unit": "bytes"
-        },
-        "overrides": []
-       },
-       "gridPos": {
-        "h": 8,
-        "w": 8,
-        "x": 8,
-        "y": 124
-       },
-       "id": 59,
-       "options": {
-        "legend": {
-         "calcs": [
-          "lastNotNull",
-          "max"
-         ],
-         "displayMode": "table",
-         "placement": "bottom",
-         "showLegend": true
-        },
-        "tooltip": {
-         "mode": "multi",
-         "sort": "desc"
-        }
-       },
-       "repeatDirection": "h",
-       "targets": [
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "oarlock_grpc_queued_bytes{namespace=\"$namespace\",pod=~\"$pod\"}",
-         "instant": false,
-         "legendFormat": "{{pod}}",
-         "range": true,
-         "refId": "A"
-        }
-       ],
-       "title": "Queued gRPC responses",
-       "transparent": false,
-       "type": "timeseries"
-      },
-      {
-       "datasource": {
-        "type": "prometheus",
-        "uid": "${datasource}"
-       },
-       "description": "gRPC calls that a member ended because they exceeded a limit or were malformed. The panel also shows the watches that a member rejected because it already had 100,000, and the watches that are stalled because their client is not reading. Normal: all series are 0.",
-       "fieldConfig": {
-        "defaults": {
-         "custom": {
-          "axisSoftMin": 0,
-          "drawStyle": "line",
-          "fillOpacity": 8,
-          "lineWidth": 1,
-          "showPoints": "auto"
-         },
-         "unit": "none"
-        },
-        "overrides": []
-       },
-       "gridPos": {
-        "h": 8,
-        "w": 8,
-        "x": 16,
-        "y": 124
-       },
-       "id": 60,
-       "options": {
-        "legend": {
-         "calcs": [
-          "lastNotNull",
-          "max"
-         ],
-         "displayMode": "table",
-         "placement": "bottom",
-         "showLegend": true
-        },
-        "tooltip": {
-         "mode": "multi",
-         "sort": "desc"
-        }
-       },
-       "repeatDirection": "h",
-       "targets": [
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "sum by (reason) (increase(oarlock_grpc_calls_rejected_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
-         "instant": false,
-         "legendFormat": "calls: {{reason}}",
-         "range": true,
-         "refId": "A"
-        },
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "sum by (pod) (increase(oarlock_watchers_rejected_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
-         "instant": false,
-         "legendFormat": "{{pod}} watches rejected",
-         "range": true,
-         "refId": "B"
-        },
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "oarlock_watchers_stalled{namespace=\"$namespace\",pod=~\"$pod\"}",
-         "instant": false,
-         "legendFormat": "{{pod}} watches stalled",
-         "range": true,
-         "refId": "C"
-        }
-       ],
-       "title": "Rejected gRPC calls and stalled watches",
-       "transparent": false,
-       "type": "timeseries"
-      },
-      {
-       "collapsed": false,
+       "collapsed": true,
        "gridPos": {
         "h": 1,
         "w": 24,
         "x": 0,
-        "y": 132
+        "y": 145
        },
-       "id": 61,
-       "panels": [],
+       "id": 66,
+       "panels": [
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "description": "Timers of a custom state machine that have not fired yet, excluding periodic commands. Normal: the number depends on your state machine, and is the same on all members. The limit is 1,000,000.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 8,
+            "lineWidth": 1,
+            "showPoints": "auto"
+           },
+           "unit": "short"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 8,
+          "w": 8,
+          "x": 0,
+          "y": 146
+         },
+         "id": 67,
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "max by (pod) (oarlock_machine_timers{namespace=\"$namespace\",pod=~\"$pod\"})",
+           "instant": false,
+           "legendFormat": "{{pod}}",
+           "range": true,
+           "refId": "A"
+          }
+         ],
+         "title": "Pending timers",
+         "transparent": false,
+         "type": "timeseries"
+        },
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "description": "How long the oldest pending timer has been overdue. Normal: below one second. The value grows while there is no leader, or if timers become due faster than the leader can execute them.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 8,
+            "lineWidth": 1,
+            "showPoints": "auto"
+           },
+           "unit": "s"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 8,
+          "w": 8,
+          "x": 8,
+          "y": 146
+         },
+         "id": 68,
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "max by (pod) (oarlock_machine_timer_lag_seconds{namespace=\"$namespace\",pod=~\"$pod\"})",
+           "instant": false,
+           "legendFormat": "{{pod}}",
+           "range": true,
+           "refId": "A"
+          }
+         ],
+         "title": "Timer delay",
+         "transparent": false,
+         "type": "timeseries"
+        },
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "description": "Timers whose command failed, commands that ran for more than 0.1 seconds, commands that the leader aborted after a timeout, and failed attempts to activate a new version of the state machine. Normal: all series are 0. Otherwise, see the leader's log.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 8,
+            "lineWidth": 1,
+            "showPoints": "auto"
+           },
+           "unit": "none"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 8,
+          "w": 8,
+          "x": 16,
+          "y": 146
+         },
+         "id": 69,
+         "interval": "1m",
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "sum by (command) ((last_over_time(oarlock_machine_timer_failures_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]) - last_over_time(oarlock_machine_timer_failures_total{namespace=\"$namespace\",pod=~\"$pod\"}[1h] offset $__interval) >= 0 unless on (pod, instance) last_over_time(process_start_time_seconds{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]) - last_over_time(process_start_time_seconds{namespace=\"$namespace\",pod=~\"$pod\"}[1h] offset $__interval) > 0) or last_over_time(oarlock_machine_timer_failures_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]))",
+           "instant": false,
+           "legendFormat": "{{command}} timer failed",
+           "range": true,
+           "refId": "A"
+          },
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "sum by (command) ((last_over_time(oarlock_machine_slow_commands_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]) - last_over_time(oarlock_machine_slow_commands_total{namespace=\"$namespace\",pod=~\"$pod\"}[1h] offset $__interval) >= 0 unless on (pod, instance) last_over_time(process_start_time_seconds{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]) - last_over_time(process_start_time_seconds{namespace=\"$namespace\",pod=~\"$pod\"}[1h] offset $__interval) > 0) or last_over_time(oarlock_machine_slow_commands_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]))",
+           "instant": false,
+           "legendFormat": "{{command}} slow",
+           "range": true,
+           "refId": "B"
+          },
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "sum by (command) ((last_over_time(oarlock_machine_command_timeouts_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]) - last_over_time(oarlock_machine_command_timeouts_total{namespace=\"$namespace\",pod=~\"$pod\"}[1h] offset $__interval) >= 0 unless on (pod, instance) last_over_time(process_start_time_seconds{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]) - last_over_time(process_start_time_seconds{namespace=\"$namespace\",pod=~\"$pod\"}[1h] offset $__interval) > 0) or last_over_time(oarlock_machine_command_timeouts_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]))",
+           "instant": false,
+           "legendFormat": "{{command}} timed out",
+           "range": true,
+           "refId": "C"
+          },
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "sum by (pod) ((last_over_time(oarlock_machine_activation_failures_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]) - last_over_time(oarlock_machine_activation_failures_total{namespace=\"$namespace\",pod=~\"$pod\"}[1h] offset $__interval) >= 0 unless on (pod, instance) last_over_time(process_start_time_seconds{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]) - last_over_time(process_start_time_seconds{namespace=\"$namespace\",pod=~\"$pod\"}[1h] offset $__interval) > 0) or last_over_time(oarlock_machine_activation_failures_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]))",
+           "instant": false,
+           "legendFormat": "{{pod}} activation failed",
+           "range": true,
+           "refId": "D"
+          }
+         ],
+         "title": "Failed timers and slow commands",
+         "transparent": false,
+         "type": "timeseries"
+        },
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "description": "Executions of commands and timers per second on the leader. Normal: the rate at which your clients call commands and your timers fire. The series 'conflicts' counts commands that were executed on an outdated state and must be executed again. Conflicts occur around a leader change.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 8,
+            "lineWidth": 1,
+            "showPoints": "auto"
+           },
+           "unit": "ops"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 8,
+          "w": 8,
+          "x": 0,
+          "y": 154
+         },
+         "id": 70,
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "sum by (command) (rate(oarlock_machine_executions_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
+           "instant": false,
+           "legendFormat": "{{command}}",
+           "range": true,
+           "refId": "A"
+          },
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "sum by (pod) (rate(oarlock_machine_conflicts_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
+           "instant": false,
+           "legendFormat": "{{pod}} conflicts",
+           "range": true,
+           "refId": "B"
+          }
+         ],
+         "title": "Command executions",
+         "transparent": false,
+         "type": "timeseries"
+        },
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "description": "Mean time that the leader spends in one execution of each command. Normal: below a millisecond. Commands run one at a time, so a slow command delays all others.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 8,
+            "lineWidth": 1,
+            "showPoints": "auto"
+           },
+           "unit": "s"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 8,
+          "w": 8,
+          "x": 8,
+          "y": 154
+         },
+         "id": 71,
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "sum by (command) (rate(oarlock_machine_command_seconds_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval])) / sum by (command) (rate(oarlock_machine_executions_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
+           "instant": false,
+           "legendFormat": "{{command}}",
+           "range": true,
+           "refId": "A"
+          }
+         ],
+         "title": "Mean execution time",
+         "transparent": false,
+         "type": "timeseries"
+        },
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "description": "Requests that have set wait_seconds and are waiting until their command can succeed. Normal: the number depends on your clients. For example, each idle worker of a queue has one waiting request. The limit is 10,000 on each member.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 8,
+            "lineWidth": 1,
+            "showPoints": "auto"
+           },
+           "unit": "short"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 8,
+          "w": 8,
+          "x": 16,
+          "y": 154
+         },
+         "id": 72,
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "max by (pod) (oarlock_machine_waiting_commands{namespace=\"$namespace\",pod=~\"$pod\"})",
+           "instant": false,
+           "legendFormat": "{{pod}}",
+           "range": true,
+           "refId": "A"
+          }
+         ],
+         "title": "Waiting commands",
+         "transparent": false,
+         "type": "timeseries"
+        }
+       ],
        "title": "Commands and timers",
        "type": "row"
       },
       {
-       "datasource": {
-        "type": "prometheus",
-        "uid": "${datasource}"
-       },
-       "description": "Timers of a custom state machine that have not fired yet, excluding periodic commands. Normal: the number depends on your state machine, and is the same on all members. The limit is 1,000,000.",
-       "fieldConfig": {
-        "defaults": {
-         "custom": {
-          "axisSoftMin": 0,
-          "drawStyle": "line",
-          "fillOpacity": 8,
-          "lineWidth": 1,
-          "showPoints": "auto"
-         },
-         "unit": "short"
-        },
-        "overrides": []
-       },
-       "gridPos": {
-        "h": 8,
-        "w": 8,
-        "x": 0,
-        "y": 133
-       },
-       "id": 62,
-       "options": {
-        "legend": {
-         "calcs": [
-          "lastNotNull",
-          "max"
-         ],
-         "displayMode": "table",
-         "placement": "bottom",
-         "showLegend": true
-        },
-        "tooltip": {
-         "mode": "multi",
-         "sort": "desc"
-        }
-       },
-       "repeatDirection": "h",
-       "targets": [
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "oarlock_machine_timers{namespace=\"$namespace\",pod=~\"$pod\"}",
-         "instant": false,
-         "legendFormat": "{{pod}}",
-         "range": true,
-         "refId": "A"
-        }
-       ],
-       "title": "Pending timers",
-       "transparent": false,
-       "type": "timeseries"
-      },
-      {
-       "datasource": {
-        "type": "prometheus",
-        "uid": "${datasource}"
-       },
-       "description": "How long the oldest pending timer has been overdue. Normal: below one second. The value grows while there is no leader, or if timers become due faster than the leader can execute them.",
-       "fieldConfig": {
-        "defaults": {
-         "custom": {
-          "axisSoftMin": 0,
-          "drawStyle": "line",
-          "fillOpacity": 8,
-          "lineWidth": 1,
-          "showPoints": "auto"
-         },
-         "unit": "s"
-        },
-        "overrides": []
-       },
-       "gridPos": {
-        "h": 8,
-        "w": 8,
-        "x": 8,
-        "y": 133
-       },
-       "id": 63,
-       "options": {
-        "legend": {
-         "calcs": [
-          "lastNotNull",
-          "max"
-         ],
-         "displayMode": "table",
-         "placement": "bottom",
-         "showLegend": true
-        },
-        "tooltip": {
-         "mode": "multi",
-         "sort": "desc"
-        }
-       },
-       "repeatDirection": "h",
-       "targets": [
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "oarlock_machine_timer_lag_seconds{namespace=\"$namespace\",pod=~\"$pod\"}",
-         "instant": false,
-         "legendFormat": "{{pod}}",
-         "range": true,
-         "refId": "A"
-        }
-       ],
-       "title": "Timer delay",
-       "transparent": false,
-       "type": "timeseries"
-      },
-      {
-       "datasource": {
-        "type": "prometheus",
-        "uid": "${datasource}"
-       },
-       "description": "Timers whose command failed, commands that ran for more than 0.1 seconds, commands that the leader aborted after a timeout, and failed attempts to activate a new version of the state machine. Normal: all series are 0. Otherwise, see the leader's log.",
-       "fieldConfig": {
-        "defaults": {
-         "custom": {
-          "axisSoftMin": 0,
-          "drawStyle": "line",
-          "fillOpacity": 8,
-          "lineWidth": 1,
-          "showPoints": "auto"
-         },
-         "unit": "none"
-        },
-        "overrides": []
-       },
-       "gridPos": {
-        "h": 8,
-        "w": 8,
-        "x": 16,
-        "y": 133
-       },
-       "id": 64,
-       "options": {
-        "legend": {
-         "calcs": [
-          "lastNotNull",
-          "max"
-         ],
-         "displayMode": "table",
-         "placement": "bottom",
-         "showLegend": true
-        },
-        "tooltip": {
-         "mode": "multi",
-         "sort": "desc"
-        }
-       },
-       "repeatDirection": "h",
-       "targets": [
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "sum by (command) (increase(oarlock_machine_timer_failures_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
-         "instant": false,
-         "legendFormat": "{{command}} timer failed",
-         "range": true,
-         "refId": "A"
-        },
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "sum by (command) (increase(oarlock_machine_slow_commands_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
-         "instant": false,
-         "legendFormat": "{{command}} slow",
-         "range": true,
-         "refId": "B"
-        },
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "sum by (command) (increase(oarlock_machine_command_timeouts_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
-         "instant": false,
-         "legendFormat": "{{command}} timed out",
-         "range": true,
-         "refId": "C"
-        },
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "sum by (pod) (increase(oarlock_machine_activation_failures_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
-         "instant": false,
-         "legendFormat": "{{pod}} activation failed",
-         "range": true,
-         "refId": "D"
-        }
-       ],
-       "title": "Failed timers and slow commands",
-       "transparent": false,
-       "type": "timeseries"
-      },
-      {
-       "datasource": {
-        "type": "prometheus",
-        "uid": "${datasource}"
-       },
-       "description": "Executions of commands and timers per second on the leader. Normal: the rate at which your clients call commands and your timers fire. The series 'conflicts' counts commands that were executed on an outdated state and must be executed again. Conflicts occur around a leader change.",
-       "fieldConfig": {
-        "defaults": {
-         "custom": {
-          "axisSoftMin": 0,
-          "drawStyle": "line",
-          "fillOpacity": 8,
-          "lineWidth": 1,
-          "showPoints": "auto"
-         },
-         "unit": "ops"
-        },
-        "overrides": []
-       },
-       "gridPos": {
-        "h": 8,
-        "w": 8,
-        "x": 0,
-        "y": 141
-       },
-       "id": 65,
-       "options": {
-        "legend": {
-         "calcs": [
-          "lastNotNull",
-          "max"
-         ],
-         "displayMode": "table",
-         "placement": "bottom",
-         "showLegend": true
-        },
-        "tooltip": {
-         "mode": "multi",
-         "sort": "desc"
-        }
-       },
-       "repeatDirection": "h",
-       "targets": [
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "sum by (command) (rate(oarlock_machine_executions_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
-         "instant": false,
-         "legendFormat": "{{command}}",
-         "range": true,
-         "refId": "A"
-        },
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "sum by (pod) (rate(oarlock_machine_conflicts_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
-         "instant": false,
-         "legendFormat": "{{pod}} conflicts",
-         "range": true,
-         "refId": "B"
-        }
-       ],
-       "title": "Command executions",
-       "transparent": false,
-       "type": "timeseries"
-      },
-      {
-       "datasource": {
-        "type": "prometheus",
-        "uid": "${datasource}"
-       },
-       "description": "Mean time that the leader spends in one execution of each command. Normal: below a millisecond. Commands run one at a time, so a slow command delays all others.",
-       "fieldConfig": {
-        "defaults": {
-         "custom": {
-          "axisSoftMin": 0,
-          "drawStyle": "line",
-          "fillOpacity": 8,
-          "lineWidth": 1,
-          "showPoints": "auto"
-         },
-         "unit": "s"
-        },
-        "overrides": []
-       },
-       "gridPos": {
-        "h": 8,
-        "w": 8,
-        "x": 8,
-        "y": 141
-       },
-       "id": 66,
-       "options": {
-        "legend": {
-         "calcs": [
-          "lastNotNull",
-          "max"
-         ],
-         "displayMode": "table",
-         "placement": "bottom",
-         "showLegend": true
-        },
-        "tooltip": {
-         "mode": "multi",
-         "sort": "desc"
-        }
-       },
-       "repeatDirection": "h",
-       "targets": [
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "sum by (command) (rate(oarlock_machine_command_seconds_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval])) / sum by (command) (rate(oarlock_machine_executions_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
-         "instant": false,
-         "legendFormat": "{{command}}",
-         "range": true,
-         "refId": "A"
-        }
-       ],
-       "title": "Mean execution time",
-       "transparent": false,
-       "type": "timeseries"
-      },
-      {
-       "datasource": {
-        "type": "prometheus",
-        "uid": "${datasource}"
-       },
-       "description": "Requests that have set wait_seconds and are waiting until their command can succeed. Normal: the number depends on your clients. For example, each idle worker of a queue has one waiting request. The limit is 10,000 on each member.",
-       "fieldConfig": {
-        "defaults": {
-         "custom": {
-          "axisSoftMin": 0,
-          "drawStyle": "line",
-          "fillOpacity": 8,
-          "lineWidth": 1,
-          "showPoints": "auto"
-         },
-         "unit": "short"
-        },
-        "overrides": []
-       },
-       "gridPos": {
-        "h": 8,
-        "w": 8,
-        "x": 16,
-        "y": 141
-       },
-       "id": 67,
-       "options": {
-        "legend": {
-         "calcs": [
-          "lastNotNull",
-          "max"
-         ],
-         "displayMode": "table",
-         "placement": "bottom",
-         "showLegend": true
-        },
-        "tooltip": {
-         "mode": "multi",
-         "sort": "desc"
-        }
-       },
-       "repeatDirection": "h",
-       "targets": [
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "oarlock_machine_waiting_commands{namespace=\"$namespace\",pod=~\"$pod\"}",
-         "instant": false,
-         "legendFormat": "{{pod}}",
-         "range": true,
-         "refId": "A"
-        }
-       ],
-       "title": "Waiting commands",
-       "transparent": false,
-       "type": "timeseries"
-      },
-      {
-       "collapsed": false,
+       "collapsed": true,
        "gridPos": {
         "h": 1,
         "w": 24,
         "x": 0,
-        "y": 149
+        "y": 162
        },
-       "id": 68,
-       "panels": [],
+       "id": 73,
+       "panels": [
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "description": "Open live queries of a custom state machine. A live query sends its client each new result. Queries with the same name and arguments are evaluated together, and count only once in the series 'distinct'. The series 'closed' counts the queries that were closed because their client stopped reading. Normal: the numbers depend on your clients, and none are closed.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 8,
+            "lineWidth": 1,
+            "showPoints": "auto"
+           },
+           "unit": "short"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 8,
+          "w": 8,
+          "x": 0,
+          "y": 163
+         },
+         "id": 74,
+         "interval": "1m",
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "max by (pod) (oarlock_live_queries{namespace=\"$namespace\",pod=~\"$pod\"})",
+           "instant": false,
+           "legendFormat": "{{pod}} open",
+           "range": true,
+           "refId": "A"
+          },
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "max by (pod) (oarlock_live_queries_distinct{namespace=\"$namespace\",pod=~\"$pod\"})",
+           "instant": false,
+           "legendFormat": "{{pod}} distinct",
+           "range": true,
+           "refId": "B"
+          },
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "sum by (pod) ((last_over_time(oarlock_live_queries_cut_off_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]) - last_over_time(oarlock_live_queries_cut_off_total{namespace=\"$namespace\",pod=~\"$pod\"}[1h] offset $__interval) >= 0 unless on (pod, instance) last_over_time(process_start_time_seconds{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]) - last_over_time(process_start_time_seconds{namespace=\"$namespace\",pod=~\"$pod\"}[1h] offset $__interval) > 0) or last_over_time(oarlock_live_queries_cut_off_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]))",
+           "instant": false,
+           "legendFormat": "{{pod}} closed",
+           "range": true,
+           "refId": "C"
+          }
+         ],
+         "title": "Open live queries",
+         "transparent": false,
+         "type": "timeseries"
+        },
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "description": "Evaluations of live queries per second, and the results that were sent. Normal: both rise and fall with the rate of commands. If there are many evaluations but few results, the queries read rows whose changes do not affect their results.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 8,
+            "lineWidth": 1,
+            "showPoints": "auto"
+           },
+           "unit": "ops"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 8,
+          "w": 8,
+          "x": 8,
+          "y": 163
+         },
+         "id": 75,
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "sum by (pod) (rate(oarlock_live_query_evaluations_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
+           "instant": false,
+           "legendFormat": "{{pod}} evaluations",
+           "range": true,
+           "refId": "A"
+          },
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "sum by (pod) (rate(oarlock_live_query_results_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
+           "instant": false,
+           "legendFormat": "{{pod}} results",
+           "range": true,
+           "refId": "B"
+          }
+         ],
+         "title": "Live query evaluations",
+         "transparent": false,
+         "type": "timeseries"
+        },
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "description": "Share of time that each member spends evaluating live queries. Normal: a few percent. If the share is high, change the queries to read fewer rows, for example by using an index.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 8,
+            "lineWidth": 1,
+            "showPoints": "auto"
+           },
+           "unit": "percentunit"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 8,
+          "w": 8,
+          "x": 16,
+          "y": 163
+         },
+         "id": 76,
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "sum by (pod) (rate(oarlock_live_query_seconds_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
+           "instant": false,
+           "legendFormat": "{{pod}}",
+           "range": true,
+           "refId": "A"
+          }
+         ],
+         "title": "Time spent on live queries",
+         "transparent": false,
+         "type": "timeseries"
+        }
+       ],
        "title": "Live queries",
        "type": "row"
       },
       {
-       "datasource": {
-        "type": "prometheus",
-        "uid": "${datasource}"
-       },
-       "description": "Open live queries of a custom state machine. A live query sends its client each new result. Queries with the same name and arguments are evaluated together, and count only once in the series 'distinct'. The series 'closed' counts the queries that were closed because their client stopped reading. Normal: the numbers depend on your clients, and none are closed.",
-       "fieldConfig": {
-        "defaults": {
-         "custom": {
-          "axisSoftMin": 0,
-          "drawStyle": "line",
-          "fillOpacity": 8,
-          "lineWidth": 1,
-          "showPoints": "auto"
-         },
-         "unit": "short"
-        },
-        "overrides": []
-       },
-       "gridPos": {
-        "h": 8,
-        "w": 8,
-        "x": 0,
-        "y": 150
-       },
-       "id": 69,
-       "options": {
-        "legend": {
-         "calcs": [
-          "lastNotNull",
-          "max"
-         ],
-         "displayMode": "table",
-         "placement": "bottom",
-         "showLegend": true
-        },
-        "tooltip": {
-         "mode": "multi",
-         "sort": "desc"
-        }
-       },
-       "repeatDirection": "h",
-       "targets": [
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "oarlock_live_queries{namespace=\"$namespace\",pod=~\"$pod\"}",
-         "instant": false,
-         "legendFormat": "{{pod}} open",
-         "range": true,
-         "refId": "A"
-        },
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "oarlock_live_queries_distinct{namespace=\"$namespace\",pod=~\"$pod\"}",
-         "instant": false,
-         "legendFormat": "{{pod}} distinct",
-         "range": true,
-         "refId": "B"
-        },
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "sum by (pod) (increase(oarlock_live_queries_cut_off_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
-         "instant": false,
-         "legendFormat": "{{pod}} closed",
-         "range": true,
-         "refId": "C"
-        }
-       ],
-       "title": "Open live queries",
-       "transparent": false,
-       "type": "timeseries"
-      },
-      {
-       "datasource": {
-        "type": "prometheus",
-        "uid": "${datasource}"
-       },
-       "description": "Evaluations of live queries per second, and the results that were sent. Normal: both rise and fall with the rate of commands. If there are many evaluations but few results, the queries read rows whose changes do not affect their results.",
-       "fieldConfig": {
-        "defaults": {
-         "custom": {
-          "axisSoftMin": 0,
-          "drawStyle": "line",
-          "fillOpacity": 8,
-          "lineWidth": 1,
-          "showPoints": "auto"
-         },
-         "unit": "ops"
-        },
-        "overrides": []
-       },
-       "gridPos": {
-        "h": 8,
-        "w": 8,
-        "x": 8,
-        "y": 150
-       },
-       "id": 70,
-       "options": {
-        "legend": {
-         "calcs": [
-          "lastNotNull",
-          "max"
-         ],
-         "displayMode": "table",
-         "placement": "bottom",
-         "showLegend": true
-        },
-        "tooltip": {
-         "mode": "multi",
-         "sort": "desc"
-        }
-       },
-       "repeatDirection": "h",
-       "targets": [
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "sum by (pod) (rate(oarlock_live_query_evaluations_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
-         "instant": false,
-         "legendFormat": "{{pod}} evaluations",
-         "range": true,
-         "refId": "A"
-        },
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "sum by (pod) (rate(oarlock_live_query_results_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
-         "instant": false,
-         "legendFormat": "{{pod}} results",
-         "range": true,
-         "refId": "B"
-        }
-       ],
-       "title": "Live query evaluations",
-       "transparent": false,
-       "type": "timeseries"
-      },
-      {
-       "datasource": {
-        "type": "prometheus",
-        "uid": "${datasource}"
-       },
-       "description": "Share of time that each member spends evaluating live queries. Normal: a few percent. If the share is high, change the queries to read fewer rows, for example by using an index.",
-       "fieldConfig": {
-        "defaults": {
-         "custom": {
-          "axisSoftMin": 0,
-          "drawStyle": "line",
-          "fillOpacity": 8,
-          "lineWidth": 1,
-          "showPoints": "auto"
-         },
-         "unit": "percentunit"
-        },
-        "overrides": []
-       },
-       "gridPos": {
-        "h": 8,
-        "w": 8,
-        "x": 16,
-        "y": 150
-       },
-       "id": 71,
-       "options": {
-        "legend": {
-         "calcs": [
-          "lastNotNull",
-          "max"
-         ],
-         "displayMode": "table",
-         "placement": "bottom",
-         "showLegend": true
-        },
-        "tooltip": {
-         "mode": "multi",
-         "sort": "desc"
-        }
-       },
-       "repeatDirection": "h",
-       "targets": [
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "sum by (pod) (rate(oarlock_live_query_seconds_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
-         "instant": false,
-         "legendFormat": "{{pod}}",
-         "range": true,
-         "refId": "A"
-        }
-       ],
-       "title": "Time spent on live queries",
-       "transparent": false,
-       "type": "timeseries"
-      },
-      {
-       "collapsed": false,
+       "collapsed": true,
        "gridPos": {
         "h": 1,
         "w": 24,
         "x": 0,
-        "y": 158
+        "y": 171
        },
-       "id": 72,
-       "panels": [],
+       "id": 77,
+       "panels": [
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "description": "Bytes per second between members, by member and direction. Normal: the leader sends each follower about as much as the clients write.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 8,
+            "lineWidth": 1,
+            "showPoints": "auto"
+           },
+           "unit": "binBps"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 8,
+          "w": 8,
+          "x": 0,
+          "y": 172
+         },
+         "id": 78,
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "sum by (pod, direction) (rate(oarlock_peer_bytes_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
+           "instant": false,
+           "legendFormat": "{{pod}} {{direction}}",
+           "range": true,
+           "refId": "A"
+          }
+         ],
+         "title": "Peer traffic",
+         "transparent": false,
+         "type": "timeseries"
+        },
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "description": "Frames (messages of the peer protocol) per second between members, by member and direction. Normal: a few dozen for each peer when the cluster is idle, because heartbeats are sent every 100 ms, and more under load. A member with no frames is partitioned from the others.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 8,
+            "lineWidth": 1,
+            "showPoints": "auto"
+           },
+           "unit": "mps"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 8,
+          "w": 8,
+          "x": 8,
+          "y": 172
+         },
+         "id": 79,
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "sum by (pod, direction) (rate(oarlock_peer_frames_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
+           "instant": false,
+           "legendFormat": "{{pod}} {{direction}}",
+           "range": true,
+           "refId": "A"
+          }
+         ],
+         "title": "Peer frames",
+         "transparent": false,
+         "type": "timeseries"
+        },
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "description": "Peer streams that had to be reopened, connection attempts that failed, and streams that were closed because the peer stopped sending ('silent') or reading ('stalled'). Normal: 0, except during restarts. Otherwise, the network between the members is losing packets, or a member is starved of CPU.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 8,
+            "lineWidth": 1,
+            "showPoints": "auto"
+           },
+           "unit": "none"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 8,
+          "w": 8,
+          "x": 16,
+          "y": 172
+         },
+         "id": 80,
+         "interval": "1m",
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "sum by (pod) ((last_over_time(oarlock_peer_reconnects_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]) - last_over_time(oarlock_peer_reconnects_total{namespace=\"$namespace\",pod=~\"$pod\"}[1h] offset $__interval) >= 0 unless on (pod, instance) last_over_time(process_start_time_seconds{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]) - last_over_time(process_start_time_seconds{namespace=\"$namespace\",pod=~\"$pod\"}[1h] offset $__interval) > 0) or last_over_time(oarlock_peer_reconnects_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]))",
+           "instant": false,
+           "legendFormat": "{{pod}} reconnected",
+           "range": true,
+           "refId": "A"
+          },
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "sum by (pod) ((last_over_time(oarlock_peer_dial_failures_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]) - last_over_time(oarlock_peer_dial_failures_total{namespace=\"$namespace\",pod=~\"$pod\"}[1h] offset $__interval) >= 0 unless on (pod, instance) last_over_time(process_start_time_seconds{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]) - last_over_time(process_start_time_seconds{namespace=\"$namespace\",pod=~\"$pod\"}[1h] offset $__interval) > 0) or last_over_time(oarlock_peer_dial_failures_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]))",
+           "instant": false,
+           "legendFormat": "{{pod}} failed to connect",
+           "range": true,
+           "refId": "B"
+          },
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "sum by (pod) ((last_over_time(oarlock_peer_streams_silent_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]) - last_over_time(oarlock_peer_streams_silent_total{namespace=\"$namespace\",pod=~\"$pod\"}[1h] offset $__interval) >= 0 unless on (pod, instance) last_over_time(process_start_time_seconds{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]) - last_over_time(process_start_time_seconds{namespace=\"$namespace\",pod=~\"$pod\"}[1h] offset $__interval) > 0) or last_over_time(oarlock_peer_streams_silent_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]))",
+           "instant": false,
+           "legendFormat": "{{pod}} silent",
+           "range": true,
+           "refId": "C"
+          },
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "sum by (pod) ((last_over_time(oarlock_peer_streams_stalled_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]) - last_over_time(oarlock_peer_streams_stalled_total{namespace=\"$namespace\",pod=~\"$pod\"}[1h] offset $__interval) >= 0 unless on (pod, instance) last_over_time(process_start_time_seconds{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]) - last_over_time(process_start_time_seconds{namespace=\"$namespace\",pod=~\"$pod\"}[1h] offset $__interval) > 0) or last_over_time(oarlock_peer_streams_stalled_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]))",
+           "instant": false,
+           "legendFormat": "{{pod}} stalled",
+           "range": true,
+           "refId": "D"
+          }
+         ],
+         "title": "Peer stream failures",
+         "transparent": false,
+         "type": "timeseries"
+        },
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "description": "Messages to peers that were dropped, by reason. Normal: 0, except for the reason 'no_stream' while a peer restarts. The reason 'window' means that the send queue was full, because the peer's network or CPU is too slow to keep up. The reason 'oversized' should never occur; please report it as a bug.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 8,
+            "lineWidth": 1,
+            "showPoints": "auto"
+           },
+           "unit": "none"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 8,
+          "w": 8,
+          "x": 0,
+          "y": 180
+         },
+         "id": 81,
+         "interval": "1m",
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "sum by (pod, reason) ((last_over_time(oarlock_peer_messages_dropped_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]) - last_over_time(oarlock_peer_messages_dropped_total{namespace=\"$namespace\",pod=~\"$pod\"}[1h] offset $__interval) >= 0 unless on (pod, instance) last_over_time(process_start_time_seconds{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]) - last_over_time(process_start_time_seconds{namespace=\"$namespace\",pod=~\"$pod\"}[1h] offset $__interval) > 0) or last_over_time(oarlock_peer_messages_dropped_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]))",
+           "instant": false,
+           "legendFormat": "{{pod}} {{reason}}",
+           "range": true,
+           "refId": "A"
+          }
+         ],
+         "title": "Dropped peer messages",
+         "transparent": false,
+         "type": "timeseries"
+        },
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "description": "Connections and frames that each member rejected, and connections from that member that a peer rejected. Normal: 0, except for about a minute while a member is replaced. The reason 'unauthorized' means that the token is wrong. The reasons 'wrong_target' and 'removed' mean that a node ID is outdated; the operator replaces that member. The reason 'wrong_cluster' means that the addresses of two clusters are mixed up.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 8,
+            "lineWidth": 1,
+            "showPoints": "auto"
+           },
+           "unit": "none"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 8,
+          "w": 8,
+          "x": 8,
+          "y": 180
+         },
+         "id": 82,
+         "interval": "1m",
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "sum by (pod, reason) ((last_over_time(oarlock_peer_rejected_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]) - last_over_time(oarlock_peer_rejected_total{namespace=\"$namespace\",pod=~\"$pod\"}[1h] offset $__interval) >= 0 unless on (pod, instance) last_over_time(process_start_time_seconds{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]) - last_over_time(process_start_time_seconds{namespace=\"$namespace\",pod=~\"$pod\"}[1h] offset $__interval) > 0) or last_over_time(oarlock_peer_rejected_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]))",
+           "instant": false,
+           "legendFormat": "{{pod}} rejected a peer: {{reason}}",
+           "range": true,
+           "refId": "A"
+          },
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "sum by (pod, code) ((last_over_time(oarlock_peer_refused_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]) - last_over_time(oarlock_peer_refused_total{namespace=\"$namespace\",pod=~\"$pod\"}[1h] offset $__interval) >= 0 unless on (pod, instance) last_over_time(process_start_time_seconds{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]) - last_over_time(process_start_time_seconds{namespace=\"$namespace\",pod=~\"$pod\"}[1h] offset $__interval) > 0) or last_over_time(oarlock_peer_refused_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]))",
+           "instant": false,
+           "legendFormat": "{{pod}} was rejected: {{code}}",
+           "range": true,
+           "refId": "B"
+          }
+         ],
+         "title": "Rejected peer connections",
+         "transparent": false,
+         "type": "timeseries"
+        },
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "description": "Received messages that a correct member never sends, by kind. Normal: always 0. Otherwise, another program is connecting to port 2380, or Oarlock has a bug. Keep the logs of all members and report the problem.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 8,
+            "lineWidth": 1,
+            "showPoints": "auto"
+           },
+           "unit": "none"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 8,
+          "w": 8,
+          "x": 16,
+          "y": 180
+         },
+         "id": 83,
+         "interval": "1m",
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "sum by (pod, kind) ((last_over_time(oarlock_raft_remote_errors_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]) - last_over_time(oarlock_raft_remote_errors_total{namespace=\"$namespace\",pod=~\"$pod\"}[1h] offset $__interval) >= 0 unless on (pod, instance) last_over_time(process_start_time_seconds{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]) - last_over_time(process_start_time_seconds{namespace=\"$namespace\",pod=~\"$pod\"}[1h] offset $__interval) > 0) or last_over_time(oarlock_raft_remote_errors_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]))",
+           "instant": false,
+           "legendFormat": "{{pod}} {{kind}}",
+           "range": true,
+           "refId": "A"
+          }
+         ],
+         "title": "Protocol violations",
+         "transparent": false,
+         "type": "timeseries"
+        },
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "description": "Members whose state differs from the leader's state after applying the same log. The states are compared once per second. Normal: 0. If a majority agrees on one state, a member with a different state becomes Corrupt, stops voting and is replaced. Without such a majority, no member is marked as Corrupt. In that case, keep the volumes, compare `state_hash` in the members' status, and report the problem.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 8,
+            "lineWidth": 1,
+            "showPoints": "auto"
+           },
+           "unit": "none"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 8,
+          "w": 8,
+          "x": 0,
+          "y": 188
+         },
+         "id": 84,
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "max by (pod) (oarlock_raft_diverged_peers{namespace=\"$namespace\",pod=~\"$pod\"})",
+           "instant": false,
+           "legendFormat": "{{pod}}",
+           "range": true,
+           "refId": "A"
+          }
+         ],
+         "title": "Diverged members",
+         "transparent": false,
+         "type": "timeseries"
+        }
+       ],
        "title": "Peer connections",
        "type": "row"
       },
       {
-       "datasource": {
-        "type": "prometheus",
-        "uid": "${datasource}"
-       },
-       "description": "Bytes per second between members, by member and direction. Normal: the leader sends each follower about as much as the clients write.",
-       "fieldConfig": {
-        "defaults": {
-         "custom": {
-          "axisSoftMin": 0,
-          "drawStyle": "line",
-          "fillOpacity": 8,
-          "lineWidth": 1,
-          "showPoints": "auto"
-         },
-         "unit": "binBps"
-        },
-        "overrides": []
-       },
-       "gridPos": {
-        "h": 8,
-        "w": 8,
-        "x": 0,
-        "y": 159
-       },
-       "id": 73,
-       "options": {
-        "legend": {
-         "calcs": [
-          "lastNotNull",
-          "max"
-         ],
-         "displayMode": "table",
-         "placement": "bottom",
-         "showLegend": true
-        },
-        "tooltip": {
-         "mode": "multi",
-         "sort": "desc"
-        }
-       },
-       "repeatDirection": "h",
-       "targets": [
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "sum by (pod, direction) (rate(oarlock_peer_bytes_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
-         "instant": false,
-         "legendFormat": "{{pod}} {{direction}}",
-         "range": true,
-         "refId": "A"
-        }
-       ],
-       "title": "Peer traffic",
-       "transparent": false,
-       "type": "timeseries"
-      },
-      {
-       "datasource": {
-        "type": "prometheus",
-        "uid": "${datasource}"
-       },
-       "description": "Frames (messages of the peer protocol) per second between members, by member and direction. Normal: a few dozen for each peer when the cluster is idle, because heartbeats are sent every 100 ms, and more under load. A member with no frames is partitioned from the others.",
-       "fieldConfig": {
-        "defaults": {
-         "custom": {
-          "axisSoftMin": 0,
-          "drawStyle": "line",
-          "fillOpacity": 8,
-          "lineWidth": 1,
-          "showPoints": "auto"
-         },
-         "unit": "mps"
-        },
-        "overrides": []
-       },
-       "gridPos": {
-        "h": 8,
-        "w": 8,
-        "x": 8,
-        "y": 159
-       },
-       "id": 74,
-       "options": {
-        "legend": {
-         "calcs": [
-          "lastNotNull",
-          "max"
-         ],
-         "displayMode": "table",
-         "placement": "bottom",
-         "showLegend": true
-        },
-        "tooltip": {
-         "mode": "multi",
-         "sort": "desc"
-        }
-       },
-       "repeatDirection": "h",
-       "targets": [
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "sum by (pod, direction) (rate(oarlock_peer_frames_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
-         "instant": false,
-         "legendFormat": "{{pod}} {{direction}}",
-         "range": true,
-         "refId": "A"
-        }
-       ],
-       "title": "Peer frames",
-       "transparent": false,
-       "type": "timeseries"
-      },
-      {
-       "datasource": {
-        "type": "prometheus",
-        "uid": "${datasource}"
-       },
-       "description": "Peer streams that had to be reopened, connection attempts that failed, and streams that were closed because the peer stopped sending ('silent') or reading ('stalled'). Normal: 0, except during restarts. Otherwise, the network between the members is losing packets, or a member is starved of CPU.",
-       "fieldConfig": {
-        "defaults": {
-         "custom": {
-          "axisSoftMin": 0,
-          "drawStyle": "line",
-          "fillOpacity": 8,
-          "lineWidth": 1,
-          "showPoints": "auto"
-         },
-         "unit": "none"
-        },
-        "overrides": []
-       },
-       "gridPos": {
-        "h": 8,
-        "w": 8,
-        "x": 16,
-        "y": 159
-       },
-       "id": 75,
-       "options": {
-        "legend": {
-         "calcs": [
-          "lastNotNull",
-          "max"
-         ],
-         "displayMode": "table",
-         "placement": "bottom",
-         "showLegend": true
-        },
-        "tooltip": {
-         "mode": "multi",
-         "sort": "desc"
-        }
-       },
-       "repeatDirection": "h",
-       "targets": [
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "sum by (pod) (increase(oarlock_peer_reconnects_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
-         "instant": false,
-         "legendFormat": "{{pod}} reconnected",
-         "range": true,
-         "refId": "A"
-        },
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "sum by (pod) (increase(oarlock_peer_dial_failures_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
-         "instant": false,
-         "legendFormat": "{{pod}} failed to connect",
-         "range": true,
-         "refId": "B"
-        },
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "sum by (pod) (increase(oarlock_peer_streams_silent_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
-         "instant": false,
-         "legendFormat": "{{pod}} silent",
-         "range": true,
-         "refId": "C"
-        },
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "sum by (pod) (increase(oarlock_peer_streams_stalled_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
-         "instant": false,
-         "legendFormat": "{{pod}} stalled",
-         "range": true,
-         "refId": "D"
-        }
-       ],
-       "title": "Peer stream failures",
-       "transparent": false,
-       "type": "timeseries"
-      },
-      {
-       "datasource": {
-        "type": "prometheus",
-        "uid": "${datasource}"
-       },
-       "description": "Messages to peers that were dropped, by reason. Normal: 0, except for the reason 'no_stream' while a peer restarts. The reason 'window' means that the send queue was full, because the peer's network or CPU is too slow to keep up. The reason 'oversized' should never occur; please report it as a bug.",
-       "fieldConfig": {
-        "defaults": {
-         "custom": {
-          "axisSoftMin": 0,
-          "drawStyle": "line",
-          "fillOpacity": 8,
-          "lineWidth": 1,
-          "showPoints": "auto"
-         },
-         "unit": "none"
-        },
-        "overrides": []
-       },
-       "gridPos": {
-        "h": 8,
-        "w": 8,
-        "x": 0,
-        "y": 167
-       },
-       "id": 76,
-       "options": {
-        "legend": {
-         "calcs": [
-          "lastNotNull",
-          "max"
-         ],
-         "displayMode": "table",
-         "placement": "bottom",
-         "showLegend": true
-        },
-        "tooltip": {
-         "mode": "multi",
-         "sort": "desc"
-        }
-       },
-       "repeatDirection": "h",
-       "targets": [
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "sum by (pod, reason) (increase(oarlock_peer_messages_dropped_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
-         "instant": false,
-         "legendFormat": "{{pod}} {{reason}}",
-         "range": true,
-         "refId": "A"
-        }
-       ],
-       "title": "Dropped peer messages",
-       "transparent": false,
-       "type": "timeseries"
-      },
-      {
-       "datasource": {
-        "type": "prometheus",
-        "uid": "${datasource}"
-       },
-       "description": "Connections and frames that each member rejected, and connections from that member that a peer rejected. Normal: 0, except for about a minute while a member is replaced. The reason 'unauthorized' means that the token is wrong. The reasons 'wrong_target' and 'removed' mean that a node ID is outdated; the operator replaces that member. The reason 'wrong_cluster' means that the addresses of two clusters are mixed up.",
-       "fieldConfig": {
-        "defaults": {
-         "custom": {
-          "axisSoftMin": 0,
-          "drawStyle": "line",
-          "fillOpacity": 8,
-          "lineWidth": 1,
-          "showPoints": "auto"
-         },
-         "unit": "none"
-        },
-        "overrides": []
-       },
-       "gridPos": {
-        "h": 8,
-        "w": 8,
-        "x": 8,
-        "y": 167
-       },
-       "id": 77,
-       "options": {
-        "legend": {
-         "calcs": [
-          "lastNotNull",
-          "max"
-         ],
-         "displayMode": "table",
-         "placement": "bottom",
-         "showLegend": true
-        },
-        "tooltip": {
-         "mode": "multi",
-         "sort": "desc"
-        }
-       },
-       "repeatDirection": "h",
-       "targets": [
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "sum by (pod, reason) (increase(oarlock_peer_rejected_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
-         "instant": false,
-         "legendFormat": "{{pod}} rejected a peer: {{reason}}",
-         "range": true,
-         "refId": "A"
-        },
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "sum by (pod, code) (increase(oarlock_peer_refused_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
-         "instant": false,
-         "legendFormat": "{{pod}} was rejected: {{code}}",
-         "range": true,
-         "refId": "B"
-        }
-       ],
-       "title": "Rejected peer connections",
-       "transparent": false,
-       "type": "timeseries"
-      },
-      {
-       "datasource": {
-        "type": "prometheus",
-        "uid": "${datasource}"
-       },
-       "description": "Received messages that a correct member never sends, by kind. Normal: always 0. Otherwise, another program is connecting to port 2380, or Oarlock has a bug. Keep the logs of all members and report the problem.",
-       "fieldConfig": {
-        "defaults": {
-         "custom": {
-          "axisSoftMin": 0,
-          "drawStyle": "line",
-          "fillOpacity": 8,
-          "lineWidth": 1,
-          "showPoints": "auto"
-         },
-         "unit": "none"
-        },
-        "overrides": []
-       },
-       "gridPos": {
-        "h": 8,
-        "w": 8,
-        "x": 16,
-        "y": 167
-       },
-       "id": 78,
-       "options": {
-        "legend": {
-         "calcs": [
-          "lastNotNull",
-          "max"
-         ],
-         "displayMode": "table",
-         "placement": "bottom",
-         "showLegend": true
-        },
-        "tooltip": {
-         "mode": "multi",
-         "sort": "desc"
-        }
-       },
-       "repeatDirection": "h",
-       "targets": [
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "sum by (pod, kind) (increase(oarlock_raft_remote_errors_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
-         "instant": false,
-         "legendFormat": "{{pod}} {{kind}}",
-         "range": true,
-         "refId": "A"
-        }
-       ],
-       "title": "Protocol violations",
-       "transparent": false,
-       "type": "timeseries"
-      },
-      {
-       "datasource": {
-        "type": "prometheus",
-        "uid": "${datasource}"
-       },
-       "description": "Members whose state differs from the leader's state after applying the same log. The states are compared once per second. Normal: 0. If a majority agrees on one state, a member with a different state becomes Corrupt, stops voting and is replaced. Without such a majority, no member is marked as Corrupt. In that case, keep the volumes, compare `state_hash` in the members' status, and report the problem.",
-       "fieldConfig": {
-        "defaults": {
-         "custom": {
-          "axisSoftMin": 0,
-          "drawStyle": "line",
-          "fillOpacity": 8,
-          "lineWidth": 1,
-          "showPoints": "auto"
-         },
-         "unit": "none"
-        },
-        "overrides": []
-       },
-       "gridPos": {
-        "h": 8,
-        "w": 8,
-        "x": 0,
-        "y": 175
-       },
-       "id": 79,
-       "options": {
-        "legend": {
-         "calcs": [
-          "lastNotNull",
-          "max"
-         ],
-         "displayMode": "table",
-         "placement": "bottom",
-         "showLegend": true
-        },
-        "tooltip": {
-         "mode": "multi",
-         "sort": "desc"
-        }
-       },
-       "repeatDirection": "h",
-       "targets": [
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "sum by (pod) (oarlock_raft_diverged_peers{namespace=\"$namespace\",pod=~\"$pod\"})",
-         "instant": false,
-         "legendFormat": "{{pod}}",
-         "range": true,
-         "refId": "A"
-        }
-       ],
-       "title": "Diverged members",
-       "transparent": false,
-       "type": "timeseries"
-      },
-      {
-       "collapsed": false,
+       "collapsed": true,
        "gridPos": {
         "h": 1,
         "w": 24,
         "x": 0,
-        "y": 183
+        "y": 196
        },
-       "id": 80,
-       "panels": [],
+       "id": 85,
+       "panels": [
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "description": "CPU cores that each member uses. Normal: below 1, because a single event loop does most of the work. A member that stays close to 1 is saturated, and its heartbeats are delayed. If a member is slow although it uses less than one core, check whether a CPU limit throttles it.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 8,
+            "lineWidth": 1,
+            "showPoints": "auto"
+           },
+           "unit": "none"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 8,
+          "w": 8,
+          "x": 0,
+          "y": 197
+         },
+         "id": 86,
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "sum by (pod) (rate(process_cpu_seconds_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
+           "instant": false,
+           "legendFormat": "{{pod}}",
+           "range": true,
+           "refId": "A"
+          }
+         ],
+         "title": "CPU usage",
+         "transparent": false,
+         "type": "timeseries"
+        },
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "description": "Resident memory of each member. It includes the memory-mapped store, which the kernel can reclaim under memory pressure. Normal: it rises to about the size of the data and stays there. If members restart when their memory gets close to spec.resources.limits.memory, increase that limit.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 8,
+            "lineWidth": 1,
+            "showPoints": "auto"
+           },
+           "unit": "bytes"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 8,
+          "w": 8,
+          "x": 8,
+          "y": 197
+         },
+         "id": 87,
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "max by (pod) (process_resident_memory_bytes{namespace=\"$namespace\",pod=~\"$pod\"})",
+           "instant": false,
+           "legendFormat": "{{pod}}",
+           "range": true,
+           "refId": "A"
+          }
+         ],
+         "title": "Resident memory",
+         "transparent": false,
+         "type": "timeseries"
+        },
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "description": "Open file descriptors of each member, and their limit. Normal: a few dozen, plus one for each client connection. A value close to the limit means that clients open connections without closing them.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 8,
+            "lineWidth": 1,
+            "showPoints": "auto"
+           },
+           "unit": "none"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 8,
+          "w": 8,
+          "x": 16,
+          "y": 197
+         },
+         "id": 88,
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "max by (pod) (process_open_fds{namespace=\"$namespace\",pod=~\"$pod\"})",
+           "instant": false,
+           "legendFormat": "{{pod}}",
+           "range": true,
+           "refId": "A"
+          },
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "max by (pod) (process_max_fds{namespace=\"$namespace\",pod=~\"$pod\"})",
+           "instant": false,
+           "legendFormat": "{{pod}} limit",
+           "range": true,
+           "refId": "B"
+          }
+         ],
+         "title": "Open files",
+         "transparent": false,
+         "type": "timeseries"
+        },
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "description": "Time since each member's process started. Normal: it rises steadily. Each drop is a restart; find the cause with `kubectl describe pod` and `kubectl logs --previous`.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 8,
+            "lineWidth": 1,
+            "showPoints": "auto"
+           },
+           "unit": "s"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 8,
+          "w": 16,
+          "x": 0,
+          "y": 205
+         },
+         "id": 89,
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "time() - max by (pod) (process_start_time_seconds{namespace=\"$namespace\",pod=~\"$pod\"})",
+           "instant": false,
+           "legendFormat": "{{pod}}",
+           "range": true,
+           "refId": "A"
+          }
+         ],
+         "title": "Uptime",
+         "transparent": false,
+         "type": "timeseries"
+        },
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "description": "Lines of log output that each member dropped. Normal: 0. Otherwise, the log collector on the member's Node is stuck or not running. The member keeps working in that case.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 8,
+            "lineWidth": 1,
+            "showPoints": "auto"
+           },
+           "unit": "none"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 8,
+          "w": 8,
+          "x": 16,
+          "y": 205
+         },
+         "id": 90,
+         "interval": "1m",
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "sum by (pod) ((last_over_time(oarlock_log_lines_dropped_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]) - last_over_time(oarlock_log_lines_dropped_total{namespace=\"$namespace\",pod=~\"$pod\"}[1h] offset $__interval) >= 0 unless on (pod, instance) last_over_time(process_start_time_seconds{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]) - last_over_time(process_start_time_seconds{namespace=\"$namespace\",pod=~\"$pod\"}[1h] offset $__interval) > 0) or last_over_time(oarlock_log_lines_dropped_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]))",
+           "instant": false,
+           "legendFormat": "{{pod}}",
+           "range": true,
+           "refId": "A"
+          }
+         ],
+         "title": "Dropped log lines",
+         "transparent": false,
+         "type": "timeseries"
+        }
+       ],
        "title": "Processes",
        "type": "row"
       },
       {
-       "datasource": {
-        "type": "prometheus",
-        "uid": "${datasource}"
-       },
-       "description": "CPU cores that each member uses. Normal: below 1, because a single event loop does most of the work. A member that stays close to 1 is saturated, and its heartbeats are delayed. If a member is slow although it uses less than one core, check whether a CPU limit throttles it.",
-       "fieldConfig": {
-        "defaults": {
-         "custom": {
-          "axisSoftMin": 0,
-          "drawStyle": "line",
-          "fillOpacity": 8,
-          "lineWidth": 1,
-          "showPoints": "auto"
-         },
-         "unit": "none"
-        },
-        "overrides": []
-       },
-       "gridPos": {
-        "h": 8,
-        "w": 8,
-        "x": 0,
-        "y": 184
-       },
-       "id": 81,
-       "options": {
-        "legend": {
-         "calcs": [
-          "lastNotNull",
-          "max"
-         ],
-         "displayMode": "table",
-         "placement": "bottom",
-         "showLegend": true
-        },
-        "tooltip": {
-         "mode": "multi",
-         "sort": "desc"
-        }
-       },
-       "repeatDirection": "h",
-       "targets": [
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "rate(process_cpu_seconds_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval])",
-         "instant": false,
-         "legendFormat": "{{pod}}",
-         "range": true,
-         "refId": "A"
-        }
-       ],
-       "title": "CPU usage",
-       "transparent": false,
-       "type": "timeseries"
-      },
-      {
-       "datasource": {
-        "type": "prometheus",
-        "uid": "${datasource}"
-       },
-       "description": "Resident memory of each member. It includes the memory-mapped store, which the kernel can reclaim under memory pressure. Normal: it rises to about the size of the data and stays there. If members restart when their memory gets close to spec.resources.limits.memory, increase that limit.",
-       "fieldConfig": {
-        "defaults": {
-         "custom": {
-          "axisSoftMin": 0,
-          "drawStyle": "line",
-          "fillOpacity": 8,
-          "lineWidth": 1,
-          "showPoints": "auto"
-         },
-         "unit": "bytes"
-        },
-        "overrides": []
-       },
-       "gridPos": {
-        "h": 8,
-        "w": 8,
-        "x": 8,
-        "y": 184
-       },
-       "id": 82,
-       "options": {
-        "legend": {
-         "calcs": [
-          "lastNotNull",
-          "max"
-         ],
-         "displayMode": "table",
-         "placement": "bottom",
-         "showLegend": true
-        },
-        "tooltip": {
-         "mode": "multi",
-         "sort": "desc"
-        }
-       },
-       "repeatDirection": "h",
-       "targets": [
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "process_resident_memory_bytes{namespace=\"$namespace\",pod=~\"$pod\"}",
-         "instant": false,
-         "legendFormat": "{{pod}}",
-         "range": true,
-         "refId": "A"
-        }
-       ],
-       "title": "Resident memory",
-       "transparent": false,
-       "type": "timeseries"
-      },
-      {
-       "datasource": {
-        "type": "prometheus",
-        "uid": "${datasource}"
-       },
-       "description": "Open file descriptors of each member, and their limit. Normal: a few dozen, plus one for each client connection. A value close to the limit means that clients open connections without closing them.",
-       "fieldConfig": {
-        "defaults": {
-         "custom": {
-          "axisSoftMin": 0,
-          "drawStyle": "line",
-          "fillOpacity": 8,
-          "lineWidth": 1,
-          "showPoints": "auto"
-         },
-         "unit": "none"
-        },
-        "overrides": []
-       },
-       "gridPos": {
-        "h": 8,
-        "w": 8,
-        "x": 16,
-        "y": 184
-       },
-       "id": 83,
-       "options": {
-        "legend": {
-         "calcs": [
-          "lastNotNull",
-          "max"
-         ],
-         "displayMode": "table",
-         "placement": "bottom",
-         "showLegend": true
-        },
-        "tooltip": {
-         "mode": "multi",
-         "sort": "desc"
-        }
-       },
-       "repeatDirection": "h",
-       "targets": [
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "process_open_fds{namespace=\"$namespace\",pod=~\"$pod\"}",
-         "instant": false,
-         "legendFormat": "{{pod}}",
-         "range": true,
-         "refId": "A"
-        },
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "process_max_fds{namespace=\"$namespace\",pod=~\"$pod\"}",
-         "instant": false,
-         "legendFormat": "{{pod}} limit",
-         "range": true,
-         "refId": "B"
-        }
-       ],
-       "title": "Open files",
-       "transparent": false,
-       "type": "timeseries"
-      },
-      {
-       "datasource": {
-        "type": "prometheus",
-        "uid": "${datasource}"
-       },
-       "description": "Time since each member's process started. Normal: it rises steadily. Each drop is a restart; find the cause with `kubectl describe pod` and `kubectl logs --previous`.",
-       "fieldConfig": {
-        "defaults": {
-         "custom": {
-          "axisSoftMin": 0,
-          "drawStyle": "line",
-          "fillOpacity": 8,
-          "lineWidth": 1,
-          "showPoints": "auto"
-         },
-         "unit": "s"
-        },
-        "overrides": []
-       },
-       "gridPos": {
-        "h": 8,
-        "w": 16,
-        "x": 0,
-        "y": 192
-       },
-       "id": 84,
-       "options": {
-        "legend": {
-         "calcs": [
-          "lastNotNull",
-          "max"
-         ],
-         "displayMode": "table",
-         "placement": "bottom",
-         "showLegend": true
-        },
-        "tooltip": {
-         "mode": "multi",
-         "sort": "desc"
-        }
-       },
-       "repeatDirection": "h",
-       "targets": [
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "time() - process_start_time_seconds{namespace=\"$namespace\",pod=~\"$pod\"}",
-         "instant": false,
-         "legendFormat": "{{pod}}",
-         "range": true,
-         "refId": "A"
-        }
-       ],
-       "title": "Uptime",
-       "transparent": false,
-       "type": "timeseries"
-      },
-      {
-       "datasource": {
-        "type": "prometheus",
-        "uid": "${datasource}"
-       },
-       "description": "Lines of log output that each member dropped. Normal: 0. Otherwise, the log collector on the member's Node is stuck or not running. The member keeps working in that case.",
-       "fieldConfig": {
-        "defaults": {
-         "custom": {
-          "axisSoftMin": 0,
-          "drawStyle": "line",
-          "fillOpacity": 8,
-          "lineWidth": 1,
-          "showPoints": "auto"
-         },
-         "unit": "none"
-        },
-        "overrides": []
-       },
-       "gridPos": {
-        "h": 8,
-        "w": 8,
-        "x": 16,
-        "y": 192
-       },
-       "id": 85,
-       "options": {
-        "legend": {
-         "calcs": [
-          "lastNotNull",
-          "max"
-         ],
-         "displayMode": "table",
-         "placement": "bottom",
-         "showLegend": true
-        },
-        "tooltip": {
-         "mode": "multi",
-         "sort": "desc"
-        }
-       },
-       "repeatDirection": "h",
-       "targets": [
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "sum by (pod) (increase(oarlock_log_lines_dropped_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
-         "instant": false,
-         "legendFormat": "{{pod}}",
-         "range": true,
-         "refId": "A"
-        }
-       ],
-       "title": "Dropped log lines",
-       "transparent": false,
-       "type": "timeseries"
-      },
-      {
-       "collapsed": false,
+       "collapsed": true,
        "gridPos": {
         "h": 1,
         "w": 24,
         "x": 0,
-        "y": 200
-       },
-       "id": 86,
-       "panels": [],
-       "title": "Operator",
-       "type": "row"
-      },
-      {
-       "datasource": {
-        "type": "prometheus",
-        "uid": "${datasource}"
-       },
-       "description": "Reconciles of this cluster per second, by result. Normal: one 'ok' every few seconds. For 'error', see 'Failed reconciles'. The result 'standby' means that another operator process holds the cluster's Lease. If there are no reconciles, the operator is down; the cluster keeps serving clients, but is not repaired.",
-       "fieldConfig": {
-        "defaults": {
-         "custom": {
-          "axisSoftMin": 0,
-          "drawStyle": "line",
-          "fillOpacity": 8,
-          "lineWidth": 1,
-          "showPoints": "auto"
-         },
-         "unit": "ops"
-        },
-        "overrides": []
-       },
-       "gridPos": {
-        "h": 8,
-        "w": 8,
-        "x": 0,
-        "y": 201
-       },
-       "id": 87,
-       "options": {
-        "legend": {
-         "calcs": [
-          "lastNotNull",
-          "max"
-         ],
-         "displayMode": "table",
-         "placement": "bottom",
-         "showLegend": true
-        },
-        "tooltip": {
-         "mode": "multi",
-         "sort": "desc"
-        }
-       },
-       "repeatDirection": "h",
-       "targets": [
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "sum by (result) (rate(oarlock_operator_reconciles_total{namespace=\"$namespace\",cluster=\"$cluster\"}[$__rate_interval]))",
-         "instant": false,
-         "legendFormat": "{{result}}",
-         "range": true,
-         "refId": "A"
-        }
-       ],
-       "title": "Reconciles",
-       "transparent": false,
-       "type": "timeseries"
-      },
-      {
-       "datasource": {
-        "type": "prometheus",
-        "uid": "${datasource}"
-       },
-       "description": "The series 'available' is 1 while the Available condition is True, and 0 while it is False. The series 'last observed' is the time since the operator last read the cluster's objects. Normal: 'available' is 1, and 'last observed' is below one minute. If 'last observed' is higher, the operator is down or the API server rejects its requests; check the operator's log.",
-       "fieldConfig": {
-        "defaults": {
-         "custom": {
-          "axisSoftMin": 0,
-          "drawStyle": "line",
-          "fillOpacity": 8,
-          "lineWidth": 1,
-          "showPoints": "auto"
-         },
-         "unit": "none"
-        },
-        "overrides": []
-       },
-       "gridPos": {
-        "h": 8,
-        "w": 8,
-        "x": 8,
-        "y": 201
-       },
-       "id": 88,
-       "options": {
-        "legend": {
-         "calcs": [
-          "lastNotNull",
-          "max"
-         ],
-         "displayMode": "table",
-         "placement": "bottom",
-         "showLegend": true
-        },
-        "tooltip": {
-         "mode": "multi",
-         "sort": "desc"
-        }
-       },
-       "repeatDirection": "h",
-       "targets": [
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "max(oarlock_operator_cluster_available{namespace=\"$namespace\",cluster=\"$cluster\"})",
-         "instant": false,
-         "legendFormat": "available",
-         "range": true,
-         "refId": "A"
-        },
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "time() - max(oarlock_operator_cluster_seen_timestamp_seconds{namespace=\"$namespace\",cluster=\"$cluster\"})",
-         "instant": false,
-         "legendFormat": "last observed (s)",
-         "range": true,
-         "refId": "B"
-        }
-       ],
-       "title": "Availability and last observation",
-       "transparent": false,
-       "type": "timeseries"
-      },
-      {
-       "datasource": {
-        "type": "prometheus",
-        "uid": "${datasource}"
-       },
-       "description": "Reconciles of this cluster that failed. Normal: 0, or a few while the API server restarts. If failures continue, the error is in the operator's log and in the Progressing condition, with the reason ReconcileError.",
-       "fieldConfig": {
-        "defaults": {
-         "custom": {
-          "axisSoftMin": 0,
-          "drawStyle": "line",
-          "fillOpacity": 8,
-          "lineWidth": 1,
-          "showPoints": "auto"
-         },
-         "unit": "none"
-        },
-        "overrides": []
-       },
-       "gridPos": {
-        "h": 8,
-        "w": 8,
-        "x": 16,
-        "y": 201
-       },
-       "id": 89,
-       "options": {
-        "legend": {
-         "calcs": [
-          "lastNotNull",
-          "max"
-         ],
-         "displayMode": "table",
-         "placement": "bottom",
-         "showLegend": true
-        },
-        "tooltip": {
-         "mode": "multi",
-         "sort": "desc"
-        }
-       },
-       "repeatDirection": "h",
-       "targets": [
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "sum(increase(oarlock_operator_reconcile_failures_total{namespace=\"$namespace\",cluster=\"$cluster\"}[$__rate_interval]))",
-         "instant": false,
-         "legendFormat": "failed",
-         "range": true,
-         "refId": "A"
-        }
-       ],
-       "title": "Failed reconciles",
-       "transparent": false,
-       "type": "timeseries"
-      },
-      {
-       "datasource": {
-        "type": "prometheus",
-        "uid": "${datasource}"
-       },
-       "description": "Duration of a reconcile of this cluster. Normal: p99 is below 1 s, plus the request timeout if a member does not respond. Values above 10 s indicate a slow API server.",
-       "fieldConfig": {
-        "defaults": {
-         "custom": {
-          "axisSoftMin": 0,
-          "drawStyle": "line",
-          "fillOpacity": 8,
-          "lineWidth": 1,
-          "showPoints": "auto"
-         },
-         "unit": "s"
-        },
-        "overrides": []
-       },
-       "gridPos": {
-        "h": 8,
-        "w": 8,
-        "x": 0,
-        "y": 209
-       },
-       "id": 90,
-       "options": {
-        "legend": {
-         "calcs": [
-          "lastNotNull",
-          "max"
-         ],
-         "displayMode": "table",
-         "placement": "bottom",
-         "showLegend": true
-        },
-        "tooltip": {
-         "mode": "multi",
-         "sort": "desc"
-        }
-       },
-       "repeatDirection": "h",
-       "targets": [
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "histogram_quantile(0.5, sum by (le) (rate(oarlock_operator_reconcile_duration_seconds_bucket{namespace=\"$namespace\",cluster=\"$cluster\"}[$__rate_interval])))",
-         "instant": false,
-         "legendFormat": "p50",
-         "range": true,
-         "refId": "A"
-        },
-        {
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "histogram_quantile(0.99, sum by (le) (rate(oarlock_operator_reconcile_duration_seconds_bucket{namespace=\"$namespace\",cluster=\"$cluster\"}[$__rate_interval])))",
-         "instant": false,
-         "legendFormat": "p99",
-         "range": true,
-         "refId": "B"
-        }
-       ],
-       "title": "Reconcile duration",
-       "transparent": false,
-       "type": "timeseries"
-      },
-      {
-       "datasource": {
-        "type": "prometheus",
-        "uid": "${datasource}"
-       },
-       "description": "Members that were added, promoted, demoted or removed. Normal: changes occur only after spec.replicas was changed or a disk was lost. If they repeat, `kubectl describe raft` shows an Event for each change.",
-       "fieldConfig": {
-        "defaults": {
-         "custom": {
-          "axisSoftMin": 0,
-          "drawStyle": "line",
-          "fillOpacity": 8,
-          "lineWidth": 1,
-          "showPoints": "auto"
-         },
-         "unit": "none"
-        },
-        "overrides": []
-       },
-       "gridPos": {
-        "h": 8,
-        "w": 8,
-        "x": 8,
-        "y": 209
+        "y": 213
        },
        "id": 91,
-       "options": {
-        "legend": {
-         "calcs": [
-          "lastNotNull",
-          "max"
-         ],
-         "displayMode": "table",
-         "placement": "bottom",
-         "showLegend": true
-        },
-        "tooltip": {
-         "mode": "multi",
-         "sort": "desc"
-        }
-       },
-       "repeatDirection": "h",
-       "targets": [
+       "panels": [
         {
          "datasource": {
           "type": "prometheus",
           "uid": "${datasource}"
          },
-         "expr": "sum by (kind) (increase(oarlock_operator_membership_changes_total{namespace=\"$namespace\",cluster=\"$cluster\"}[$__rate_interval]))",
-         "instant": false,
-         "legendFormat": "{{kind}}",
-         "range": true,
-         "refId": "A"
-        }
-       ],
-       "title": "Membership changes",
-       "transparent": false,
-       "type": "timeseries"
-      },
-      {
-       "datasource": {
-        "type": "prometheus",
-        "uid": "${datasource}"
-       },
-       "description": "Actions that the operator performed on this cluster, by type. Normal: none while the cluster matches its spec. If the same action repeats, it is not having the intended effect; check the RaftCluster's status.operation and conditions.",
-       "fieldConfig": {
-        "defaults": {
-         "custom": {
-          "axisSoftMin": 0,
-          "drawStyle": "line",
-          "fillOpacity": 8,
-          "lineWidth": 1,
-          "showPoints": "auto"
+         "description": "Reconciles of this cluster per second, by result. Normal: one 'ok' every few seconds. For 'error', see 'Failed reconciles'. The result 'standby' means that another operator process holds the cluster's Lease. If there are no reconciles, the operator is down; the cluster keeps serving clients, but is not repaired.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 8,
+            "lineWidth": 1,
+            "showPoints": "auto"
+           },
+           "unit": "ops"
+          },
+          "overrides": []
          },
-         "unit": "none"
-        },
-        "overrides": []
-       },
-       "gridPos": {
-        "h": 8,
-        "w": 8,
-        "x": 16,
-        "y": 209
-       },
-       "id": 92,
-       "options": {
-        "legend": {
-         "calcs": [
-          "lastNotNull",
-          "max"
+         "gridPos": {
+          "h": 8,
+          "w": 8,
+          "x": 0,
+          "y": 214
+         },
+         "id": 92,
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "sum by (result) (rate(oarlock_operator_reconciles_total{namespace=\"$namespace\",cluster=\"$cluster\"}[$__rate_interval]))",
+           "instant": false,
+           "legendFormat": "{{result}}",
+           "range": true,
+           "refId": "A"
+          }
          ],
-         "displayMode": "table",
-         "placement": "bottom",
-         "showLegend": true
+         "title": "Reconciles",
+         "transparent": false,
+         "type": "timeseries"
         },
-        "tooltip": {
-         "mode": "multi",
-         "sort": "desc"
-        }
-       },
-       "repeatDirection": "h",
-       "targets": [
         {
          "datasource": {
           "type": "prometheus",
           "uid": "${datasource}"
          },
-         "expr": "sum by (action) (increase(oarlock_operator_actions_total{namespace=\"$namespace\",cluster=\"$cluster\"}[$__rate_interval]))",
-         "instant": false,
-         "legendFormat": "{{action}}",
-         "range": true,
-         "refId": "A"
-        }
-       ],
-       "title": "Actions",
-       "transparent": false,
-       "type": "timeseries"
-      },
-      {
-       "datasource": {
-        "type": "prometheus",
-        "uid": "${datasource}"
-       },
-       "description": "RaftClusters that all scraped operators manage. Normal: the number that `kubectl get raft -A` lists. If it is 0, the operator sees no RaftClusters; check its log and its RBAC permissions.",
-       "fieldConfig": {
-        "defaults": {
-         "custom": {
-          "axisSoftMin": 0,
-          "drawStyle": "line",
-          "fillOpacity": 8,
-          "lineWidth": 1,
-          "showPoints": "auto"
+         "description": "The series 'available' is 1 while the Available condition is True, and 0 while it is False. The series 'last observed' is the time since the operator last read the cluster's objects. Normal: 'available' is 1, and 'last observed' is below one minute. If 'last observed' is higher, the operator is down or the API server rejects its requests; check the operator's log.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 8,
+            "lineWidth": 1,
+            "showPoints": "auto"
+           },
+           "unit": "none"
+          },
+          "overrides": []
          },
-         "unit": "none"
-        },
-        "overrides": []
-       },
-       "gridPos": {
-        "h": 8,
-        "w": 8,
-        "x": 0,
-        "y": 217
-       },
-       "id": 93,
-       "options": {
-        "legend": {
-         "calcs": [
-          "lastNotNull",
-          "max"
+         "gridPos": {
+          "h": 8,
+          "w": 8,
+          "x": 8,
+          "y": 214
+         },
+         "id": 93,
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "max(oarlock_operator_cluster_available{namespace=\"$namespace\",cluster=\"$cluster\"})",
+           "instant": false,
+           "legendFormat": "available",
+           "range": true,
+           "refId": "A"
+          },
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "time() - max(oarlock_operator_cluster_seen_timestamp_seconds{namespace=\"$namespace\",cluster=\"$cluster\"})",
+           "instant": false,
+           "legendFormat": "last observed (s)",
+           "range": true,
+           "refId": "B"
+          }
          ],
-         "displayMode": "table",
-         "placement": "bottom",
-         "showLegend": true
+         "title": "Availability and last observation",
+         "transparent": false,
+         "type": "timeseries"
         },
-        "tooltip": {
-         "mode": "multi",
-         "sort": "desc"
-        }
-       },
-       "repeatDirection": "h",
-       "targets": [
         {
          "datasource": {
           "type": "prometheus",
           "uid": "${datasource}"
          },
-         "expr": "sum(oarlock_operator_clusters)",
-         "instant": false,
-         "legendFormat": "clusters",
-         "range": true,
-         "refId": "A"
-        }
-       ],
-       "title": "Managed clusters",
-       "transparent": false,
-       "type": "timeseries"
-      },
-      {
-       "datasource": {
-        "type": "prometheus",
-        "uid": "${datasource}"
-       },
-       "description": "Lines of log output that all scraped operators dropped. Normal: 0. Otherwise, the log collector on the operator's Node is stuck or not running. The operator keeps working in that case.",
-       "fieldConfig": {
-        "defaults": {
-         "custom": {
-          "axisSoftMin": 0,
-          "drawStyle": "line",
-          "fillOpacity": 8,
-          "lineWidth": 1,
-          "showPoints": "auto"
+         "description": "Reconciles of this cluster that failed. Normal: 0, or a few while the API server restarts. If failures continue, the error is in the operator's log and in the Progressing condition, with the reason ReconcileError.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 8,
+            "lineWidth": 1,
+            "showPoints": "auto"
+           },
+           "unit": "none"
+          },
+          "overrides": []
          },
-         "unit": "none"
-        },
-        "overrides": []
-       },
-       "gridPos": {
-        "h": 8,
-        "w": 16,
-        "x": 8,
-        "y": 217
-       },
-       "id": 94,
-       "options": {
-        "legend": {
-         "calcs": [
-          "lastNotNull",
-          "max"
+         "gridPos": {
+          "h": 8,
+          "w": 8,
+          "x": 16,
+          "y": 214
+         },
+         "id": 94,
+         "interval": "1m",
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "sum by () ((last_over_time(oarlock_operator_reconcile_failures_total{namespace=\"$namespace\",cluster=\"$cluster\"}[$__interval]) - last_over_time(oarlock_operator_reconcile_failures_total{namespace=\"$namespace\",cluster=\"$cluster\"}[1h] offset $__interval) >= 0) or last_over_time(oarlock_operator_reconcile_failures_total{namespace=\"$namespace\",cluster=\"$cluster\"}[$__interval]))",
+           "instant": false,
+           "legendFormat": "failed",
+           "range": true,
+           "refId": "A"
+          }
          ],
-         "displayMode": "table",
-         "placement": "bottom",
-         "showLegend": true
+         "title": "Failed reconciles",
+         "transparent": false,
+         "type": "timeseries"
         },
-        "tooltip": {
-         "mode": "multi",
-         "sort": "desc"
-        }
-       },
-       "repeatDirection": "h",
-       "targets": [
         {
          "datasource": {
           "type": "prometheus",
           "uid": "${datasource}"
          },
-         "expr": "sum(increase(oarlock_operator_log_lines_dropped_total[$__rate_interval]))",
-         "instant": false,
-         "legendFormat": "dropped",
-         "range": true,
-         "refId": "A"
+         "description": "Duration of a reconcile of this cluster. Normal: p99 is below 1 s, plus the request timeout if a member does not respond. Values above 10 s indicate a slow API server.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 8,
+            "lineWidth": 1,
+            "showPoints": "auto"
+           },
+           "unit": "s"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 8,
+          "w": 8,
+          "x": 0,
+          "y": 222
+         },
+         "id": 95,
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "histogram_quantile(0.5, sum by (le) (rate(oarlock_operator_reconcile_duration_seconds_bucket{namespace=\"$namespace\",cluster=\"$cluster\"}[$__rate_interval])))",
+           "instant": false,
+           "legendFormat": "p50",
+           "range": true,
+           "refId": "A"
+          },
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "histogram_quantile(0.99, sum by (le) (rate(oarlock_operator_reconcile_duration_seconds_bucket{namespace=\"$namespace\",cluster=\"$cluster\"}[$__rate_interval])))",
+           "instant": false,
+           "legendFormat": "p99",
+           "range": true,
+           "refId": "B"
+          }
+         ],
+         "title": "Reconcile duration",
+         "transparent": false,
+         "type": "timeseries"
+        },
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "description": "Members that were added, promoted, demoted or removed. Normal: changes occur only after spec.replicas was changed or a disk was lost. If they repeat, `kubectl describe raft` shows an Event for each change.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 8,
+            "lineWidth": 1,
+            "showPoints": "auto"
+           },
+           "unit": "none"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 8,
+          "w": 8,
+          "x": 8,
+          "y": 222
+         },
+         "id": 96,
+         "interval": "1m",
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "sum by (kind) ((last_over_time(oarlock_operator_membership_changes_total{namespace=\"$namespace\",cluster=\"$cluster\"}[$__interval]) - last_over_time(oarlock_operator_membership_changes_total{namespace=\"$namespace\",cluster=\"$cluster\"}[1h] offset $__interval) >= 0) or last_over_time(oarlock_operator_membership_changes_total{namespace=\"$namespace\",cluster=\"$cluster\"}[$__interval]))",
+           "instant": false,
+           "legendFormat": "{{kind}}",
+           "range": true,
+           "refId": "A"
+          }
+         ],
+         "title": "Membership changes",
+         "transparent": false,
+         "type": "timeseries"
+        },
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "description": "Actions that the operator performed on this cluster, by type. Normal: none while the cluster matches its spec. If the same action repeats, it is not having the intended effect; check the RaftCluster's status.operation and conditions.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 8,
+            "lineWidth": 1,
+            "showPoints": "auto"
+           },
+           "unit": "none"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 8,
+          "w": 8,
+          "x": 16,
+          "y": 222
+         },
+         "id": 97,
+         "interval": "1m",
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "sum by (action) ((last_over_time(oarlock_operator_actions_total{namespace=\"$namespace\",cluster=\"$cluster\"}[$__interval]) - last_over_time(oarlock_operator_actions_total{namespace=\"$namespace\",cluster=\"$cluster\"}[1h] offset $__interval) >= 0) or last_over_time(oarlock_operator_actions_total{namespace=\"$namespace\",cluster=\"$cluster\"}[$__interval]))",
+           "instant": false,
+           "legendFormat": "{{action}}",
+           "range": true,
+           "refId": "A"
+          }
+         ],
+         "title": "Actions",
+         "transparent": false,
+         "type": "timeseries"
+        },
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "description": "RaftClusters that all scraped operators manage. Normal: the number that `kubectl get raft -A` lists. If it is 0, the operator sees no RaftClusters; check its log and its RBAC permissions.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 8,
+            "lineWidth": 1,
+            "showPoints": "auto"
+           },
+           "unit": "none"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 8,
+          "w": 8,
+          "x": 0,
+          "y": 230
+         },
+         "id": 98,
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "sum(oarlock_operator_clusters)",
+           "instant": false,
+           "legendFormat": "clusters",
+           "range": true,
+           "refId": "A"
+          }
+         ],
+         "title": "Managed clusters",
+         "transparent": false,
+         "type": "timeseries"
+        },
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "description": "Lines of log output that all scraped operators dropped. Normal: 0. Otherwise, the log collector on the operator's Node is stuck or not running. The operator keeps working in that case.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 8,
+            "lineWidth": 1,
+            "showPoints": "auto"
+           },
+           "unit": "none"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 8,
+          "w": 16,
+          "x": 8,
+          "y": 230
+         },
+         "id": 99,
+         "interval": "1m",
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "sum by () ((last_over_time(oarlock_operator_log_lines_dropped_total[$__interval]) - last_over_time(oarlock_operator_log_lines_dropped_total[1h] offset $__interval) >= 0) or last_over_time(oarlock_operator_log_lines_dropped_total[$__interval]))",
+           "instant": false,
+           "legendFormat": "dropped",
+           "range": true,
+           "refId": "A"
+          }
+         ],
+         "title": "Dropped operator log lines",
+         "transparent": false,
+         "type": "timeseries"
         }
        ],
-       "title": "Dropped operator log lines",
-       "transparent": false,
-       "type": "timeseries"
+       "title": "Operator",
+       "type": "row"
       }
      ],
      "refresh": "30s",
@@ -5504,7 +5860,7 @@ data:
         "name": "namespace",
         "query": {
          "qryType": 1,
-         "query": "label_values(oarlock_build_info, namespace)",
+         "query": "label_values({__name__=~\"oarlock_build_info|oarlock_operator_cluster_seen_timestamp_seconds\"}, namespace)",
          "refId": "namespace"
         },
         "refresh": 2,
@@ -5527,12 +5883,12 @@ data:
         "multi": false,
         "name": "cluster",
         "query": {
-         "qryType": 1,
-         "query": "label_values(oarlock_build_info{namespace=\"$namespace\"}, pod)",
+         "qryType": 3,
+         "query": "query_result(group by (cluster) (label_replace(last_over_time(oarlock_build_info{namespace=\"$namespace\"}[${__range_s}s]), \"cluster\", \"$1\", \"pod\", \"(.+)-[0-9]+\") or last_over_time(oarlock_operator_cluster_seen_timestamp_seconds{namespace=\"$namespace\"}[${__range_s}s])))",
          "refId": "cluster"
         },
         "refresh": 2,
-        "regex": "/^(.+)-[0-9]+$/",
+        "regex": "/cluster=\"([^\"]+)\"/",
         "skipUrlSync": false,
         "sort": 1,
         "type": "query"
@@ -5551,7 +5907,7 @@ data:
          "type": "prometheus",
          "uid": "${datasource}"
         },
-        "description": "Members of the cluster to show",
+        "description": "Members of the cluster to show in the rows below the overview",
         "includeAll": true,
         "label": "Member",
         "multi": true,

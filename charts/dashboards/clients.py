@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from charts.dashboards.kit import Panel, Query, graph
-from charts.dashboards.promql import m, quantile, rate, rise
+from charts.dashboards.promql import gauge, m, quantile, rate, rise
 
 
 def etcd_api() -> list[Panel]:
@@ -35,15 +35,15 @@ def etcd_api() -> list[Panel]:
             "Open HTTP/2 connections, and open calls including watch and keepalive streams. Normal: the numbers "
             "depend on your clients. If they grow for hours, a client is leaking connections or streams.",
             "short",
-            Query(m("oarlock_grpc_connections"), "{{pod}} connections"),
-            Query(m("oarlock_grpc_streams"), "{{pod}} calls"),
+            Query(gauge("oarlock_grpc_connections"), "{{pod}} connections"),
+            Query(gauge("oarlock_grpc_streams"), "{{pod}} calls"),
         ),
         graph(
             "Queued gRPC responses",
             "Memory used by gRPC responses that are waiting for their clients to read them. Normal: below a few MiB. "
             "A high value means that clients read large ranges or many events more slowly than the member sends them.",
             "bytes",
-            Query(m("oarlock_grpc_queued_bytes"), "{{pod}}"),
+            Query(gauge("oarlock_grpc_queued_bytes"), "{{pod}}"),
         ),
         graph(
             "Rejected gRPC calls and stalled watches",
@@ -53,7 +53,7 @@ def etcd_api() -> list[Panel]:
             "none",
             Query(rise(m("oarlock_grpc_calls_rejected_total"), "reason"), "calls: {{reason}}"),
             Query(rise(m("oarlock_watchers_rejected_total")), "{{pod}} watches rejected"),
-            Query(m("oarlock_watchers_stalled"), "{{pod}} watches stalled"),
+            Query(gauge("oarlock_watchers_stalled"), "{{pod}} watches stalled"),
         ),
     ]
 
@@ -67,8 +67,8 @@ def live_queries() -> list[Panel]:
             "series 'closed' counts the queries that were closed because their client stopped reading. Normal: the "
             "numbers depend on your clients, and none are closed.",
             "short",
-            Query(m("oarlock_live_queries"), "{{pod}} open"),
-            Query(m("oarlock_live_queries_distinct"), "{{pod}} distinct"),
+            Query(gauge("oarlock_live_queries"), "{{pod}} open"),
+            Query(gauge("oarlock_live_queries_distinct"), "{{pod}} distinct"),
             Query(rise(m("oarlock_live_queries_cut_off_total")), "{{pod}} closed"),
         ),
         graph(

@@ -1,68 +1,31 @@
-"""Defines the dashboard rows about Raft: the overview, members, elections and replication."""
+"""Defines the dashboard rows about Raft: the summary, members, elections and replication."""
 
 from __future__ import annotations
 
-from charts.dashboards.kit import Panel, Query, graph, number, timeline
-from charts.dashboards.promql import EVERY, m, quantile, rate, rise
-
-LEADER = m("oarlock_raft_role", 'role="leader"')
-READY = {1: ("ready", "green"), 0: ("not ready", "red")}
-LEADS = {1: ("leader", "blue"), 0: ("not leader", "transparent")}
+from charts.dashboards.kit import Panel, Query, graph, number
+from charts.dashboards.promql import EVERY, by_peer, by_pod, gauge, m, quantile, rate, rise
 
 
-def at_a_glance() -> list[Panel]:
+def summary() -> list[Panel]:
     return [
-        number(
-            "Members",
-            "Number of ready members, and number of members that Prometheus scrapes. Normal: both equal spec.replicas. "
-            "If fewer are ready, find the member in the Members row, then run `kubectl get raft` and `kubectl describe "
-            "pod`. If fewer are scraped, a Pod is missing or its port 2381 is unreachable.",
-            "none",
-            Query(f"sum({m('oarlock_member_ready')})", "ready"),
-            Query(f"count({m('oarlock_member_ready')})", "scraped"),
-        ),
-        number(
-            "Leader",
-            "The current leader. Normal: one Pod name. Without a leader, the cluster accepts no writes; check the "
-            "panels 'Member readiness' and 'Time since leader contact'. Two names can appear briefly when an old "
-            "leader is partitioned from the cluster. Reads and writes on the old leader then fail.",
-            "none",
-            Query(f"{LEADER} == 1", "{{pod}}"),
-            names=True,
-        ),
-        number(
-            "Term",
-            "Highest Raft term among the members. Normal: it increases by one with each leader change. If it increases "
-            "continuously, elections are failing; check the Elections row.",
-            "none",
-            Query(f"max({m('oarlock_raft_term')})", "term"),
-            span=2,
-        ),
-        number(
-            "Leader changes",
-            "Number of leader changes in the selected time range. Normal: 0, except during rolling updates and Node "
-            "drains. More than a few per hour indicate slow disks ('Log write latency'), CPU starvation ('CPU usage') "
-            "or packet loss ('Peer stream failures').",
-            "none",
-            Query(f"max(increase({m('oarlock_raft_leader_changes_total')}[$__range]))", "changes"),
-            above=((3, "orange"), (10, "red")),
-        ),
         number(
             "Writes",
             "Commands committed per second. Normal: the rate at which your clients write. If it is zero while clients "
             "are writing, the cluster cannot commit; check the panels 'Members' and 'Commit lag'.",
             "wps",
             Query(f"sum(rate({m('oarlock_raft_commit_latency_seconds_count')}[{EVERY}]))", "committed"),
+            span=4,
         ),
         number(
             "Commit latency, p99",
             "Time from when the leader proposes a write until the write is committed. A commit needs a network round "
             "trip and a disk write on a majority of the voters. Normal: below 50 ms on local SSDs. If it is higher, "
-            "check the panels 'Log write latency' and 'Time since peer contact'. This panel is empty while there are "
+            "check the panels 'Log write latency' and 'Time since peer contact'. This panel has no value while there are "
             "no writes.",
             "s",
             Query(quantile(0.99, m("oarlock_raft_commit_latency_seconds_bucket"), by=""), "p99"),
-            above=((0.1, "orange"), (0.5, "red")),
+            above=((0, "green"), (0.1, "orange"), (0.5, "red")),
+            span=4,
         ),
         number(
             "Lowest free space",
@@ -71,6 +34,7 @@ def at_a_glance() -> list[Panel]:
             "serves reads and deletes. Increase spec.storage.size, or delete keys.",
             "bytes",
             Query(f"min({m('oarlock_storage_free_bytes')})", "free"),
+            span=4,
         ),
         number(
             "Versions",
@@ -79,7 +43,7 @@ def at_a_glance() -> list[Panel]:
             "none",
             Query(f"count by (version) ({m('oarlock_build_info')})", "{{version}}"),
             names=True,
-            span=2,
+            span=6,
         ),
         number(
             "Revision",
@@ -87,22 +51,13 @@ def at_a_glance() -> list[Panel]:
             "decreases only if the cluster is recreated.",
             "none",
             Query(f"max({m('oarlock_store_revision')})", "revision"),
-            span=2,
+            span=6,
         ),
     ]
 
 
 def members() -> list[Panel]:
     return [
-        timeline(
-            "Member readiness",
-            "Whether each member's readiness probe succeeds. A voter that has lost contact with the leader stays "
-            "ready, so that it can serve stale reads. Normal: all members are ready. If a member stays unready, check "
-            "its log with `kubectl logs` and its state in 'Members by state'.",
-            Query(m("oarlock_member_ready"), "{{pod}}"),
-            READY,
-            span=6,
-        ),
         graph(
             "Members by state",
             "Number of members in each state. Normal: all members are Participating. A Replaying member is reading its "
@@ -110,29 +65,18 @@ def members() -> list[Panel]:
             "waits for the operator. For Corrupt, Stale, Removed and Outdated members, see `oarlock status` or the "
             "RaftCluster's status.members.",
             "none",
-            Query(f"sum by (state) ({m('oarlock_member_state')})", "{{state}}"),
+            Query(f"sum by (state) (max by (pod, state) ({m('oarlock_member_state')}))", "{{state}}"),
             stacked=True,
-            span=6,
+            span=12,
         ),
         graph(
-            "Failure tolerance",
-            "The series 'tolerance' is the number of additional voters that can fail before the quorum is lost. The "
-            "series 'unresponsive' is the number of members that do not respond to the leader. Normal: the tolerance "
-            "is 1 with three voters and 2 with five, and all members respond. If the tolerance is 0 with three or "
-            "more voters, bring the unresponsive member back before you change anything else.",
+            "Voters and unresponsive members",
+            "Number of voters, and number of members that do not respond to the leader. Both are absent while there "
+            "is no leader. Normal: all members respond. Otherwise, 'Time since peer contact' shows the member.",
             "none",
-            Query(f"max({m('oarlock_raft_failure_tolerance')})", "tolerance"),
             Query(f"max({m('oarlock_raft_voters')})", "voters"),
-            Query(f"count({m('oarlock_raft_peer_in_contact')} == 0) or vector(0)", "unresponsive"),
-            span=6,
-        ),
-        timeline(
-            "Leader history",
-            "Which member was the leader at each time. Normal: one bar at a time, and few changes. A gap is a period "
-            "without a leader. If the leader changes often, see the description of 'Leader changes'.",
-            Query(LEADER, "{{pod}}"),
-            LEADS,
-            span=6,
+            Query(f"sum(1 - {by_peer('oarlock_raft_peer_in_contact')})", "unresponsive"),
+            span=12,
         ),
     ]
 
@@ -145,10 +89,10 @@ def elections() -> list[Panel]:
             "the others is not receiving messages. If all lines keep increasing, no candidate can win the votes of a "
             "quorum.",
             "none",
-            Query(m("oarlock_raft_term"), "{{pod}}"),
+            Query(gauge("oarlock_raft_term"), "{{pod}}"),
         ),
         graph(
-            "Elections",
+            "Elections by member",
             "Elections that each member started and won. Normal: 0. If many elections start and none is won, there is "
             "no quorum or a member has a one-way network partition. The panel 'Time since leader contact' shows which "
             "members are affected.",
@@ -158,19 +102,20 @@ def elections() -> list[Panel]:
         ),
         graph(
             "Leader changes by member",
-            "Leader changes that each member observed. Normal: 0. Each change interrupts the writes in progress. "
+            "Leader changes that each member observed, including the first leader after its start. Normal: 0. "
+            "Each change interrupts the writes in progress. "
             "Unless the leadership was transferred, it also leaves the cluster without a leader for one to two "
             "seconds.",
             "none",
             Query(rise(m("oarlock_raft_leader_changes_total")), "{{pod}}"),
         ),
         graph(
-            "Time without a leader, p99",
-            "Time from when a member lost its leader until it learned of the next leader, with one point for each "
-            "such period. Normal: below three seconds, and close to zero after a leadership transfer. Longer times "
-            "indicate split votes or a missing quorum.",
+            "Time without a leader",
+            "Time from when a member lost its leader until it learned of the next leader. A point that covers several "
+            "such periods shows their sum. The wait for the first leader after a start is not included. Normal: 0, or "
+            "below three seconds for an election. Longer times indicate split votes or a missing quorum.",
             "s",
-            Query(quantile(0.99, m("oarlock_raft_election_duration_seconds_bucket")), "{{pod}}"),
+            Query(rise(m("oarlock_raft_election_duration_seconds_sum")), "{{pod}}"),
             span=12,
         ),
         graph(
@@ -179,7 +124,7 @@ def elections() -> list[Panel]:
             "If a member's value exceeds the election timeout (1 to 2 s), that member is partitioned from the leader. "
             "If all lines rise, the cluster has no leader.",
             "s",
-            Query(m("oarlock_raft_leader_contact_age_seconds"), "{{pod}}"),
+            Query(gauge("oarlock_raft_leader_contact_age_seconds"), "{{pod}}"),
             span=12,
         ),
     ]
@@ -188,20 +133,12 @@ def elections() -> list[Panel]:
 def replication() -> list[Panel]:
     return [
         graph(
-            "Commit lag",
-            "Entries in each member's log that are not committed yet. Normal: close to 0, or a few hundred under load. "
-            "If the value rises on the leader, no quorum is acknowledging its entries; the panel 'Replication lag by "
-            "peer' shows which peers are behind.",
-            "short",
-            Query(m("oarlock_raft_commit_lag_entries"), "{{pod}}"),
-        ),
-        graph(
             "Apply lag",
             "Committed entries that each member has not applied yet. Normal: close to 0. If the value rises, the "
             "member's disk or CPU is too slow for the load ('Apply latency', 'CPU usage'), or the member is replaying "
             "its log after a start.",
             "short",
-            Query(m("oarlock_raft_apply_lag_entries"), "{{pod}}"),
+            Query(gauge("oarlock_raft_apply_lag_entries"), "{{pod}}"),
         ),
         graph(
             "Replication lag by peer",
@@ -209,14 +146,14 @@ def replication() -> list[Panel]:
             "grows, the peer is down, partitioned or too slow for the load. If only just enough voters for a quorum "
             "keep up, one more failure stops all writes.",
             "short",
-            Query(m("oarlock_raft_peer_match_lag_entries"), "{{peer}}"),
+            Query(by_peer("oarlock_raft_peer_match_lag_entries"), "{{peer}}"),
         ),
         graph(
             "Time since peer contact",
             "Time since the leader last received a message from each peer. Normal: below 0.2 s. If a peer's value "
             "exceeds 2 s, that peer is down or partitioned from the leader.",
             "s",
-            Query(m("oarlock_raft_peer_contact_age_seconds"), "{{peer}}"),
+            Query(by_peer("oarlock_raft_peer_contact_age_seconds"), "{{peer}}"),
         ),
         graph(
             "Commit latency",
@@ -235,9 +172,9 @@ def replication() -> list[Panel]:
             "Log entries that each member appends, commits and applies per second. Normal: the rates are the same on "
             "all members. A member whose rates stay lower is falling behind the cluster.",
             "cps",
-            Query(f"deriv({m('oarlock_raft_last_index')}[{EVERY}])", "{{pod}} appended"),
-            Query(f"deriv({m('oarlock_raft_commit_index')}[{EVERY}])", "{{pod}} committed"),
-            Query(f"deriv({m('oarlock_raft_applied_index')}[{EVERY}])", "{{pod}} applied"),
+            Query(by_pod(f"deriv({m('oarlock_raft_last_index')}[{EVERY}])"), "{{pod}} appended"),
+            Query(by_pod(f"deriv({m('oarlock_raft_commit_index')}[{EVERY}])"), "{{pod}} committed"),
+            Query(by_pod(f"deriv({m('oarlock_raft_applied_index')}[{EVERY}])"), "{{pod}} applied"),
         ),
         graph(
             "Commands",

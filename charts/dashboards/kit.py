@@ -7,10 +7,12 @@
 
 from __future__ import annotations
 
+import itertools
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Literal, TypeVar
 
+from charts.dashboards.promql import STEP
 from grafana_foundation_sdk.builders import common as build_common
 from grafana_foundation_sdk.builders import dashboard as build
 from grafana_foundation_sdk.builders import prometheus, stat, statetimeline, timeseries
@@ -62,16 +64,20 @@ def number(
     *queries: Query,
     above: tuple[tuple[float, Colour], ...] = (),
     names: bool = False,
+    words: dict[int, tuple[str, str]] | None = None,
     span: int = 3,
 ) -> stat.Panel:
-    """Returns a stat panel with the latest value, which is green until it reaches a threshold in `above`.
+    """Returns a stat panel with the latest value, which has no color until it reaches a threshold in `above`.
 
-    With `names`, the panel shows the legend instead of the value.
+    A missing value is therefore never green. With `names`, the panel shows the legend instead of the value. `words`
+    maps values to labels and colors.
     """
-    values = len(queries) > 1
+    values = len(queries) > 1 or "{{" in queries[0].legend
     mode = common.BigValueTextMode.VALUE_AND_NAME if values else common.BigValueTextMode.VALUE
     panel = (
         stat.Panel()
+        .no_value("unknown")
+        .mappings([_value_map(words)] if words else [])
         .reduce_options(build_common.ReduceDataOptions().calcs(["lastNotNull"]))
         .graph_mode(common.BigValueGraphMode.NONE)
         .color_mode(common.BigValueColorMode.VALUE)
@@ -81,7 +87,7 @@ def number(
             .mode(dashboard.ThresholdsMode.ABSOLUTE)
             .steps(
                 [
-                    dashboard.Threshold(value=None, color="green"),
+                    dashboard.Threshold(value=None, color="text"),
                     *(dashboard.Threshold(value=bound, color=colour) for bound, colour in above),
                 ]
             )
@@ -94,13 +100,10 @@ def timeline(
     title: str, description: str, query: Query, words: dict[int, tuple[str, str]], span: int = 8
 ) -> statetimeline.Panel:
     """Returns a state timeline with one bar for each series. `words` maps each value to its label and color."""
-    told = {
-        str(value): dashboard.ValueMappingResult(text=word, color=colour, index=n)
-        for n, (value, (word, colour)) in enumerate(words.items())
-    }
     panel = (
         statetimeline.Panel()
-        .mappings([dashboard.ValueMap(options=told)])
+        .mappings([_value_map(words)])
+        .color_scheme(build.FieldColor().mode(dashboard.FieldColorModeId.FIXED).fixed_color("transparent"))
         .show_value(common.VisibilityMode.NEVER)
         .row_height(0.8)
         .legend(
@@ -113,6 +116,14 @@ def timeline(
     return _filled(panel, title, description, "none", (query,), size=(span, 8), latest=False)
 
 
+def _value_map(words: dict[int, tuple[str, str]]) -> dashboard.ValueMap:
+    options = {
+        str(value): dashboard.ValueMappingResult(text=word, color=colour, index=n)
+        for n, (value, (word, colour)) in enumerate(words.items())
+    }
+    return dashboard.ValueMap(options=options)
+
+
 def _filled(
     panel: P, title: str, description: str, unit: str, queries: Sequence[Query], *, size: tuple[int, int], latest: bool
 ) -> P:
@@ -120,6 +131,8 @@ def _filled(
     panel.title(title).description(description).unit(unit).datasource(SOURCE).height(height).span(span)
     for letter, query in zip("ABCDEFGH", queries):  # noqa: B905 - no panel has eight
         target = prometheus.Dataquery().expr(query.expression).legend_format(query.legend).ref_id(letter)
+        if STEP in query.expression:
+            panel.interval("1m")  # Each step must contain a scrape.
         panel.with_target((target.instant() if latest else target.range()).datasource(SOURCE))
     return panel
 
@@ -133,7 +146,7 @@ def variable(
         .label(label)
         .description(description)
         .datasource(SOURCE)
-        .query({"query": query, "refId": name, "qryType": 1})
+        .query({"query": query, "refId": name, "qryType": 3 if query.startswith("query_result") else 1})
         .refresh(dashboard.VariableRefresh.ON_TIME_RANGE_CHANGED)
         .sort(dashboard.VariableSort.ALPHABETICAL_ASC)
     )
@@ -152,6 +165,7 @@ def source_variable() -> build.DatasourceVariable:
 def assembled(
     title: str, uid: str, description: str, variables: Sequence[object], rows: dict[str, Sequence[Panel]]
 ) -> dashboard.Dashboard:
+    """Returns the dashboard, in which all rows except the first are collapsed."""
     made = (
         build.Dashboard(title)
         .uid(uid)
@@ -163,11 +177,14 @@ def assembled(
         .timezone("browser")
         .variables(list(variables))
     )
-    identifier = 0
-    for name, panels in rows.items():
-        identifier += 1
-        made.with_row(build.Row(name).id(identifier))
+    identifiers = itertools.count(1)
+    (name, panels), *collapsed = rows.items()
+    made.with_row(build.Row(name).id(next(identifiers)))
+    for panel in panels:
+        made.with_panel(panel.id(next(identifiers)))
+    for name, panels in collapsed:
+        row = build.Row(name).id(next(identifiers)).collapsed(True)
         for panel in panels:
-            identifier += 1
-            made.with_panel(panel.id(identifier))
+            row.with_panel(panel.id(next(identifiers)))
+        made.with_row(row)
     return made.build()

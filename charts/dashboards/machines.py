@@ -6,7 +6,7 @@ A cluster that runs the key-value store does not export these metrics, so the pa
 from __future__ import annotations
 
 from charts.dashboards.kit import Panel, Query, graph
-from charts.dashboards.promql import m, rate, rise
+from charts.dashboards.promql import gauge, m, rate, rise
 
 
 def commands_and_timers() -> list[Panel]:
@@ -17,14 +17,14 @@ def commands_and_timers() -> list[Panel]:
             "Timers of a custom state machine that have not fired yet, excluding periodic commands. Normal: the "
             "number depends on your state machine, and is the same on all members. The limit is 1,000,000.",
             "short",
-            Query(m("oarlock_machine_timers"), "{{pod}}"),
+            Query(gauge("oarlock_machine_timers"), "{{pod}}"),
         ),
         graph(
             "Timer delay",
             "How long the oldest pending timer has been overdue. Normal: below one second. The value grows while "
             "there is no leader, or if timers become due faster than the leader can execute them.",
             "s",
-            Query(m("oarlock_machine_timer_lag_seconds"), "{{pod}}"),
+            Query(gauge("oarlock_machine_timer_lag_seconds"), "{{pod}}"),
         ),
         graph(
             "Failed timers and slow commands",
@@ -59,6 +59,6 @@ def commands_and_timers() -> list[Panel]:
             "depends on your clients. For example, each idle worker of a queue has one waiting request. The limit is "
             "10,000 on each member.",
             "short",
-            Query(m("oarlock_machine_waiting_commands"), "{{pod}}"),
+            Query(gauge("oarlock_machine_waiting_commands"), "{{pod}}"),
         ),
     ]

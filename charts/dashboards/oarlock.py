@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import json
 
-from charts.dashboards import clients, consensus, machines, service
+from charts.dashboards import clients, consensus, machines, overview, service
 from charts.dashboards.kit import assembled, source_variable, variable
 from grafana_foundation_sdk.cog.encoder import JSONEncoder
 
@@ -27,10 +27,11 @@ LEFT_OUT = {
 """The metrics that appear on no panel, and the reason for each."""
 
 OF_OPERATOR = "Operator"
-"""The only row that needs the operator's metrics. All other rows use only the members' metrics."""
+"""The only row that needs the operator's metrics."""
 
 ROWS = {
-    "Overview": consensus.at_a_glance,
+    "Overview": overview.overview,
+    "Load, space and versions": consensus.summary,
     "Members": consensus.members,
     "Elections": consensus.elections,
     "Replication": consensus.replication,
@@ -45,20 +46,30 @@ ROWS = {
     OF_OPERATOR: service.operator,
 }
 
+# The operator's series keep a cluster selectable if all its members were down for the whole time range.
+KNOWN = "oarlock_operator_cluster_seen_timestamp_seconds"
 VARIABLES = (
     source_variable(),
-    variable("namespace", "Namespace", "Namespace of the cluster", "label_values(oarlock_build_info, namespace)"),
+    variable(
+        "namespace",
+        "Namespace",
+        "Namespace of the cluster",
+        f'label_values({{__name__=~"oarlock_build_info|{KNOWN}"}}, namespace)',
+    ),
     variable(
         "cluster",
         "Cluster",
         "Name of the RaftCluster, which is the name of its Pods without the ordinal",
-        'label_values(oarlock_build_info{namespace="$namespace"}, pod)',
-        regex="/^(.+)-[0-9]+$/",
+        "query_result(group by (cluster) ("
+        'label_replace(last_over_time(oarlock_build_info{namespace="$namespace"}[${__range_s}s]), '
+        '"cluster", "$1", "pod", "(.+)-[0-9]+") '
+        f'or last_over_time({KNOWN}{{namespace="$namespace"}}[${{__range_s}}s])))',
+        regex='/cluster="([^"]+)"/',
     ),
     variable(
         "pod",
         "Member",
-        "Members of the cluster to show",
+        "Members of the cluster to show in the rows below the overview",
         'label_values(oarlock_build_info{namespace="$namespace",pod=~"$cluster-[0-9]+"}, pod)',
         several=True,
     ),

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from charts.dashboards.kit import Panel, Query, graph
-from charts.dashboards.promql import EVERY, m, o, quantile, rate, rise
+from charts.dashboards.promql import by_pod, gauge, m, o, quantile, rate, rise
 
 
 def disk() -> list[Panel]:
@@ -36,7 +36,7 @@ def disk() -> list[Panel]:
             "after each snapshot. If the log grows for hours, snapshots are failing (see 'Snapshots'), or a snapshot "
             "transfer or a slow peer still needs the segments.",
             "bytes",
-            Query(m("oarlock_wal_bytes"), "{{pod}}"),
+            Query(gauge("oarlock_wal_bytes"), "{{pod}}"),
         ),
         graph(
             "Free disk space",
@@ -46,8 +46,8 @@ def disk() -> list[Panel]:
             "that was kept on the volume when a member was reset. You must delete any quarantined data that the "
             "member does not delete automatically.",
             "bytes",
-            Query(m("oarlock_storage_free_bytes"), "{{pod}}"),
-            Query(m("oarlock_storage_quarantine_bytes"), "{{pod}} quarantined"),
+            Query(gauge("oarlock_storage_free_bytes"), "{{pod}}"),
+            Query(gauge("oarlock_storage_quarantine_bytes"), "{{pod}} quarantined"),
         ),
         graph(
             "Disk faults",
@@ -57,9 +57,9 @@ def disk() -> list[Panel]:
             "that the member discarded at its last start, for example after a power failure. If that write contained "
             "committed entries, the other members still have them.",
             "none",
-            Query(m("oarlock_storage_low_on_space"), "{{pod}} low on space"),
-            Query(f"1 - {m('oarlock_storage_healthy')}", "{{pod}} failed"),
-            Query(m("oarlock_wal_cut_bytes"), "{{pod}} truncated"),
+            Query(gauge("oarlock_storage_low_on_space"), "{{pod}} low on space"),
+            Query(by_pod(f"1 - {m('oarlock_storage_healthy')}"), "{{pod}} failed"),
+            Query(gauge("oarlock_wal_cut_bytes"), "{{pod}} truncated"),
         ),
     ]
 
@@ -78,21 +78,21 @@ def snapshots() -> list[Panel]:
             Query(rise(m("oarlock_snapshot_count_total")), "{{pod}} taken"),
             Query(rise(m("oarlock_snapshot_installed_total")), "{{pod}} installed"),
             Query(rise(m("oarlock_snapshot_failures_total")), "{{pod}} failed"),
-            Query(m("oarlock_snapshots_damaged"), "{{pod}} damaged"),
+            Query(gauge("oarlock_snapshots_damaged"), "{{pod}} damaged"),
         ),
         graph(
             "Entries since the last snapshot",
             "Log entries that each member has applied since its last snapshot, and may have to replay after a crash. "
             "Normal: a sawtooth pattern. If the value grows for hours, snapshots are failing.",
             "short",
-            Query(f"{m('oarlock_raft_applied_index')} - {m('oarlock_snapshot_last_index')}", "{{pod}}"),
+            Query(by_pod(f"{m('oarlock_raft_applied_index')} - {m('oarlock_snapshot_last_index')}"), "{{pod}}"),
         ),
         graph(
             "Snapshot size",
             "Size of each member's latest snapshot. Normal: it grows and shrinks with the data. The volume needs "
             "space for two snapshots in addition to the log and the store.",
             "bytes",
-            Query(m("oarlock_snapshot_bytes"), "{{pod}}"),
+            Query(gauge("oarlock_snapshot_bytes"), "{{pod}}"),
         ),
         graph(
             "Snapshot duration, p99",
@@ -161,9 +161,9 @@ def http() -> list[Panel]:
             "these three values reaches 64 MiB, the member responds with status 429. This happens when clients write "
             "faster than the cluster can commit, or upload their requests too slowly.",
             "bytes",
-            Query(m("oarlock_commands_in_flight_bytes"), "{{pod}} writes in flight"),
-            Query(m("oarlock_wal_waiting_bytes"), "{{pod}} waiting for disk"),
-            Query(m("oarlock_http_reading_bytes"), "{{pod}} request bodies"),
+            Query(gauge("oarlock_commands_in_flight_bytes"), "{{pod}} writes in flight"),
+            Query(gauge("oarlock_wal_waiting_bytes"), "{{pod}} waiting for disk"),
+            Query(gauge("oarlock_http_reading_bytes"), "{{pod}} request bodies"),
         ),
         graph(
             "Pending reads, idempotency keys and downloads",
@@ -172,9 +172,9 @@ def http() -> list[Panel]:
             "idempotency keys that rises and falls with the write rate. Above 65,536 reads, 1,048,576 keys or 4 "
             "downloads, the member responds with status 429.",
             "none",
-            Query(m("oarlock_reads_waiting"), "{{pod}} reads"),
-            Query(m("oarlock_snapshot_readers"), "{{pod}} downloads"),
-            Query(m("oarlock_idempotency_records"), "{{pod}} idempotency keys"),
+            Query(gauge("oarlock_reads_waiting"), "{{pod}} reads"),
+            Query(gauge("oarlock_snapshot_readers"), "{{pod}} downloads"),
+            Query(gauge("oarlock_idempotency_records"), "{{pod}} idempotency keys"),
         ),
         graph(
             "Watches and leases",
@@ -183,7 +183,7 @@ def http() -> list[Panel]:
             "'closed' counts watches that were closed because the client read nothing for ten seconds; such a client "
             "can resume where it stopped. A cluster can have at most 100,000 leases.",
             "short",
-            Query(m("oarlock_watchers"), "{{pod}} watches"),
+            Query(gauge("oarlock_watchers"), "{{pod}} watches"),
             Query(rise(m("oarlock_watchers_cut_off_total")), "{{pod}} closed"),
             Query(f"max({m('oarlock_leases')})", "leases"),
         ),
@@ -252,7 +252,7 @@ def peers() -> list[Panel]:
             "Corrupt, stops voting and is replaced. Without such a majority, no member is marked as Corrupt. In that "
             "case, keep the volumes, compare `state_hash` in the members' status, and report the problem.",
             "none",
-            Query(f"sum by (pod) ({m('oarlock_raft_diverged_peers')})", "{{pod}}"),
+            Query(gauge("oarlock_raft_diverged_peers"), "{{pod}}"),
         ),
     ]
 
@@ -265,7 +265,7 @@ def processes() -> list[Panel]:
             "member that stays close to 1 is saturated, and its heartbeats are delayed. If a member is slow although "
             "it uses less than one core, check whether a CPU limit throttles it.",
             "none",
-            Query(f"rate({m('process_cpu_seconds_total')}[{EVERY}])", "{{pod}}"),
+            Query(rate(m("process_cpu_seconds_total")), "{{pod}}"),
         ),
         graph(
             "Resident memory",
@@ -273,22 +273,22 @@ def processes() -> list[Panel]:
             "memory pressure. Normal: it rises to about the size of the data and stays there. If members restart when "
             "their memory gets close to spec.resources.limits.memory, increase that limit.",
             "bytes",
-            Query(m("process_resident_memory_bytes"), "{{pod}}"),
+            Query(gauge("process_resident_memory_bytes"), "{{pod}}"),
         ),
         graph(
             "Open files",
             "Open file descriptors of each member, and their limit. Normal: a few dozen, plus one for each client "
             "connection. A value close to the limit means that clients open connections without closing them.",
             "none",
-            Query(m("process_open_fds"), "{{pod}}"),
-            Query(m("process_max_fds"), "{{pod}} limit"),
+            Query(gauge("process_open_fds"), "{{pod}}"),
+            Query(gauge("process_max_fds"), "{{pod}} limit"),
         ),
         graph(
             "Uptime",
             "Time since each member's process started. Normal: it rises steadily. Each drop is a restart; find the "
             "cause with `kubectl describe pod` and `kubectl logs --previous`.",
             "s",
-            Query(f"time() - {m('process_start_time_seconds')}", "{{pod}}"),
+            Query(f"time() - {gauge('process_start_time_seconds')}", "{{pod}}"),
             span=16,
         ),
         graph(
@@ -327,7 +327,7 @@ def operator() -> list[Panel]:
             "continue, the error is in the operator's log and in the Progressing condition, with the reason "
             "ReconcileError.",
             "none",
-            Query(f"sum(increase({o('oarlock_operator_reconcile_failures_total')}[{EVERY}]))", "failed"),
+            Query(rise(o("oarlock_operator_reconcile_failures_total"), by=""), "failed"),
         ),
         graph(
             "Reconcile duration",
@@ -364,7 +364,7 @@ def operator() -> list[Panel]:
             "Lines of log output that all scraped operators dropped. Normal: 0. Otherwise, the log collector on the "
             "operator's Node is stuck or not running. The operator keeps working in that case.",
             "none",
-            Query(f"sum(increase(oarlock_operator_log_lines_dropped_total[{EVERY}]))", "dropped"),
+            Query(rise("oarlock_operator_log_lines_dropped_total", by=""), "dropped"),
             span=16,
         ),
     ]

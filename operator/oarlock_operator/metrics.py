@@ -108,6 +108,13 @@ class Metrics:
             "Time when the operator last read the cluster's Kubernetes objects.",
             labels=("namespace", "cluster"),
         )
+        self.desired_members = self._declare(
+            Gauge,
+            "oarlock_operator_cluster_desired_members",
+            "The cluster's `spec.replicas`, or 0 if `spec.hibernated` is set.",
+            unit="members",
+            labels=("namespace", "cluster"),
+        )
         self.available = self._declare(
             Gauge,
             "oarlock_operator_cluster_available",
@@ -193,5 +200,5 @@ class Metrics:
         """Removes the time series of a deleted cluster. If the cluster is re-created, its counters start at zero."""
         self.set_cluster_conditions(namespace, cluster, ())
         counted = (self.reconciles, self.failures, self.duration, self.membership, self.actions)
-        for metric in (*counted, self.seen, self.available):
+        for metric in (*counted, self.seen, self.desired_members, self.available):
             metric.remove_by_labels({"namespace": namespace, "cluster": cluster})

@@ -26,6 +26,7 @@ from oarlock_operator.metrics import Metrics
 ROOT = Path(__file__).resolve().parents[2]
 SERIES = {"counter": ("_total",), "gauge": ("",), "histogram": ("_bucket", "_sum", "_count")}
 QUERIES = grafana.queries()
+FIRST_SCREEN = grafana.first_screen()
 PANELS = list(grafana.panels())
 
 
@@ -37,14 +38,32 @@ def test_dashboard_round_trips_through_the_grafana_model() -> None:
 
 
 def test_identifiers_and_titles_are_unique() -> None:
-    identifiers = collections.Counter(panel["id"] for panel in grafana.dashboard()["panels"])  # rows have one too
+    identifiers = collections.Counter(panel["id"] for panel in grafana.panels_and_rows())  # rows have one too
     titles = collections.Counter(panel["title"] for panel in PANELS)
     for found in (identifiers, titles):
         assert found.most_common(1)[0][1] == 1, found.most_common(2)
 
 
+def test_first_screen_has_about_ten_panels_and_the_other_rows_are_collapsed() -> None:
+    visible = [panel for panel in grafana.dashboard()["panels"] if panel["type"] != "row"]
+    first, *others = (panel for panel in grafana.dashboard()["panels"] if panel["type"] == "row")
+    assert 8 <= len(visible) <= 12
+    assert max(panel["gridPos"]["y"] + panel["gridPos"]["h"] for panel in visible) <= 16
+    assert not first["collapsed"]
+    assert all(row["collapsed"] and row["panels"] for row in others)
+
+
+def test_no_stat_panel_shows_an_old_value_or_is_green_without_data() -> None:
+    stats = {panel["title"]: panel for panel in PANELS if panel["type"] == "stat"}
+    for panel in stats.values():
+        assert all(target["instant"] and not target["range"] for target in panel["targets"])
+        assert panel["fieldConfig"]["defaults"]["thresholds"]["steps"][0]["color"] == "text"
+    lost = stats["Quorum"]["fieldConfig"]["defaults"]["mappings"][0]["options"]["0"]
+    assert (lost["text"], lost["color"]) == ("no quorum", "red")
+
+
 def test_no_panel_covers_another_or_leaves_the_grid() -> None:
-    places = [panel["gridPos"] for panel in grafana.dashboard()["panels"]]
+    places = [panel["gridPos"] for panel in grafana.panels_and_rows()]
     assert all(p["x"] >= 0 and p["x"] + p["w"] <= 24 for p in places)
     for a, b in itertools.combinations(places, 2):
         apart = a["x"] + a["w"] <= b["x"] or b["x"] + b["w"] <= a["x"]
@@ -66,7 +85,8 @@ def test_panel_has_a_unit_legend_description_and_data_source(panel: dict) -> Non
 @pytest.mark.parametrize("query", QUERIES, ids=lambda query: query.panel)
 def test_queries_select_only_the_chosen_cluster(query: grafana.Query) -> None:
     for metric, selected in re.findall(r"\b((?:oarlock|process)_\w+)(?:\{([^}]*)\})?", query.expression):
-        wanted = 'cluster="$cluster"' if metric.startswith(grafana.OPERATOR) else 'pod=~"$pod"'
+        members = 'pod=~"$cluster-[0-9]+"' if query in FIRST_SCREEN else 'pod=~"$pod"'
+        wanted = 'cluster="$cluster"' if metric.startswith(grafana.OPERATOR) else members
         whole = metric in ("oarlock_operator_clusters", "oarlock_operator_log_lines_dropped_total")  # of no cluster
         assert whole or ('namespace="$namespace"' in selected and wanted in selected), query
 

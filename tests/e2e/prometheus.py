@@ -25,27 +25,28 @@ Sample = dict[str, float]
 @dataclass(frozen=True)
 class Prometheus:
     url: str
+    http: httpx.Client
 
     def ask(self, query: str, by: str = "member", at: float | None = None) -> Sample:
         """The instant vector of `query`, now or `at` (seconds since the epoch), each value by its label `by`; NaN is
         left out."""
         asked = {"query": query} | ({} if at is None else {"time": str(at)})
-        answer = httpx.get(f"{self.url}/api/v1/query", params=asked, trust_env=False).raise_for_status()
+        answer = self.http.get(f"{self.url}/api/v1/query", params=asked).raise_for_status()
         rows = answer.json()["data"]["result"]
         told = {row["metric"].get(by, ""): float(row["value"][1]) for row in rows}
         return {label: value for label, value in told.items() if not math.isnan(value)}
 
-    def over(self, query: str, begin: float, end: float) -> list[dict[str, Any]]:
-        """Its series from `begin` to `end` (seconds since the epoch), a value a second, as a graph asks for them."""
-        when = {"start": begin, "end": end, "step": 1}
-        answer = httpx.get(f"{self.url}/api/v1/query_range", params={"query": query, **when}, trust_env=False)
+    def over(self, query: str, begin: float, end: float, step: int = 1) -> list[dict[str, Any]]:
+        """Its series from `begin` to `end` (seconds since the epoch), with a value every `step` seconds."""
+        when = {"start": begin, "end": end, "step": step}
+        answer = self.http.get(f"{self.url}/api/v1/query_range", params={"query": query, **when})
         rows: list[dict[str, Any]] = answer.raise_for_status().json()["data"]["result"]
         return rows
 
     def label_values(self, series: str, label: str) -> set[str]:
         """What `label` is among the series that fit."""
         where = f"{self.url}/api/v1/label/{label}/values"
-        return set(httpx.get(where, params={"match[]": series}, trust_env=False).raise_for_status().json()["data"])
+        return set(self.http.get(where, params={"match[]": series}).raise_for_status().json()["data"])
 
     def total(self, query: str) -> float:
         return sum(self.ask(f"sum({query})", by="").values())
@@ -101,20 +102,27 @@ def scraping(
             for job, targets in jobs.items()
         ],
     }
+    with serving(directory, configuration) as prometheus:
+        yield prometheus
+
+
+@contextlib.contextmanager
+def serving(directory: pathlib.Path, configuration: Mapping[str, object]) -> Iterator[Prometheus]:
+    """Runs Prometheus with this configuration, and with its database in `directory`/data."""
     file = directory / "prometheus.yml"
     file.write_text(json.dumps(configuration))  # JSON is YAML
     with socket.socket() as free:
         free.bind(("127.0.0.1", 0))
         port = free.getsockname()[1]
     told = [f"--config.file={file}", f"--storage.tsdb.path={directory}/data", f"--web.listen-address=127.0.0.1:{port}"]
-    with open(directory / "prometheus.log", "w") as log:
+    with open(directory / "prometheus.log", "w") as log, httpx.Client(trust_env=False, timeout=30) as http:
         process = subprocess.Popen(["prometheus", *told], stdout=log, stderr=log)
         try:
-            prometheus = Prometheus(f"http://127.0.0.1:{port}")
+            prometheus = Prometheus(f"http://127.0.0.1:{port}", http)
 
             def ready() -> bool:
                 with contextlib.suppress(httpx.TransportError):
-                    return httpx.get(f"{prometheus.url}/-/ready", trust_env=False).status_code == 200
+                    return http.get(f"{prometheus.url}/-/ready").status_code == 200
                 return False
 
             until("Prometheus is ready", ready, 20)

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import pathlib
-import subprocess
 import threading
 import time
 from collections.abc import Iterator
@@ -12,6 +10,7 @@ from collections.abc import Iterator
 import httpx
 import pytest
 from tests.e2e.cluster import Kubernetes
+from tests.e2e.partitions import cut_off
 from tests.e2e.prometheus import Prometheus, scraping
 from tests.e2e.raftcluster import RaftCluster
 from tests.support import grafana
@@ -32,8 +31,6 @@ OF_THE_OPERATOR = {
     *("oarlock_operator_reconcile_duration_seconds_bucket", "oarlock_operator_membership_changes_total"),
     *("oarlock_operator_cluster_available", "oarlock_operator_cluster_seen_timestamp_seconds"),
 }
-
-PEER_PORT = 2380
 
 
 @pytest.fixture(scope="module")
@@ -69,32 +66,6 @@ def write(address: str, key: str, seconds: float = 5.0) -> httpx.Response:
 def leader_of(prometheus: Prometheus) -> str:
     told = prometheus.until('oarlock_raft_role{role="leader"} == 1', lambda leaders: len(leaders) == 1)
     return next(iter(told))
-
-
-@contextlib.contextmanager
-def cut_off(kube: Kubernetes, pod: str) -> Iterator[None]:
-    """No packet of the peer port enters or leaves the pod; clients and Prometheus still reach it."""
-    found = kube.get("pod", pod, "-n", "default")
-    n = int(found["spec"]["nodeName"].removeprefix("kt-"))
-    netns = pod_netns(kube, n, found["status"]["podIP"])
-    rules = ["add table inet cut"]
-    for hook in ("input", "output"):
-        rules.append(f"add chain inet cut {hook} {{ type filter hook {hook} priority 0; }}")
-        rules += [f"add rule inet cut {hook} tcp {side} {PEER_PORT} drop" for side in ("dport", "sport")]
-    subprocess.run(["nsenter", f"--net={netns}", "nft", "-f", "-"], input="\n".join(rules), text=True, check=True)
-    try:
-        yield
-    finally:
-        subprocess.run(["nsenter", f"--net={netns}", "nft", "delete", "table", "inet", "cut"], check=True)
-
-
-def pod_netns(kube: Kubernetes, node: int, address: str) -> pathlib.Path:
-    init = int((kube.state / f"node-{node}/pid").read_text())
-    for path in pathlib.Path(f"/proc/{init}/root/run/netns").iterdir():
-        shown = subprocess.run(["nsenter", f"--net={path}", "ip", "-o", "addr"], capture_output=True, text=True)
-        if f" {address}/" in shown.stdout:
-            return path
-    raise LookupError(f"no network namespace on node {node} has {address}")
 
 
 def test_prometheus_scrapes_every_member_and_operator_metric(prometheus: Prometheus, addresses: dict[str, str]) -> None:

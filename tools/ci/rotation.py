@@ -48,6 +48,7 @@ SCENARIOS = {
     "helm": ("tests/e2e/scenarios/helm.py",),
     "production": ("tests/e2e/scenarios/production.py", "-k", "TestExample"),
     "charts from 0.3.0": ("tests/e2e/scenarios/production.py", "-k", "TestRelease"),
+    "dashboard": ("tests/e2e/scenarios/dashboard.py",),
     "clouds": ("tests/e2e/scenarios/cloud_faults.py",),
     "machines": ("tests/e2e/scenarios/machines.py",),
     "encryption": ("tests/e2e/scenarios/tls.py",),

@@ -44,7 +44,7 @@ class ChangeNotifier:
         self._history = history
         self._transport, self._metrics, self._callbacks, self._monotonic = transport, metrics, callbacks, monotonic
         self._leader: tuple[NodeId, int] = (NOBODY, 0)
-        self._without_leader_since: float | None = self._monotonic()
+        self._without_leader_since: float | None = None
         self._has_had_leader = False
         self._configuration: PlacedConfiguration | None = None
         self._outline: Outline | None = None
@@ -84,7 +84,7 @@ class ChangeNotifier:
                 self._metrics.election_duration.observe(self._monotonic() - self._without_leader_since)
                 self._without_leader_since = None
             log.info("leader_elected", leader=core.leader, term=core.term, leads=core.role is Role.LEADER)
-        elif self._without_leader_since is None:
+        elif self._has_had_leader and self._without_leader_since is None:
             self._without_leader_since = self._monotonic()
             log.info("leader_lost", term=core.term)
         self._callbacks.changed()

@@ -66,8 +66,8 @@ class Counters:
         Section.QUORUM,
         "oarlock_raft_election_duration_seconds",
         "histogram",
-        "Duration of each period in which the member knew of no leader. Such a period begins when the member starts "
-        "or loses its leader.",
+        "Time from the loss of a leader until the member learned of the next leader. The wait for the first leader "
+        "after the member's start is not included.",
     )
     commit_latency: Histogram = metric_field(
         Histogram,

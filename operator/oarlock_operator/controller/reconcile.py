@@ -317,6 +317,8 @@ class Reconciler:
 
     async def _write_status(self, world: ObservedState, diagnosis: Diagnosis, decision: Decision, error: str) -> None:
         now = self._wall()
+        spec = world.cluster.spec
+        self._metrics.desired_members.labels(self._namespace, self._name).set(0 if spec.hibernated else spec.replicas)
         live = world.cluster.status
         desired, before = self._build_status(world, diagnosis, decision, error), self._find_previous_status(live)
         self._metrics.set_available(self._namespace, self._name, cluster_status.is_serving(desired, world.cluster))

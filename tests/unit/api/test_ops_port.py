@@ -102,7 +102,7 @@ async def test_metrics_reflect_requests_commits_and_snapshots(tmp_path: Path) ->
         assert after["oarlock_raft_role{role=leader}"] == 1
         assert sum(v for k, v in after.items() if k.startswith("oarlock_raft_role{")) == 1
         assert after["oarlock_raft_elections_won_total"] >= 1
-        assert after["oarlock_raft_election_duration_seconds_count"] >= 1
+        assert after["oarlock_raft_election_duration_seconds_count"] == 0, "the member has never lost a leader"
 
 
 async def test_idempotency_records_and_waiting_reads_have_metrics(tmp_path: Path) -> None:

@@ -36,6 +36,9 @@ MAX_BACKLOG_BYTES: Final = 256 << 10  # A call with this much queued output has 
 PROGRESS_BYTES: Final = 16 << 10  # A stream counts as stalled until its client has accepted this much more output.
 EVICTION_SECONDS: Final = 0.9  # While memory is scarce, a stream is reset if it stalls from one sweep to the next.
 
+_FAILURES = (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED, Code.RESOURCE_EXHAUSTED, Code.INTERNAL)
+_STOPPED = "etcdserver: server stopped"
+
 
 class CallOwner(Protocol):
     """The interface that a call requires from its connection."""
@@ -165,6 +168,9 @@ class GrpcCall:
         if self._part_bytes and (error is None or error.code is not Code.UNAVAILABLE):
             cause = "oarlock: the response is incomplete" + (f": {error.message}" if error is not None else "")
             error = RpcError(Code.UNAVAILABLE, cause, OUTCOME_UNKNOWN)
+        # Clients resume the streams of a stopping member on a different member, so those streams have not failed.
+        if error is not None and error.code in _FAILURES and not (self.streams and error.message == _STOPPED):
+            self._owner.port.counts.failed += 1
         trailers = OK_TRAILERS if error is None else status_trailers(error)
         if self._sent_bytes:
             self._owner.session.send_trailers(self._stream, trailers)
@@ -298,7 +304,7 @@ class GrpcCall:
     def end_for_shutdown(self) -> None:
         """Ends a streaming call, which could last indefinitely. A unary call is left to finish."""
         if self.streams:
-            self._fail(Code.UNAVAILABLE, "etcdserver: server stopped")
+            self._fail(Code.UNAVAILABLE, _STOPPED)
 
     def _fail(self, code: Code, message: str) -> None:
         """Ends the call with an error that the gRPC layer detected, such as an exceeded time limit.
@@ -321,6 +327,9 @@ class GrpcCall:
             self._owner.port.waiting_for_memory.pop(self._report_writable, None)
         if not self.ended:
             self.ended = True
+            # A client cancels a call at its deadline. That is normal only for streams, locks and elections.
+            if b"grpc-timeout" in self.metadata and not self.streams and self._method.path.startswith("/etcdserverpb."):
+                self._owner.port.counts.failed += 1
             if self._buffer is not None:
                 self._buffer.clear()
             listener, self.listener = self.listener, None

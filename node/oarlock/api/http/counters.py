@@ -6,6 +6,7 @@ safety rule 33 (bounded resources).
 
 from __future__ import annotations
 
+import time
 from dataclasses import dataclass, field
 
 from oarlock.metric_declarations import Section, metric_field
@@ -13,6 +14,9 @@ from oarlock.runtime.metrics import Histogram
 
 OTHER = "other"
 """The route label of a request that matches no route."""
+
+FAILURE_STATUSES = (429, 500, 503, 504, 507)
+"""The statuses of requests that failed through no fault of the client."""
 
 
 @dataclass(slots=True)
@@ -51,6 +55,7 @@ class GrpcTransportCounts:
         unit="calls",
         labels=("reason",),
     )
+    failed: int = 0  # Calls that failed through no fault of the client.
 
 
 @dataclass(slots=True)
@@ -90,6 +95,16 @@ class HttpCounts:
     rejected: dict[str, dict[str, int]] = field(default_factory=dict)  # Rejected connections, by port and by reason.
     rpcs: dict[tuple[str, int], int] = field(default_factory=dict)  # Calls of etcd's API, by path and status code.
     grpc_transport: GrpcTransportCounts = field(default_factory=GrpcTransportCounts)
+    started: float = field(default_factory=time.time)  # The Unix time at which all counts were zero.
+
+    @property
+    def failed(self) -> int:
+        """The number of failed requests to the client API. Probes and the admin API are not included."""
+        return sum(
+            count
+            for (route, status), count in self.requests.items()
+            if status in FAILURE_STATUSES and route.partition(" ")[2].startswith(("/v1/", "/v3"))
+        )
 
     def add_rpc(self, path: str, code: int, seconds: float) -> None:
         try:

@@ -106,6 +106,15 @@ MEMBER_METRICS: Mapping[Section, Sequence[Metric[Scrape]]] = {
             read=lambda scrape: scrape.status.term,
         ),
         Metric(
+            "oarlock_raft_leader_term",
+            "gauge",
+            "The term of the current leader. The series is absent while the member knows no leader. Its label changes "
+            "when the cluster is restored, recovered or re-created, so its growth is the number of elections.",
+            unit="term",
+            labels=("raft_cluster_id",),
+            read=lambda scrape: {scrape.status.cluster_id: scrape.status.term} if scrape.status.leader else NO_SERIES,
+        ),
+        Metric(
             "oarlock_raft_leader_contact_age_seconds",
             "gauge",
             "Time since the member last received a message from a leader. If the member has received no such message, "
@@ -365,6 +374,19 @@ MEMBER_METRICS: Mapping[Section, Sequence[Metric[Scrape]]] = {
         ),
     ),
     Section.HTTP: (
+        Metric(
+            "oarlock_client_errors_total",
+            "counter",
+            "Client requests that failed because of a missing leader, a timeout, overload, a full disk or an internal "
+            "error. The label `api` is `HTTP` or `gRPC`. The label `started` is the Unix time of the member's start, "
+            "so each series starts at zero and never resets.",
+            unit="requests",
+            labels=("api", "started"),
+            read=lambda scrape: {
+                ("HTTP", f"{scrape.counts.started:.3f}"): scrape.counts.failed,
+                ("gRPC", f"{scrape.counts.started:.3f}"): scrape.counts.grpc_transport.failed,
+            },
+        ),
         Metric(
             "oarlock_http_connections_rejected_total",
             "counter",
