@@ -8,6 +8,8 @@ docs/runbook.md from this module. The runbook has a section with instructions fo
 * A member that is down exports no metrics, so the alerts detect it through the leader's metrics. A cluster that was
   stopped on purpose has no series that could fire an alert.
 * A cluster's name is its Pod name without the ordinal. Outside Kubernetes, it is the name of the Prometheus job.
+* An alert's labels, and therefore its timer, survive the replacement of a Pod. Alerts with long delays also bridge the
+  gap in which a member, the leader or the active operator is missing.
 * Each alert's delay (`after`) is long enough that a rolling update, which restarts one member at a time, does not fire
   the alert.
 """
@@ -15,10 +17,13 @@ docs/runbook.md from this module. The runbook has a section with instructions fo
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Literal
 
+from charts.elections import elections
+
+GAP = "3m"  # The time for which the last value of a missing series still counts.
 RUNBOOK = "docs/runbook.md"
 CLUSTER = "{{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }}"
 MEMBER = "{{ with $labels.namespace }}{{ . }}/{{ end }}{{ or $labels.pod $labels.instance }}"
@@ -34,25 +39,61 @@ class Alert:
     when: str  # the "Fires when" column in the runbook
 
 
-def by_cluster(function: str, series: str) -> str:
-    """Aggregates a series to one value for each cluster, with the labels `namespace` and `cluster`."""
+def by_cluster(function: str, series: str, *labels: str) -> str:
+    """Aggregates a series to one value for each cluster, with `namespace`, `cluster` and the given labels."""
     named = f'label_replace({series}, "cluster", "$1", "job", "(.+)")'
     named = f'label_replace({named}, "cluster", "$1", "pod", "(.+)-[0-9]+")'
-    return f"{function} by (namespace, cluster) ({named})"
+    return by_resource(function, named, *labels)
 
+
+def by_resource(function: str, series: str, *labels: str) -> str:
+    """Aggregates a series that already has the label `cluster`, such as those of all operator replicas."""
+    return f"{function} by ({', '.join(('namespace', 'cluster', *labels))}) ({series})"
+
+
+def by_member(function: str, series: str, *labels: str) -> str:
+    """Aggregates a series to one value for each member. Its address identifies a member only if it has no Pod."""
+    kept = ", ".join(("namespace", "job", "pod", "instance", *labels))
+    distinct = f'label_replace({series}, "address", "$1", "instance", "(.+)")'  # Prometheus rejects equal label sets.
+    return f'{function} by ({kept}) (label_replace({distinct}, "instance", "", "pod", ".+"))'
+
+
+def bridged(aggregate: Callable[..., str], metric: str, *labels: str, gap: str = GAP) -> str:
+    """Returns the aggregated gauge, or its last value if it has been missing for less than `gap`."""
+    return (
+        f"({aggregate('max', metric, *labels)}\n  or {aggregate('max', f'last_over_time({metric}[{gap}])', *labels)})"
+    )
+
+
+APPLY_LAG = bridged(by_member, "oarlock_raft_apply_lag_entries")
+FREE_BYTES = bridged(by_member, "oarlock_storage_free_bytes")
+EXPIRES = bridged(by_member, "oarlock_certificate_expires_timestamp_seconds")
+
+MEMBER_DOWN = f"""\
+{by_cluster("min", "oarlock_raft_peer_in_contact", "peer")} == 0
+# During an election, no leader reports on the peers.
+or ({by_cluster("max", f"last_over_time(oarlock_raft_peer_in_contact[{GAP}])", "peer")} == 0
+  unless on (namespace, cluster) {by_cluster("count", "oarlock_raft_voters")})"""
+
+SNAPSHOT_FAILING = f"""\
+{by_member("max", "increase(oarlock_snapshot_failures_total[5m])")} > 0
+# A new Pod's failures can precede its first scrape.
+or {by_member("max", "oarlock_snapshot_failures_total unless oarlock_snapshot_failures_total offset 5m")} > 0"""
 
 NO_LEADER = f"""\
 # Members are running but have no contact with a leader. Members with an empty disk (term 0) do not expect a leader.
-{by_cluster("min", "(oarlock_raft_leader_contact_age_seconds and oarlock_raft_term > 0)")} > 5
+{by_cluster("min", "(oarlock_raft_leader_contact_age_seconds and oarlock_raft_term > 0)")} >= 0
+# A member that has just restarted also has a low contact age, but it has not seen a leader.
+unless {by_cluster("min", "(oarlock_raft_leader_contact_age_seconds and oarlock_raft_leader_changes_total > 0)")} <= 5
 # No member is reachable. The operator exports this series only if the cluster should be running.
-or max by (namespace, cluster) (oarlock_operator_cluster_available) == 0
+or {bridged(by_resource, "oarlock_operator_cluster_available", gap="1m")} == 0
 # The same case outside Kubernetes: all targets that were members within the last day are down.
 or {by_cluster("max", '(up{pod=""} and on (job, instance) present_over_time(oarlock_member_ready[1d]))')} == 0"""
 
 UNSEEN = f"""\
 time() - max by (namespace, cluster) (last_over_time(oarlock_operator_cluster_seen_timestamp_seconds[1d])) > 120
 # Only clusters with running members count, so that a deleted cluster does not fire the alert.
-and on (namespace, cluster) {by_cluster("count", "oarlock_member_ready")}"""
+and on (namespace, cluster) {bridged(by_cluster, "oarlock_member_ready")}"""
 
 ALERTS = (
     Alert(
@@ -67,16 +108,16 @@ ALERTS = (
         "OarlockLeaderChanges",
         "warning",
         5,
-        f"{by_cluster('max', 'round(increase(oarlock_raft_leader_changes_total[10m]))')} > 3",
-        f"The leader of cluster {CLUSTER} has changed "
-        '{{ $value | printf "%.0f" }} times in 10 minutes. Each change can delay requests by 1 to 2 seconds.',
-        "The leader has changed more than three times in 10 minutes.",
+        f"({elections(by_cluster, '', '10m', '10m')}) > 3",
+        f"Cluster {CLUSTER} has had {{{{ $value }}}} elections in 10 minutes. "
+        "Each election can delay requests by 1 to 2 seconds.",
+        "There were more than three elections in 10 minutes.",
     ),
     Alert(
         "OarlockMemberDown",
         "warning",
         10,
-        f"{by_cluster('min', 'oarlock_raft_peer_in_contact').replace('cluster)', 'cluster, peer)', 1)} == 0",
+        MEMBER_DOWN,
         "Member {{ $labels.peer }} of cluster " + CLUSTER + " has not responded to the leader for 10 minutes.",
         "A member does not respond to the leader.",
     ),
@@ -84,8 +125,8 @@ ALERTS = (
         "OarlockQuorumAtRisk",
         "warning",
         15,
-        f"{by_cluster('max', 'oarlock_raft_voters')} >= 3\n"
-        f"and on (namespace, cluster) {by_cluster('max', 'oarlock_raft_failure_tolerance')} <= 0",
+        f"{bridged(by_cluster, 'oarlock_raft_voters')} >= 3\n"
+        f"and on (namespace, cluster) {bridged(by_cluster, 'oarlock_raft_failure_tolerance')} <= 0",
         f"Only a bare majority of the {{{{ $value }}}} voters in cluster {CLUSTER} is responding. "
         "If one more voter fails, the cluster cannot accept writes.",
         "A cluster with three or more voters would lose its quorum if one more voter failed.",
@@ -94,7 +135,7 @@ ALERTS = (
         "OarlockCommitLag",
         "warning",
         5,
-        f"{by_cluster('max', 'avg_over_time(oarlock_raft_commit_wait_seconds[5m])')} > 1",
+        f"avg_over_time({by_cluster('max', 'oarlock_raft_commit_wait_seconds')}[5m:]) > 1",
         f"Writes to cluster {CLUSTER} are waiting {{{{ $value | humanizeDuration }}}} for a quorum to commit them.",
         "The oldest uncommitted write has waited for more than one second, averaged over 5 minutes.",
     ),
@@ -102,8 +143,8 @@ ALERTS = (
         "OarlockApplyLag",
         "warning",
         10,
-        "oarlock_raft_apply_lag_entries > 1000\n"
-        "or (oarlock_raft_apply_lag_entries > 0 and changes(oarlock_raft_applied_index[5m]) == 0)",
+        f"{APPLY_LAG} > 1000\n"
+        f"or ({APPLY_LAG} > 0\n  and {by_member('max', 'changes(oarlock_raft_applied_index[5m])')} == 0)",
         f"Member {MEMBER} has not applied {{{{ $value }}}} committed log entries. "
         "Reads from this member are delayed or stale.",
         "A member has more than 1,000 committed entries left to apply, or has entries left and has applied none for 5 "
@@ -113,7 +154,7 @@ ALERTS = (
         "OarlockSlowDisk",
         "warning",
         10,
-        "histogram_quantile(0.99, rate(oarlock_wal_fsync_seconds_bucket[5m])) > 0.5",
+        f"histogram_quantile(0.99, {by_member('sum', 'rate(oarlock_wal_fsync_seconds_bucket[5m])', 'le')}) > 0.5",
         f"The disk of member {MEMBER} takes {{{{ $value | humanizeDuration }}}} to sync a log write (99th percentile).",
         "The 99th percentile of a member's log write latency is above 500 ms.",
     ),
@@ -121,7 +162,7 @@ ALERTS = (
         "OarlockDiskFillingUp",
         "warning",
         30,
-        "oarlock_storage_free_bytes and predict_linear(oarlock_storage_free_bytes[1h], 4 * 3600) < 0",
+        f"{FREE_BYTES}\nand predict_linear({by_member('max', 'oarlock_storage_free_bytes')}[1h:], 4 * 3600) < 0",
         f"At the current rate, the disk of member {MEMBER} will be full within 4 hours. "
         "It has {{ $value | humanize1024 }}B free.",
         "At the rate of the last hour, a member's disk will be full within 4 hours.",
@@ -130,7 +171,7 @@ ALERTS = (
         "OarlockDiskFillingUp",
         "critical",
         5,
-        "oarlock_storage_free_bytes and oarlock_storage_low_on_space == 1",
+        f"{FREE_BYTES}\nand {bridged(by_member, 'oarlock_storage_low_on_space')} == 1",
         f"The disk of member {MEMBER} has only {{{{ $value | humanize1024 }}}}B free. "
         "The cluster rejects puts when half or more of its voters are low on space.",
         "A member is low on disk space. The cluster rejects puts when half or more of its voters are low on space.",
@@ -139,7 +180,7 @@ ALERTS = (
         "OarlockSnapshotFailing",
         "warning",
         15,
-        "increase(oarlock_snapshot_failures_total[5m]) > 0",
+        SNAPSHOT_FAILING,
         f"Snapshots on member {MEMBER} have been failing for 15 minutes. Its log can grow until the disk is full.",
         "A member repeatedly fails to take a snapshot or to fetch one from another member.",
     ),
@@ -166,7 +207,7 @@ ALERTS = (
         "OarlockCertificateExpires",
         "warning",
         5,
-        "oarlock_certificate_expires_timestamp_seconds < time() + 14 * 86400",
+        f"{EXPIRES} < time() + 14 * 86400",
         f"The certificate of member {MEMBER} expires at {{{{ $value | humanizeTimestamp }}}}.",
         "A member's certificate expires within 14 days.",
     ),
@@ -174,7 +215,7 @@ ALERTS = (
         "OarlockCertificateExpires",
         "critical",
         5,
-        "oarlock_certificate_expires_timestamp_seconds < time() + 3 * 86400",
+        f"{EXPIRES} < time() + 3 * 86400",
         f"The certificate of member {MEMBER} expires at {{{{ $value | humanizeTimestamp }}}}.",
         "A member's certificate expires within 3 days.",
     ),
@@ -182,7 +223,7 @@ ALERTS = (
         "OarlockBackupTooOld",
         "warning",
         5,
-        "time() - max by (namespace, cluster, schedule) (oarlock_operator_backup_due_timestamp_seconds) > 3600",
+        f"time() - {bridged(by_resource, 'oarlock_operator_backup_due_timestamp_seconds', 'schedule')} > 3600",
         f"A backup of cluster {CLUSTER} on the schedule {{{{ $labels.schedule }}}} "
         "was due {{ $value | humanizeDuration }} ago, and no backup has succeeded since.",
         "A backup of a RaftBackupSchedule was due more than one hour ago, and no backup has succeeded since.",

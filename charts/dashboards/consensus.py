@@ -20,8 +20,8 @@ def summary() -> list[Panel]:
             "Commit latency, p99",
             "Time from when the leader proposes a write until the write is committed. A commit needs a network round "
             "trip and a disk write on a majority of the voters. Normal: below 50 ms on local SSDs. If it is higher, "
-            "check the panels 'Log write latency' and 'Time since peer contact'. This panel has no value while there are "
-            "no writes.",
+            "check the panels 'Log write latency' and 'Time since peer contact'. This panel has no value while there "
+            "are no writes.",
             "s",
             Query(quantile(0.99, m("oarlock_raft_commit_latency_seconds_bucket"), by=""), "p99"),
             above=((0, "green"), (0.1, "orange"), (0.5, "red")),

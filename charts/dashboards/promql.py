@@ -45,7 +45,8 @@ def gauge(metric: str) -> str:
 
 def by_peer(metric: str) -> str:
     """Returns one series for each peer's Pod, across leader changes and the new node ID of a replaced member."""
-    return aggregate("max", f'label_replace({m(metric)}, "peer", "$1", "peer", "(.+-[0-9]+)-[^-]+")', "peer")
+    distinct = f'label_replace({m(metric)}, "node_id", "$1", "peer", "(.+)")'  # Prometheus rejects equal label sets.
+    return aggregate("max", f'label_replace({distinct}, "peer", "$1", "peer", "(.+-[0-9]+)-[^-]+")', "peer")
 
 
 def rise(selected: str, by: str = "pod") -> str:

@@ -8,18 +8,22 @@ from __future__ import annotations
 
 import json
 import pathlib
+import re
 import subprocess
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 
+import yaml
 from charts.alerts import ALERTS, Alert, section
 
 STEP, BEGIN, END = 30, 40, 160  # seconds between two samples; a scenario's first sample, and the last one
 LEADER, NUMBERS = 0, (0, 1, 2)
+LEADER_TERM = 'oarlock_raft_leader_term{raft_cluster_id="a"}'
 MEMBER = {
     "up": "1",
     "oarlock_member_ready": "1",
     "oarlock_raft_term": "3",
+    LEADER_TERM: "3",
     "oarlock_raft_leader_contact_age_seconds": "0.1",
     "oarlock_raft_leader_changes_total": "1",
     "oarlock_raft_commit_wait_seconds": "0",
@@ -57,10 +61,30 @@ def gone(*numbers: int) -> dict[int | None, dict[str, str]]:
     return {n: dict.fromkeys([*MEMBER, *(LEADS if n == LEADER else ())], GONE) for n in numbers}
 
 
+def _expand(values: str) -> Iterator[str]:
+    """Yields the samples of promtool's notation, in which "1+2x3" is 1, 3, 5, 7."""
+    for word in values.split():
+        if word.startswith("_x"):
+            yield from "_" * int(word[2:])
+        elif found := re.fullmatch(r"(-?[\d.]+)([-+][\d.]+)?x(\d+)", word):
+            yield from (str(float(found[1]) + n * float(found[2] or 0)) for n in range(int(found[3]) + 1))
+        else:
+            yield word
+
+
+def _split(series: Mapping[str, str], gap: range) -> Iterator[dict[str, str]]:
+    """Ends a series at the start of the gap, and continues it after the gap with a different `instance` label."""
+    samples = list(_expand(series["values"]))
+    yield {"series": series["series"], "values": " ".join([*samples[: gap.start], GONE])}
+    moved = series["series"].replace('instance="10.0.0.', 'instance="10.0.1.')
+    yield {"series": moved, "values": " ".join([*"_" * gap.stop, *samples[gap.stop :]])}
+
+
 @dataclass(frozen=True)
 class Scenario:
     changes: Changes = field(default_factory=dict)
     kubernetes: bool = True
+    replaced: range | None = None  # The samples that are missing because all Pods get new addresses.
 
     def series(self) -> list[dict[str, str]]:
         found = []
@@ -71,7 +95,7 @@ class Scenario:
         if self.kubernetes:
             about = {"namespace": "shop", "cluster": "db", "job": "oarlock", "instance": "10.0.0.9:8080"}
             found += self._of(OPERATOR, self.changes.get(None, {}), about)
-        return found
+        return found if self.replaced is None else [part for one in found for part in _split(one, self.replaced)]
 
     def labels(self, number: int) -> dict[str, str]:
         """Of a target, as docs/guides/monitoring.md has it."""
@@ -124,6 +148,20 @@ def judged(
         for name in sorted(names)
     ]
     return _promtool(directory, rules, scenario, {"alert_rule_test": asked})
+
+
+def fires_once(directory: pathlib.Path, rules: pathlib.Path, scenario: Scenario, name: str, minute: float) -> str:
+    """Returns promtool's complaint unless exactly one alert of this name is firing at that minute."""
+    expression = f'count(ALERTS{{alertname="{name}",alertstate="firing"}})'
+    test = {
+        "expr": expression,
+        "eval_time": f"{BEGIN * STEP + minute * 60:.0f}s",
+        "exp_samples": [{"labels": "{}", "value": 1}],
+    }
+    (group,) = yaml.safe_load(rules.read_text())["groups"]
+    group["rules"] = [rule for rule in group["rules"] if rule["alert"] == name]  # The other rules only cost time.
+    (selected := directory / "selected.yaml").write_text(json.dumps({"groups": [group]}))
+    return _promtool(directory, selected, scenario, {"promql_expr_test": [test]})
 
 
 def ever_fired(directory: pathlib.Path, rules: pathlib.Path, scenario: Scenario) -> str:

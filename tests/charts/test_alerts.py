@@ -17,6 +17,7 @@ from tests.charts.alerting import (
     BEGIN,
     END,
     GONE,
+    LEADER_TERM,
     LEADS,
     MEMBER,
     NUMBERS,
@@ -25,6 +26,7 @@ from tests.charts.alerting import (
     Fired,
     Scenario,
     ever_fired,
+    fires_once,
     gone,
     judged,
 )
@@ -57,7 +59,7 @@ class Case(NamedTuple):
 
 
 def of(number: int) -> dict[str, str]:
-    return Scenario().labels(number)
+    return {"job": "oarlock", "namespace": "shop", "pod": f"db-{number}"}
 
 
 NO_LEADER = "Cluster {} has had no leader for 2 minutes and cannot serve writes or linearizable reads."
@@ -73,10 +75,25 @@ CASES = {
         "NoLeader", "critical", 2, NO_LEADER.format("db"), DOWN, {"cluster": "db"}, kubernetes=False
     ),
     "a leader after the other": Case(
-        *("LeaderChanges", "warning", 8.5),
-        "The leader of cluster shop/db has changed 9 times in 10 minutes. Each change can delay requests by 1 to 2 "
-        "seconds.",
-        {1: {"oarlock_raft_leader_changes_total": "1+0.5"}},
+        *("LeaderChanges", "warning", 6.5),
+        "Cluster shop/db has had 14 elections in 10 minutes. Each election can delay requests by 1 to 2 seconds.",
+        {1: {LEADER_TERM: "4+1"}},
+    ),
+    "four elections between two scrapes": Case(
+        *("LeaderChanges", "warning", 5),
+        "Cluster shop/db has had 4 elections in 10 minutes. Each election can delay requests by 1 to 2 seconds.",
+        {n: {LEADER_TERM: "7"} for n in NUMBERS},
+    ),
+    "a member keeps restarting without a leader": Case(
+        *("NoLeader", "critical", 2, NO_LEADER.format("shop/db")),
+        {**SILENT, 1: {"oarlock_raft_leader_contact_age_seconds": "1", "oarlock_raft_leader_changes_total": "0"}},
+    ),
+    "too much to apply outside Kubernetes": Case(
+        *("ApplyLag", "warning", 10),
+        "Member 10.0.0.1:2381 has not applied 1001 committed log entries. Reads from this member are delayed or stale.",
+        {1: {"oarlock_raft_apply_lag_entries": "1001"}},
+        {"job": "db", "instance": "10.0.0.1:2381"},
+        kubernetes=False,
     ),
     "a pod is gone": Case(
         *("MemberDown", "warning", 10),
@@ -177,6 +194,17 @@ def test_alert_fires_after_its_pending_period_and_not_before(tmp_path: pathlib.P
     assert judged(tmp_path, FILE, Scenario(case.changes, case.kubernetes), expected) == ""
 
 
+ON_KUBERNETES = {name: case for name, case in CASES.items() if case.kubernetes}
+
+
+@pytest.mark.parametrize("case", ON_KUBERNETES.values(), ids=ON_KUBERNETES)
+def test_replacing_the_pods_does_not_restart_the_timer_of_an_alert(tmp_path: pathlib.Path, case: Case) -> None:
+    """The members and the operator are replaced shortly before the alert is due. A long delay includes a gap."""
+    back = BEGIN + int(2 * case.minute) - 1
+    scenario = Scenario(case.changes, replaced=range(back - (3 if case.minute >= 5 else 0), back))
+    assert fires_once(tmp_path, FILE, scenario, f"Oarlock{case.alert}", case.minute) == ""
+
+
 def test_every_alert_has_a_case() -> None:
     tested = {(f"Oarlock{case.alert}", case.severity) for case in CASES.values()}
     missing = {(alert.name, alert.severity) for alert in alerts.ALERTS} - tested
@@ -207,12 +235,16 @@ def _sampled(values: Iterator[str]) -> str:
 
 
 # No two samples lie just ten minutes apart here, so that `increase` makes 3.3 of three changes.
-THREE_CHANGES = " ".join("_" if t % 3 else "1" if t < 30 else "4" for t in range(END - BEGIN))
+THREE_CHANGES = " ".join("_" if t % 3 else "3" if t < 30 else "6" for t in range(END - BEGIN))
 FOUNDING = {name: GONE for name in OPERATOR if name.endswith("available")}
 INTENDED = {
     "nothing happens": {},
     "a rolling update": rolling_update(),
-    "three changes of the leader": {1: {"oarlock_raft_leader_changes_total": f"{THREE_CHANGES} 4x0"}},
+    "three changes of the leader": {1: {LEADER_TERM: f"{THREE_CHANGES} 6x0"}},
+    "a restore at a higher term": {
+        n: {"oarlock_raft_term": "70", LEADER_TERM: GONE, 'oarlock_raft_leader_term{raft_cluster_id="b"}': "70"}
+        for n in NUMBERS
+    },
     "the cluster is deleted": {**gone(*NUMBERS), None: dict.fromkeys(OPERATOR, GONE)},
     "the pods of a paused cluster are stopped": {**gone(*NUMBERS), None: FOUNDING},
     "members wait to be bootstrapped": {

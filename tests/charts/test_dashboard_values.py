@@ -152,7 +152,8 @@ def with_every_metric(since: int, until: int) -> Member:
     labels = f'peer="db-0-{since:06x}",le="+Inf",direction="sent",reason="a",code="a",kind="a"'
     member = Member("db-0", since, until, leads=1)
     names = set().union(*(query.metrics for query in PER_MEMBER)) - member.scrape(since).keys()
-    return dataclasses.replace(member, extra={f"{name}{{{labels}}}": 1 for name in names})
+    removed = {"oarlock_raft_peer_match_lag_entries{" + labels.replace("db-0-", "db-0-f") + "}": 1}  # A former node ID.
+    return dataclasses.replace(member, extra={f"{name}{{{labels}}}": 1 for name in names} | removed)
 
 
 @pytest.fixture(scope="module")

@@ -5,9 +5,12 @@ groups:
       - alert: OarlockNoLeader
         expr: |-
           # Members are running but have no contact with a leader. Members with an empty disk (term 0) do not expect a leader.
-          min by (namespace, cluster) (label_replace(label_replace((oarlock_raft_leader_contact_age_seconds and oarlock_raft_term > 0), "cluster", "$1", "job", "(.+)"), "cluster", "$1", "pod", "(.+)-[0-9]+")) > 5
+          min by (namespace, cluster) (label_replace(label_replace((oarlock_raft_leader_contact_age_seconds and oarlock_raft_term > 0), "cluster", "$1", "job", "(.+)"), "cluster", "$1", "pod", "(.+)-[0-9]+")) >= 0
+          # A member that has just restarted also has a low contact age, but it has not seen a leader.
+          unless min by (namespace, cluster) (label_replace(label_replace((oarlock_raft_leader_contact_age_seconds and oarlock_raft_leader_changes_total > 0), "cluster", "$1", "job", "(.+)"), "cluster", "$1", "pod", "(.+)-[0-9]+")) <= 5
           # No member is reachable. The operator exports this series only if the cluster should be running.
-          or max by (namespace, cluster) (oarlock_operator_cluster_available) == 0
+          or (max by (namespace, cluster) (oarlock_operator_cluster_available)
+            or max by (namespace, cluster) (last_over_time(oarlock_operator_cluster_available[1m]))) == 0
           # The same case outside Kubernetes: all targets that were members within the last day are down.
           or max by (namespace, cluster) (label_replace(label_replace((up{pod=""} and on (job, instance) present_over_time(oarlock_member_ready[1d])), "cluster", "$1", "job", "(.+)"), "cluster", "$1", "pod", "(.+)-[0-9]+")) == 0
         for: 2m
@@ -17,15 +20,26 @@ groups:
           runbook_url: docs/runbook.md#oarlocknoleader
       - alert: OarlockLeaderChanges
         expr: |-
-          max by (namespace, cluster) (label_replace(label_replace(round(increase(oarlock_raft_leader_changes_total[10m])), "cluster", "$1", "job", "(.+)"), "cluster", "$1", "pod", "(.+)-[0-9]+")) > 3
+          ((clamp_min(max by (namespace, cluster) (label_replace(label_replace(max_over_time(oarlock_raft_term[10m]), "cluster", "$1", "job", "(.+)"), "cluster", "$1", "pod", "(.+)-[0-9]+"))
+            - max by (namespace, cluster) (label_replace(label_replace(max_over_time(oarlock_raft_term[10m] offset 10m) > 0, "cluster", "$1", "job", "(.+)"), "cluster", "$1", "pod", "(.+)-[0-9]+")), 0)
+            unless ignoring (raft_cluster_id) max by (namespace, cluster, raft_cluster_id) (label_replace(label_replace(max_over_time(oarlock_raft_leader_term[10m] offset 10m) > 0, "cluster", "$1", "job", "(.+)"), "cluster", "$1", "pod", "(.+)-[0-9]+")))
+          or sum by (namespace, cluster) (label_replace(label_replace(clamp_min(max by (namespace, cluster, raft_cluster_id) (label_replace(label_replace(max_over_time(oarlock_raft_leader_term[10m]), "cluster", "$1", "job", "(.+)"), "cluster", "$1", "pod", "(.+)-[0-9]+"))
+            - (max by (namespace, cluster, raft_cluster_id) (label_replace(label_replace(max_over_time(oarlock_raft_leader_term[10m] offset 10m) > 0, "cluster", "$1", "job", "(.+)"), "cluster", "$1", "pod", "(.+)-[0-9]+"))
+            or min by (namespace, cluster, raft_cluster_id) (label_replace(label_replace(min_over_time(oarlock_raft_leader_term[10m]) > 0, "cluster", "$1", "job", "(.+)"), "cluster", "$1", "pod", "(.+)-[0-9]+"))), 0), "cluster", "$1", "job", "(.+)"), "cluster", "$1", "pod", "(.+)-[0-9]+"))
+          or clamp_min(max by (namespace, cluster) (label_replace(label_replace(max_over_time(oarlock_raft_term[10m]), "cluster", "$1", "job", "(.+)"), "cluster", "$1", "pod", "(.+)-[0-9]+"))
+            - (max by (namespace, cluster) (label_replace(label_replace(max_over_time(oarlock_raft_term[10m] offset 10m) > 0, "cluster", "$1", "job", "(.+)"), "cluster", "$1", "pod", "(.+)-[0-9]+"))
+            or min by (namespace, cluster) (label_replace(label_replace(min_over_time(oarlock_raft_term[10m]) > 0, "cluster", "$1", "job", "(.+)"), "cluster", "$1", "pod", "(.+)-[0-9]+"))), 0)) > 3
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "The leader of cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }} has changed {{ $value | printf \"%.0f\" }} times in 10 minutes. Each change can delay requests by 1 to 2 seconds."
+          summary: "Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }} has had {{ $value }} elections in 10 minutes. Each election can delay requests by 1 to 2 seconds."
           runbook_url: docs/runbook.md#oarlockleaderchanges
       - alert: OarlockMemberDown
         expr: |-
           min by (namespace, cluster, peer) (label_replace(label_replace(oarlock_raft_peer_in_contact, "cluster", "$1", "job", "(.+)"), "cluster", "$1", "pod", "(.+)-[0-9]+")) == 0
+          # During an election, no leader reports on the peers.
+          or (max by (namespace, cluster, peer) (label_replace(label_replace(last_over_time(oarlock_raft_peer_in_contact[3m]), "cluster", "$1", "job", "(.+)"), "cluster", "$1", "pod", "(.+)-[0-9]+")) == 0
+            unless on (namespace, cluster) count by (namespace, cluster) (label_replace(label_replace(oarlock_raft_voters, "cluster", "$1", "job", "(.+)"), "cluster", "$1", "pod", "(.+)-[0-9]+")))
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -33,8 +47,10 @@ groups:
           runbook_url: docs/runbook.md#oarlockmemberdown
       - alert: OarlockQuorumAtRisk
         expr: |-
-          max by (namespace, cluster) (label_replace(label_replace(oarlock_raft_voters, "cluster", "$1", "job", "(.+)"), "cluster", "$1", "pod", "(.+)-[0-9]+")) >= 3
-          and on (namespace, cluster) max by (namespace, cluster) (label_replace(label_replace(oarlock_raft_failure_tolerance, "cluster", "$1", "job", "(.+)"), "cluster", "$1", "pod", "(.+)-[0-9]+")) <= 0
+          (max by (namespace, cluster) (label_replace(label_replace(oarlock_raft_voters, "cluster", "$1", "job", "(.+)"), "cluster", "$1", "pod", "(.+)-[0-9]+"))
+            or max by (namespace, cluster) (label_replace(label_replace(last_over_time(oarlock_raft_voters[3m]), "cluster", "$1", "job", "(.+)"), "cluster", "$1", "pod", "(.+)-[0-9]+"))) >= 3
+          and on (namespace, cluster) (max by (namespace, cluster) (label_replace(label_replace(oarlock_raft_failure_tolerance, "cluster", "$1", "job", "(.+)"), "cluster", "$1", "pod", "(.+)-[0-9]+"))
+            or max by (namespace, cluster) (label_replace(label_replace(last_over_time(oarlock_raft_failure_tolerance[3m]), "cluster", "$1", "job", "(.+)"), "cluster", "$1", "pod", "(.+)-[0-9]+"))) <= 0
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -42,7 +58,7 @@ groups:
           runbook_url: docs/runbook.md#oarlockquorumatrisk
       - alert: OarlockCommitLag
         expr: |-
-          max by (namespace, cluster) (label_replace(label_replace(avg_over_time(oarlock_raft_commit_wait_seconds[5m]), "cluster", "$1", "job", "(.+)"), "cluster", "$1", "pod", "(.+)-[0-9]+")) > 1
+          avg_over_time(max by (namespace, cluster) (label_replace(label_replace(oarlock_raft_commit_wait_seconds, "cluster", "$1", "job", "(.+)"), "cluster", "$1", "pod", "(.+)-[0-9]+"))[5m:15s]) > 1
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -50,8 +66,11 @@ groups:
           runbook_url: docs/runbook.md#oarlockcommitlag
       - alert: OarlockApplyLag
         expr: |-
-          oarlock_raft_apply_lag_entries > 1000
-          or (oarlock_raft_apply_lag_entries > 0 and changes(oarlock_raft_applied_index[5m]) == 0)
+          (max by (namespace, job, pod, instance) (label_replace(oarlock_raft_apply_lag_entries, "instance", "", "pod", ".+"))
+            or max by (namespace, job, pod, instance) (label_replace(last_over_time(oarlock_raft_apply_lag_entries[3m]), "instance", "", "pod", ".+"))) > 1000
+          or ((max by (namespace, job, pod, instance) (label_replace(oarlock_raft_apply_lag_entries, "instance", "", "pod", ".+"))
+            or max by (namespace, job, pod, instance) (label_replace(last_over_time(oarlock_raft_apply_lag_entries[3m]), "instance", "", "pod", ".+"))) > 0
+            and max by (namespace, job, pod, instance) (label_replace(changes(oarlock_raft_applied_index[5m]), "instance", "", "pod", ".+")) == 0)
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -59,7 +78,7 @@ groups:
           runbook_url: docs/runbook.md#oarlockapplylag
       - alert: OarlockSlowDisk
         expr: |-
-          histogram_quantile(0.99, rate(oarlock_wal_fsync_seconds_bucket[5m])) > 0.5
+          histogram_quantile(0.99, sum by (namespace, job, pod, instance, le) (label_replace(rate(oarlock_wal_fsync_seconds_bucket[5m]), "instance", "", "pod", ".+"))) > 0.5
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -67,7 +86,9 @@ groups:
           runbook_url: docs/runbook.md#oarlockslowdisk
       - alert: OarlockDiskFillingUp
         expr: |-
-          oarlock_storage_free_bytes and predict_linear(oarlock_storage_free_bytes[1h], 4 * 3600) < 0
+          (max by (namespace, job, pod, instance) (label_replace(oarlock_storage_free_bytes, "instance", "", "pod", ".+"))
+            or max by (namespace, job, pod, instance) (label_replace(last_over_time(oarlock_storage_free_bytes[3m]), "instance", "", "pod", ".+")))
+          and predict_linear(max by (namespace, job, pod, instance) (label_replace(oarlock_storage_free_bytes, "instance", "", "pod", ".+"))[1h:], 4 * 3600) < 0
         for: 30m
         labels: {severity: warning}
         annotations:
@@ -75,7 +96,10 @@ groups:
           runbook_url: docs/runbook.md#oarlockdiskfillingup
       - alert: OarlockDiskFillingUp
         expr: |-
-          oarlock_storage_free_bytes and oarlock_storage_low_on_space == 1
+          (max by (namespace, job, pod, instance) (label_replace(oarlock_storage_free_bytes, "instance", "", "pod", ".+"))
+            or max by (namespace, job, pod, instance) (label_replace(last_over_time(oarlock_storage_free_bytes[3m]), "instance", "", "pod", ".+")))
+          and (max by (namespace, job, pod, instance) (label_replace(oarlock_storage_low_on_space, "instance", "", "pod", ".+"))
+            or max by (namespace, job, pod, instance) (label_replace(last_over_time(oarlock_storage_low_on_space[3m]), "instance", "", "pod", ".+"))) == 1
         for: 5m
         labels: {severity: critical}
         annotations:
@@ -83,7 +107,9 @@ groups:
           runbook_url: docs/runbook.md#oarlockdiskfillingup
       - alert: OarlockSnapshotFailing
         expr: |-
-          increase(oarlock_snapshot_failures_total[5m]) > 0
+          max by (namespace, job, pod, instance) (label_replace(increase(oarlock_snapshot_failures_total[5m]), "instance", "", "pod", ".+")) > 0
+          # A new Pod's failures can precede its first scrape.
+          or max by (namespace, job, pod, instance) (label_replace(oarlock_snapshot_failures_total unless oarlock_snapshot_failures_total offset 5m, "instance", "", "pod", ".+")) > 0
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -107,7 +133,8 @@ groups:
           runbook_url: docs/runbook.md#oarlockduplicatemember
       - alert: OarlockCertificateExpires
         expr: |-
-          oarlock_certificate_expires_timestamp_seconds < time() + 14 * 86400
+          (max by (namespace, job, pod, instance) (label_replace(oarlock_certificate_expires_timestamp_seconds, "instance", "", "pod", ".+"))
+            or max by (namespace, job, pod, instance) (label_replace(last_over_time(oarlock_certificate_expires_timestamp_seconds[3m]), "instance", "", "pod", ".+"))) < time() + 14 * 86400
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -115,7 +142,8 @@ groups:
           runbook_url: docs/runbook.md#oarlockcertificateexpires
       - alert: OarlockCertificateExpires
         expr: |-
-          oarlock_certificate_expires_timestamp_seconds < time() + 3 * 86400
+          (max by (namespace, job, pod, instance) (label_replace(oarlock_certificate_expires_timestamp_seconds, "instance", "", "pod", ".+"))
+            or max by (namespace, job, pod, instance) (label_replace(last_over_time(oarlock_certificate_expires_timestamp_seconds[3m]), "instance", "", "pod", ".+"))) < time() + 3 * 86400
         for: 5m
         labels: {severity: critical}
         annotations:
@@ -123,7 +151,8 @@ groups:
           runbook_url: docs/runbook.md#oarlockcertificateexpires
       - alert: OarlockBackupTooOld
         expr: |-
-          time() - max by (namespace, cluster, schedule) (oarlock_operator_backup_due_timestamp_seconds) > 3600
+          time() - (max by (namespace, cluster, schedule) (oarlock_operator_backup_due_timestamp_seconds)
+            or max by (namespace, cluster, schedule) (last_over_time(oarlock_operator_backup_due_timestamp_seconds[3m]))) > 3600
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -133,7 +162,8 @@ groups:
         expr: |-
           time() - max by (namespace, cluster) (last_over_time(oarlock_operator_cluster_seen_timestamp_seconds[1d])) > 120
           # Only clusters with running members count, so that a deleted cluster does not fire the alert.
-          and on (namespace, cluster) count by (namespace, cluster) (label_replace(label_replace(oarlock_member_ready, "cluster", "$1", "job", "(.+)"), "cluster", "$1", "pod", "(.+)-[0-9]+"))
+          and on (namespace, cluster) (max by (namespace, cluster) (label_replace(label_replace(oarlock_member_ready, "cluster", "$1", "job", "(.+)"), "cluster", "$1", "pod", "(.+)-[0-9]+"))
+            or max by (namespace, cluster) (label_replace(label_replace(last_over_time(oarlock_member_ready[3m]), "cluster", "$1", "job", "(.+)"), "cluster", "$1", "pod", "(.+)-[0-9]+")))
         for: 5m
         labels: {severity: warning}
         annotations:
