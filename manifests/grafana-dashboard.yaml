@@ -1275,7 +1275,7 @@ data:
             "type": "prometheus",
             "uid": "${datasource}"
            },
-           "expr": "sum(1 - max by (peer) (label_replace(oarlock_raft_peer_in_contact{namespace=\"$namespace\",pod=~\"$pod\"}, \"peer\", \"$1\", \"peer\", \"(.+-[0-9]+)-[^-]+\")))",
+           "expr": "sum(1 - max by (peer) (label_replace(label_replace(oarlock_raft_peer_in_contact{namespace=\"$namespace\",pod=~\"$pod\"}, \"node_id\", \"$1\", \"peer\", \"(.+)\"), \"peer\", \"$1\", \"peer\", \"(.+-[0-9]+)-[^-]+\")))",
            "instant": false,
            "legendFormat": "unresponsive",
            "range": true,
@@ -1730,7 +1730,7 @@ data:
             "type": "prometheus",
             "uid": "${datasource}"
            },
-           "expr": "max by (peer) (label_replace(oarlock_raft_peer_match_lag_entries{namespace=\"$namespace\",pod=~\"$pod\"}, \"peer\", \"$1\", \"peer\", \"(.+-[0-9]+)-[^-]+\"))",
+           "expr": "max by (peer) (label_replace(label_replace(oarlock_raft_peer_match_lag_entries{namespace=\"$namespace\",pod=~\"$pod\"}, \"node_id\", \"$1\", \"peer\", \"(.+)\"), \"peer\", \"$1\", \"peer\", \"(.+-[0-9]+)-[^-]+\"))",
            "instant": false,
            "legendFormat": "{{peer}}",
            "range": true,
@@ -1789,7 +1789,7 @@ data:
             "type": "prometheus",
             "uid": "${datasource}"
            },
-           "expr": "max by (peer) (label_replace(oarlock_raft_peer_contact_age_seconds{namespace=\"$namespace\",pod=~\"$pod\"}, \"peer\", \"$1\", \"peer\", \"(.+-[0-9]+)-[^-]+\"))",
+           "expr": "max by (peer) (label_replace(label_replace(oarlock_raft_peer_contact_age_seconds{namespace=\"$namespace\",pod=~\"$pod\"}, \"node_id\", \"$1\", \"peer\", \"(.+)\"), \"peer\", \"$1\", \"peer\", \"(.+-[0-9]+)-[^-]+\"))",
            "instant": false,
            "legendFormat": "{{peer}}",
            "range": true,

@@ -58,7 +58,7 @@ groups:
           runbook_url: docs/runbook.md#oarlockquorumatrisk
       - alert: OarlockCommitLag
         expr: |-
-          avg_over_time(max by (namespace, cluster) (label_replace(label_replace(oarlock_raft_commit_wait_seconds, "cluster", "$1", "job", "(.+)"), "cluster", "$1", "pod", "(.+)-[0-9]+"))[5m:15s]) > 1
+          avg_over_time(max by (namespace, cluster) (label_replace(label_replace(oarlock_raft_commit_wait_seconds, "cluster", "$1", "job", "(.+)"), "cluster", "$1", "pod", "(.+)-[0-9]+"))[5m:]) > 1
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -66,11 +66,11 @@ groups:
           runbook_url: docs/runbook.md#oarlockcommitlag
       - alert: OarlockApplyLag
         expr: |-
-          (max by (namespace, job, pod, instance) (label_replace(oarlock_raft_apply_lag_entries, "instance", "", "pod", ".+"))
-            or max by (namespace, job, pod, instance) (label_replace(last_over_time(oarlock_raft_apply_lag_entries[3m]), "instance", "", "pod", ".+"))) > 1000
-          or ((max by (namespace, job, pod, instance) (label_replace(oarlock_raft_apply_lag_entries, "instance", "", "pod", ".+"))
-            or max by (namespace, job, pod, instance) (label_replace(last_over_time(oarlock_raft_apply_lag_entries[3m]), "instance", "", "pod", ".+"))) > 0
-            and max by (namespace, job, pod, instance) (label_replace(changes(oarlock_raft_applied_index[5m]), "instance", "", "pod", ".+")) == 0)
+          (max by (namespace, job, pod, instance) (label_replace(label_replace(oarlock_raft_apply_lag_entries, "address", "$1", "instance", "(.+)"), "instance", "", "pod", ".+"))
+            or max by (namespace, job, pod, instance) (label_replace(label_replace(last_over_time(oarlock_raft_apply_lag_entries[3m]), "address", "$1", "instance", "(.+)"), "instance", "", "pod", ".+"))) > 1000
+          or ((max by (namespace, job, pod, instance) (label_replace(label_replace(oarlock_raft_apply_lag_entries, "address", "$1", "instance", "(.+)"), "instance", "", "pod", ".+"))
+            or max by (namespace, job, pod, instance) (label_replace(label_replace(last_over_time(oarlock_raft_apply_lag_entries[3m]), "address", "$1", "instance", "(.+)"), "instance", "", "pod", ".+"))) > 0
+            and max by (namespace, job, pod, instance) (label_replace(label_replace(changes(oarlock_raft_applied_index[5m]), "address", "$1", "instance", "(.+)"), "instance", "", "pod", ".+")) == 0)
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -78,7 +78,7 @@ groups:
           runbook_url: docs/runbook.md#oarlockapplylag
       - alert: OarlockSlowDisk
         expr: |-
-          histogram_quantile(0.99, sum by (namespace, job, pod, instance, le) (label_replace(rate(oarlock_wal_fsync_seconds_bucket[5m]), "instance", "", "pod", ".+"))) > 0.5
+          histogram_quantile(0.99, sum by (namespace, job, pod, instance, le) (label_replace(label_replace(rate(oarlock_wal_fsync_seconds_bucket[5m]), "address", "$1", "instance", "(.+)"), "instance", "", "pod", ".+"))) > 0.5
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -86,9 +86,9 @@ groups:
           runbook_url: docs/runbook.md#oarlockslowdisk
       - alert: OarlockDiskFillingUp
         expr: |-
-          (max by (namespace, job, pod, instance) (label_replace(oarlock_storage_free_bytes, "instance", "", "pod", ".+"))
-            or max by (namespace, job, pod, instance) (label_replace(last_over_time(oarlock_storage_free_bytes[3m]), "instance", "", "pod", ".+")))
-          and predict_linear(max by (namespace, job, pod, instance) (label_replace(oarlock_storage_free_bytes, "instance", "", "pod", ".+"))[1h:], 4 * 3600) < 0
+          (max by (namespace, job, pod, instance) (label_replace(label_replace(oarlock_storage_free_bytes, "address", "$1", "instance", "(.+)"), "instance", "", "pod", ".+"))
+            or max by (namespace, job, pod, instance) (label_replace(label_replace(last_over_time(oarlock_storage_free_bytes[3m]), "address", "$1", "instance", "(.+)"), "instance", "", "pod", ".+")))
+          and predict_linear(max by (namespace, job, pod, instance) (label_replace(label_replace(oarlock_storage_free_bytes, "address", "$1", "instance", "(.+)"), "instance", "", "pod", ".+"))[1h:], 4 * 3600) < 0
         for: 30m
         labels: {severity: warning}
         annotations:
@@ -96,10 +96,10 @@ groups:
           runbook_url: docs/runbook.md#oarlockdiskfillingup
       - alert: OarlockDiskFillingUp
         expr: |-
-          (max by (namespace, job, pod, instance) (label_replace(oarlock_storage_free_bytes, "instance", "", "pod", ".+"))
-            or max by (namespace, job, pod, instance) (label_replace(last_over_time(oarlock_storage_free_bytes[3m]), "instance", "", "pod", ".+")))
-          and (max by (namespace, job, pod, instance) (label_replace(oarlock_storage_low_on_space, "instance", "", "pod", ".+"))
-            or max by (namespace, job, pod, instance) (label_replace(last_over_time(oarlock_storage_low_on_space[3m]), "instance", "", "pod", ".+"))) == 1
+          (max by (namespace, job, pod, instance) (label_replace(label_replace(oarlock_storage_free_bytes, "address", "$1", "instance", "(.+)"), "instance", "", "pod", ".+"))
+            or max by (namespace, job, pod, instance) (label_replace(label_replace(last_over_time(oarlock_storage_free_bytes[3m]), "address", "$1", "instance", "(.+)"), "instance", "", "pod", ".+")))
+          and (max by (namespace, job, pod, instance) (label_replace(label_replace(oarlock_storage_low_on_space, "address", "$1", "instance", "(.+)"), "instance", "", "pod", ".+"))
+            or max by (namespace, job, pod, instance) (label_replace(label_replace(last_over_time(oarlock_storage_low_on_space[3m]), "address", "$1", "instance", "(.+)"), "instance", "", "pod", ".+"))) == 1
         for: 5m
         labels: {severity: critical}
         annotations:
@@ -107,9 +107,9 @@ groups:
           runbook_url: docs/runbook.md#oarlockdiskfillingup
       - alert: OarlockSnapshotFailing
         expr: |-
-          max by (namespace, job, pod, instance) (label_replace(increase(oarlock_snapshot_failures_total[5m]), "instance", "", "pod", ".+")) > 0
+          max by (namespace, job, pod, instance) (label_replace(label_replace(increase(oarlock_snapshot_failures_total[5m]), "address", "$1", "instance", "(.+)"), "instance", "", "pod", ".+")) > 0
           # A new Pod's failures can precede its first scrape.
-          or max by (namespace, job, pod, instance) (label_replace(oarlock_snapshot_failures_total unless oarlock_snapshot_failures_total offset 5m, "instance", "", "pod", ".+")) > 0
+          or max by (namespace, job, pod, instance) (label_replace(label_replace(oarlock_snapshot_failures_total unless oarlock_snapshot_failures_total offset 5m, "address", "$1", "instance", "(.+)"), "instance", "", "pod", ".+")) > 0
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -133,8 +133,8 @@ groups:
           runbook_url: docs/runbook.md#oarlockduplicatemember
       - alert: OarlockCertificateExpires
         expr: |-
-          (max by (namespace, job, pod, instance) (label_replace(oarlock_certificate_expires_timestamp_seconds, "instance", "", "pod", ".+"))
-            or max by (namespace, job, pod, instance) (label_replace(last_over_time(oarlock_certificate_expires_timestamp_seconds[3m]), "instance", "", "pod", ".+"))) < time() + 14 * 86400
+          (max by (namespace, job, pod, instance) (label_replace(label_replace(oarlock_certificate_expires_timestamp_seconds, "address", "$1", "instance", "(.+)"), "instance", "", "pod", ".+"))
+            or max by (namespace, job, pod, instance) (label_replace(label_replace(last_over_time(oarlock_certificate_expires_timestamp_seconds[3m]), "address", "$1", "instance", "(.+)"), "instance", "", "pod", ".+"))) < time() + 14 * 86400
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -142,8 +142,8 @@ groups:
           runbook_url: docs/runbook.md#oarlockcertificateexpires
       - alert: OarlockCertificateExpires
         expr: |-
-          (max by (namespace, job, pod, instance) (label_replace(oarlock_certificate_expires_timestamp_seconds, "instance", "", "pod", ".+"))
-            or max by (namespace, job, pod, instance) (label_replace(last_over_time(oarlock_certificate_expires_timestamp_seconds[3m]), "instance", "", "pod", ".+"))) < time() + 3 * 86400
+          (max by (namespace, job, pod, instance) (label_replace(label_replace(oarlock_certificate_expires_timestamp_seconds, "address", "$1", "instance", "(.+)"), "instance", "", "pod", ".+"))
+            or max by (namespace, job, pod, instance) (label_replace(label_replace(last_over_time(oarlock_certificate_expires_timestamp_seconds[3m]), "address", "$1", "instance", "(.+)"), "instance", "", "pod", ".+"))) < time() + 3 * 86400
         for: 5m
         labels: {severity: critical}
         annotations:

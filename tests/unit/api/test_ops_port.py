@@ -102,7 +102,22 @@ async def test_metrics_reflect_requests_commits_and_snapshots(tmp_path: Path) ->
         assert after["oarlock_raft_role{role=leader}"] == 1
         assert sum(v for k, v in after.items() if k.startswith("oarlock_raft_role{")) == 1
         assert after["oarlock_raft_elections_won_total"] >= 1
-        assert after["oarlock_raft_election_duration_seconds_count"] == 0, "the member has never lost a leader"
+
+
+async def test_leader_term_names_the_cluster_and_is_absent_without_a_leader(tmp_path: Path) -> None:
+    async with running_member(tmp_path / "idle", bootstrap=False) as member:
+        _, values = await scrape(member)
+        assert not [name for name in values if name.startswith("oarlock_raft_leader_term")]
+    async with running_member(tmp_path / "data") as member:
+        _, values = await scrape(member)
+        assert values[f"oarlock_raft_leader_term{{raft_cluster_id={member.node.cluster_id}}}"] == member.node.term
+
+
+async def test_waiting_for_the_first_leader_is_not_an_election(tmp_path: Path) -> None:
+    async with running_member(tmp_path / "data") as member:
+        _, values = await scrape(member)
+        assert values["oarlock_raft_role{role=leader}"] == 1
+        assert values["oarlock_raft_election_duration_seconds_count"] == 0
 
 
 async def test_idempotency_records_and_waiting_reads_have_metrics(tmp_path: Path) -> None:

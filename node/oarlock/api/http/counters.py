@@ -99,11 +99,14 @@ class HttpCounts:
 
     @property
     def failed(self) -> int:
-        """The number of failed requests to the client API. Probes and the admin API are not included."""
+        """The number of failed requests to the client API. Probes and the admin API are not included.
+
+        A member that cannot serve clients rejects their requests before routing, so `OTHER` is included.
+        """
         return sum(
             count
             for (route, status), count in self.requests.items()
-            if status in FAILURE_STATUSES and route.partition(" ")[2].startswith(("/v1/", "/v3"))
+            if status in FAILURE_STATUSES and (route == OTHER or route.partition(" ")[2].startswith(("/v1/", "/v3")))
         )
 
     def add_rpc(self, path: str, code: int, seconds: float) -> None:
