@@ -205,6 +205,11 @@ def test_replacing_the_pods_does_not_restart_the_timer_of_an_alert(tmp_path: pat
     assert fires_once(tmp_path, FILE, scenario, f"Oarlock{case.alert}", case.minute) == ""
 
 
+def test_snapshot_failures_before_the_first_scrape_of_each_pod_fire_the_alert(tmp_path: pathlib.Path) -> None:
+    pods = {f'oarlock_snapshot_failures_total{{uid="{n}"}}': f"_x{1 + 8 * n} 1x7 {GONE}" for n in range(5)}
+    assert fires_once(tmp_path, FILE, Scenario({2: pods}), "OarlockSnapshotFailing", 16) == ""
+
+
 def test_every_alert_has_a_case() -> None:
     tested = {(f"Oarlock{case.alert}", case.severity) for case in CASES.values()}
     missing = {(alert.name, alert.severity) for alert in alerts.ALERTS} - tested
