@@ -32,6 +32,7 @@ These conventions apply to all tables:
 * The Labels column shows only the labels that Oarlock sets. Prometheus adds target labels, such as `namespace`, `pod`
   and `instance`. The `peer` label contains the node ID of another member.
 * A command is a write that goes through the Raft log. The store is the member's key-value store.
+* The operator also exports the `process_*` metrics. It has no memory-mapped store.
 * Counters start at 0 when the process starts.
 * Each histogram is exported as three series, with the suffixes `_bucket`, `_sum` and `_count`.
 * The description "Leader only" means that the current leader measures the metric. On other members, the metric is

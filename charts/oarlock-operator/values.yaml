@@ -23,8 +23,14 @@ crds:
   # them.
   install: true
 
-# The only namespace that the operator manages. If set, the operator gets a Role in that namespace instead of a
-# ClusterRole. If empty, the operator manages all namespaces.
+# Number of operator Pods. With more than one, the Pods elect a leader, are spread across Nodes and zones, get a
+# PodDisruptionBudget, and are updated one at a time.
+replicas: 1
+
+# Namespaces that the operator manages. The operator gets a Role in each of them instead of a ClusterRole. If this list
+# and watchNamespace are both empty, the operator manages all namespaces.
+watchNamespaces: []
+# A single namespace that the operator manages, in addition to those in watchNamespaces.
 watchNamespace: ""
 
 rbac:
@@ -32,6 +38,9 @@ rbac:
   # operator detect that an unresponsive member's disk was lost together with its Node. If false, you must report such a
   # loss yourself with the oarlock.dev/replace annotation.
   readNodes: true
+  # Whether the operator may list and watch Secrets. It requests only their metadata, but Kubernetes has no separate
+  # permission for that. If false, the operator instead reads each Secret that it uses twice a minute.
+  watchSecrets: true
   # When to grant `delete` on Secrets, ConfigMaps and Leases. On OpenShift, the operator needs this
   # permission to change the owner of these objects, which it does when it adopts restored or orphaned objects. With
   # Auto, the permission is granted if Helm detects OpenShift. With Always, it is granted unconditionally. With Never,

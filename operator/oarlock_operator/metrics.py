@@ -102,6 +102,12 @@ class Metrics:
         self.clusters = self._declare(
             Gauge, "oarlock_operator_clusters", "Number of RaftClusters that the operator manages.", unit="clusters"
         )
+        self.leader = self._declare(
+            Gauge,
+            "oarlock_operator_leader",
+            "Whether this replica of the operator is the active one. A standby exports no metrics about clusters.",
+            unit=FLAG,
+        )
         self.seen = self._declare(
             Gauge,
             "oarlock_operator_cluster_seen_timestamp_seconds",
@@ -169,6 +175,12 @@ class Metrics:
             for labels in previous - series.keys():
                 gauge.remove(*labels)
             self._schedules[position, namespace] = frozenset(series)
+
+    def forget_backups(self, namespace: str) -> None:
+        """Removes the backup series of a namespace that no longer exists."""
+        self.set_backup_times(namespace, {})
+        for kind in (names.BACKUP_KIND, names.SCHEDULE_KIND):
+            self.conditions.replace((kind, namespace), ())
 
     def initialize_cluster(self, namespace: str, cluster: str) -> None:
         """Initializes a cluster's counters to zero, so that Prometheus sees their first increase."""

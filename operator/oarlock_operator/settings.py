@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import re
 import secrets
 import socket
 
-from pydantic import Field
+from pydantic import Field, ValidationInfo, field_validator
 from pydantic_settings import BaseSettings, SettingsConfigDict
 
 PREFIX = "OARLOCK_OPERATOR_"
@@ -25,7 +26,8 @@ class Settings(BaseSettings):
     node_image: str = Field(default="oarlock/node:0.3.0", description="Member image to use if spec.image is unset.")
     image: str = Field(default="oarlock/operator:0.3.0", description="The operator's image, also used by backup Jobs.")
     namespace: str = Field(default="", description="Namespace that the operator runs in. Empty outside a Pod.")
-    watch_namespace: str = Field(default="", description="If set, the operator only manages this namespace.")
+    watch_namespace: str = Field(default="", description="Namespaces to manage, separated by commas. Empty means all.")
+    leader_lease: str = Field(default="", description="Name of the Lease with which replicas elect their leader.")
     host: str = Field(default="", description="Listen address for metrics and probes. Empty means all addresses.")
     port: int = Field(default=8080, ge=0, le=65_535, description="Listen port for metrics and probes.")
     rolling_clusters: int = Field(default=3, ge=1, description="Maximum number of concurrent rolling updates.")
@@ -36,3 +38,18 @@ class Settings(BaseSettings):
         default_factory=lambda: f"{socket.gethostname()}-{secrets.token_hex(4)}",
         description="Holder identity of this process in the clusters' Leases. It must be unique.",
     )
+
+    @field_validator("watch_namespace")
+    @classmethod
+    def _normalize_namespaces(cls, value: str) -> str:
+        namespaces = [namespace.strip() for namespace in value.split(",")] if value else []
+        if not all(re.fullmatch("[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?", namespace) for namespace in namespaces):
+            raise ValueError("expected names of namespaces that are separated by commas, such as team-a,team-b")
+        return ",".join(dict.fromkeys(namespaces))
+
+    @field_validator("leader_lease")
+    @classmethod
+    def _require_namespace(cls, value: str, info: ValidationInfo) -> str:
+        if value and not info.data.get("namespace"):
+            raise ValueError(f"also set {PREFIX}NAMESPACE, because the Lease is in the operator's namespace")
+        return value

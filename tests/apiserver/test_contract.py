@@ -186,6 +186,12 @@ async def test_lease_replace_with_a_stale_resource_version_is_rejected_with_409(
     assert found["spec"]["holderIdentity"] == "b"
 
 
+async def test_deleted_lease_is_not_recreated_by_a_replace_with_its_uid(port: Port) -> None:
+    gone = await port.kube.create(lease(port, "a"))
+    await port.kube.delete(gone, unchanged=False)
+    await refused(port.kube.replace(gone), 409)
+
+
 async def test_deleted_lease_is_recreated_by_the_first_replace_only(port: Port) -> None:
     gone = await port.kube.create(lease(port, "a"))
     version = gone["metadata"]["resourceVersion"]

@@ -155,6 +155,8 @@ def test_the_objects_of_valid_helm_values_are_accepted(
         values["name"] = schema_values.name(rng, 40)
     if values.get("watchNamespace"):
         values["watchNamespace"] = namespace(server, rng)
+    if values.get("watchNamespaces"):
+        values["watchNamespaces"] = [namespace(server, rng) for _ in values["watchNamespaces"]]
     copy = shutil.copytree(chart, tmp_path / chart.name)
     described = yaml.safe_load((chart / "Chart.yaml").read_text()) | {"version": VERSIONS[seed % len(VERSIONS)]}
     (copy / "Chart.yaml").write_text(yaml.safe_dump(described))

@@ -37,6 +37,7 @@ FULL: dict[str, Any] = {
 MATRIX: dict[str, tuple[Path, dict[str, Any]]] = {
     "operator": (OPERATOR, {}),
     "operator, all values": (OPERATOR, FULL),
+    "operator, two replicas": (OPERATOR, {"replicas": 2, "watchNamespaces": ["default", "kube-public"]}),
     "operator, one namespace": (OPERATOR, {"watchNamespace": "default", "rbac__readNodes": False}),
     "operator, as little as may be": (
         OPERATOR,

@@ -48,6 +48,8 @@ def test_lint_is_strict_and_clean() -> None:
         "image.pullPolicy=Sometimes",
         "crds.install=maybe",
         "imag.tag=1",
+        "replicas=0",
+        "watchNamespaces={team-*}",
         "image.digest=sha256:12",
         "log.level=LOUD",
         "resources.requets.cpu=1",
@@ -114,8 +116,10 @@ def test_values_reach_the_pod() -> None:
 
 
 def test_role_grants_only_the_permissions_that_the_code_uses() -> None:
-    """Each kind that the port can name, and no other; Secrets are never listed; nothing has a wildcard."""
-    rules = [rule for m in render().values() if m["kind"] == "ClusterRole" for rule in m["rules"]]
+    """Each kind that the port can name, and no other; listing Secrets is optional; nothing has a wildcard."""
+    rules = [
+        rule for m in render(rbac__watchSecrets=False).values() if m["kind"] == "ClusterRole" for rule in m["rules"]
+    ]
     granted = {
         (group, resource): set(rule["verbs"])
         for rule in rules

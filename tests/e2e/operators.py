@@ -15,6 +15,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 import yaml
+from tests.charts.rendering import OPERATOR, template
 from tests.e2e.cluster import ROOT, Kubernetes, Object
 from tests.e2e.status_history import Watch
 
@@ -27,6 +28,14 @@ def install(kube: Kubernetes) -> None:
     kube.kubectl("apply", "-f", ROOT / "manifests/install.yaml")
     kube.kubectl("wait", "--for=condition=established", "crd/raftclusters.oarlock.dev", "--timeout=60s")
     kube.kubectl("rollout", "status", "deployment/oarlock-operator", "-n", NAMESPACE, "--timeout=60s")
+
+
+def apply_replicas(kube: Kubernetes, replicas: int) -> None:
+    """Updates the installed operator to the chart's manifests for this number of replicas."""
+    values = {"replicas": replicas, "crds__install": False, "dashboard__configMap": False}
+    rendered = template(OPERATOR, "--no-hooks", release="oarlock-operator", namespace=NAMESPACE, **values)
+    kube.kubectl("apply", "-f", "-", stdin=rendered)
+    kube.kubectl("rollout", "status", "deployment/oarlock-operator", "-n", NAMESPACE, "--timeout=120s")
 
 
 def another(name: str, image: str) -> list[Object]:
@@ -48,8 +57,8 @@ def another(name: str, image: str) -> list[Object]:
     return objects
 
 
-def processes(pod_uid: str = "") -> Iterator[int]:
-    """Host's ids of the operator's processes on the test's nodes; of one pod, if its uid is given."""
+def processes(pod_uid: str = "", program: str = "oarlock-operator") -> Iterator[int]:
+    """Host's ids of the program's processes on the test's nodes; of one pod, if its uid is given."""
     for path in pathlib.Path("/proc").glob("[0-9]*"):
         try:
             command = (path / "cmdline").read_bytes().split(b"\0")
@@ -57,7 +66,7 @@ def processes(pod_uid: str = "") -> Iterator[int]:
         except (FileNotFoundError, ProcessLookupError):
             continue  # it ended meanwhile
         ours = "/kt/" in group and pod_uid in group
-        if ours and any(part.endswith(b"/oarlock-operator") for part in command[:2]):
+        if ours and any(part.endswith(f"/{program}".encode()) for part in command[:2]):
             yield int(path.name)
 
 

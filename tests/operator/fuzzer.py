@@ -21,8 +21,12 @@ from tests.operator.fake.cluster import NAME, Crash, Oracle
 from tests.operator.fake.faults import CALM, Chaos, FaultRates
 
 from oarlock_operator import names
+from oarlock_operator.api.base import Manifest
 from oarlock_operator.controller.reconcile import Reconciler
+from oarlock_operator.k8s.caching_client import CachingClient
 from oarlock_operator.k8s.client import KubeError
+from oarlock_operator.k8s.namespaces import NamespaceAccess
+from oarlock_operator.k8s.read_cache import Query, ReadCache
 from oarlock_operator.state.observed import quorum
 
 WEATHERS = (
@@ -56,12 +60,27 @@ class _NoLease:
     """An operator that believes it is alone."""
 
     held = True
+    acquisitions = 1
 
     async def ensure(self) -> bool:
         return True
 
     async def release(self) -> None:
         return
+
+
+class _FrozenCache(ReadCache):
+    """A cache whose watches are open but never report a change. Its results must not lead to any action."""
+
+    def __init__(self, sim: Chaos, view: oracles.OperatorView):
+        super().__init__(self.opened, lambda: sim.now, cluster_wide=True)
+        self._sim, self._view = sim, view
+
+    def find(self, query: Query) -> list[Manifest] | None:
+        objects = super().find(query)
+        self._view.used_cache |= objects is not None
+        self._sim.counts["cached reads"] += objects is not None
+        return objects
 
 
 @dataclass
@@ -109,6 +128,9 @@ class Scenario:
         if not alone:
             operator._lease = _NoLease()  # type: ignore[assignment]  # it has the same calls
             operator._kube.operator_view.identity = ""  # type: ignore[attr-defined]  # it is a FakeKube
+        direct = operator._kube
+        cache = _FrozenCache(self.sim, direct.operator_view)  # type: ignore[attr-defined]  # it is a FakeKube
+        operator._kube = CachingClient(direct, cache, NamespaceAccess(lambda: self.sim.now))
         self.operators.append(operator)
 
     async def reconcile(self, operator: Reconciler) -> None:

@@ -41,6 +41,7 @@ class OperatorView:
     transfers: set[str] = field(default_factory=set)  # leaders that it asked to hand over
     identity: str = ""  # its name in the Lease; empty: it believes that it needs none
     leased: bool = True  # did it hold the Lease when it last looked at the world?
+    used_cache: bool = False  # whether it has received a cached result since it last read the RaftCluster directly
     draining_since: float | None = None  # when it first requested or observed a drain since its last membership change
     asked_to_drain: set[str] = field(default_factory=set)  # the node IDs of this reconcile's drain requests
     earlier_generations: set[int] = field(default_factory=set)  # the generations that earlier reconciles read
@@ -52,6 +53,7 @@ class OperatorView:
     def saw(self, key: tuple[str, str], manifest: Manifest | None) -> None:
         if key[0] == names.KIND:  # a pass begins with it
             self.earlier_generations.add(self.cluster.get("metadata", {}).get("generation", 0))
+            self.used_cache = False
             self.told.clear()
             self.asked_to_drain.clear()
         if manifest is None:
@@ -464,6 +466,8 @@ def _may_act(operator_view: OperatorView) -> None:
         raise Oracle("I14: changes something of a cluster that is paused")
     if not operator_view.leased:
         raise Oracle("N14: acts without holding the Lease")
+    if operator_view.used_cache:
+        raise Oracle("N14: acts on cached objects, which may predate its Lease")
 
 
 def _latched(operator_view: OperatorView, what: str) -> None:

@@ -24,6 +24,7 @@ STEPS = 100_000
 FIRST_SEED = 10_000
 FLOORS = {
     "crashes": 150,
+    "cached reads": 300,
     "stale reads": 500,
     "stale answers": 50,
     "missing answers": 300,

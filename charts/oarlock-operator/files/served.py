@@ -21,15 +21,20 @@ def answer(url: str, **options: object) -> str:
     return "" if told.status_code == 200 else f"{url}: {told.status_code} {told.text.strip()[:300]}"
 
 
-def main(health: str, namespace: str) -> int:
-    """Runs the test. `namespace` is the namespace that the operator watches, or empty if it watches all of them."""
-    kind = f"{GROUP}/namespaces/{namespace}/raftclusters?limit=1" if namespace else f"{GROUP}/raftclusters?limit=1"
+def main(health: str, namespaces: str) -> int:
+    """Runs the test. `namespaces` has the watched namespaces, separated by commas, or is empty for all of them."""
+    scopes = [f"{GROUP}/namespaces/{namespace}" if namespace else GROUP for namespace in namespaces.split(",")]
     context = ssl.create_default_context(cafile=str(MOUNT / "ca.crt"))
     # Python 3.13 rejects certificates without key identifiers, which many clusters use. All other checks still apply.
     context.verify_flags &= ~ssl.VERIFY_X509_STRICT
     headers = {"Authorization": f"Bearer {(MOUNT / 'token').read_text()}"}
     deadline = time.monotonic() + SECONDS
-    while why := answer(health) or answer(kind, verify=context, headers=headers):
+
+    def check_access() -> str:
+        failures = (answer(f"{scope}/raftclusters?limit=1", verify=context, headers=headers) for scope in scopes)
+        return "\n".join(filter(None, failures))
+
+    while why := answer(health) or check_access():
         if time.monotonic() > deadline:
             print(why)
             return 1

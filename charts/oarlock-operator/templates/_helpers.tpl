@@ -48,10 +48,47 @@ helm.sh/chart: {{ regexReplaceAll "[-_.]+$" (printf "%s-%s" .Chart.Name .Chart.V
 {{- .Values.podSecurityContext | default (dict "runAsNonRoot" true "seccompProfile" (dict "type" "RuntimeDefault")) | toYaml -}}
 {{- end -}}
 
-{{- /* With watchNamespace, releases in different namespaces can have the same name. A ClusterRole is cluster-scoped, so
+{{- /* Returns "yes" if the operator has more than one replica. */ -}}
+{{- define "oarlock-operator.replicated" -}}
+{{- if gt (int .Values.replicas) 1 }}yes{{ end -}}
+{{- end -}}
+
+{{- define "oarlock-operator.spreading" -}}
+podAntiAffinity:
+  preferredDuringSchedulingIgnoredDuringExecution:
+    {{- range list "kubernetes.io/hostname" "topology.kubernetes.io/zone" }}
+    - weight: 100
+      podAffinityTerm:
+        topologyKey: {{ . }}
+        labelSelector:
+          matchLabels:
+            {{- include "oarlock-operator.selector" $ | nindent 12 }}
+    {{- end }}
+{{- end -}}
+
+{{- /* Returns the managed namespaces, separated by commas. The result is empty if all namespaces are managed. */ -}}
+{{- define "oarlock-operator.namespaces" -}}
+{{- prepend (.Values.watchNamespaces | default list) .Values.watchNamespace | compact | uniq | join "," -}}
+{{- end -}}
+
+{{- /* Returns the managed namespaces that do not exist, separated by commas. A Role in such a namespace would make the
+       whole release fail. The result is empty if Helm finds none of the namespaces, as with `helm template`. */ -}}
+{{- define "oarlock-operator.missingNamespaces" -}}
+{{- $all := include "oarlock-operator.namespaces" . | splitList "," -}}
+{{- $missing := list -}}
+{{- if gt (len $all) 1 -}}
+{{- range $all -}}
+{{- if not (lookup "v1" "Namespace" "" .) }}{{ $missing = append $missing . }}{{ end -}}
+{{- end -}}
+{{- end -}}
+{{- /* With --create-namespace, the release's namespace is created after the templates are rendered. */ -}}
+{{- if lt (len $missing) (len $all) }}{{ without $missing .Release.Namespace | join "," }}{{ end -}}
+{{- end -}}
+
+{{- /* With watchNamespaces, releases in different namespaces can have the same name. A ClusterRole is cluster-scoped, so
        its name must then include the namespace. */ -}}
 {{- define "oarlock-operator.nodeReader" -}}
-{{- if .Values.watchNamespace }}{{ .Release.Namespace }}-{{ end }}{{ include "oarlock-operator.name" . }}-nodes
+{{- if include "oarlock-operator.namespaces" . }}{{ .Release.Namespace }}-{{ end }}{{ include "oarlock-operator.name" . }}-nodes
 {{- end -}}
 
 {{- define "oarlock-operator.serviceAccount" -}}

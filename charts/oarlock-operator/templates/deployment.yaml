@@ -6,10 +6,19 @@ metadata:
   labels:
     {{- include "oarlock-operator.labels" . | nindent 4 }}
 spec:
-  replicas: 1
+  replicas: {{ .Values.replicas | default 1 }}
+  {{- if include "oarlock-operator.replicated" . }}
+  # An update needs no spare Node, even if the affinity allows only one replica on each Node.
+  strategy:
+    type: RollingUpdate
+    rollingUpdate:
+      maxSurge: 0
+      maxUnavailable: 1
+  {{- else }}
   # Overlapping Pods would gain nothing, because the new Pod would wait for the Leases that the old Pod holds.
   strategy:
     type: Recreate
+  {{- end }}
   selector:
     matchLabels:
       {{- include "oarlock-operator.selector" . | nindent 6 }}
@@ -52,7 +61,12 @@ spec:
                   # The API server adds this default. Omitting it causes a conflict when another field manager applies.
                   apiVersion: v1
                   fieldPath: metadata.namespace
-            {{- with .Values.watchNamespace }}
+            {{- if include "oarlock-operator.replicated" . }}
+            # The dot keeps this name apart from the names of the clusters' Leases.
+            - name: OARLOCK_OPERATOR_LEADER_LEASE
+              value: {{ printf "leader.%s" .Release.Name | quote }}
+            {{- end }}
+            {{- with include "oarlock-operator.namespaces" . }}
             - name: OARLOCK_OPERATOR_WATCH_NAMESPACE
               value: {{ . | quote }}
             {{- end }}
@@ -96,7 +110,11 @@ spec:
       nodeSelector:
         {{- toYaml . | nindent 8 }}
       {{- end }}
-      {{- with .Values.affinity }}
+      {{- $affinity := .Values.affinity | default dict }}
+      {{- if and (include "oarlock-operator.replicated" .) (not (hasKey $affinity "podAntiAffinity")) }}
+      {{- $affinity = merge (include "oarlock-operator.spreading" . | fromYaml) $affinity }}
+      {{- end }}
+      {{- with $affinity }}
       affinity:
         {{- toYaml . | nindent 8 }}
       {{- end }}

@@ -27,8 +27,8 @@ metadata:
     {{- include "oarlock-operator.labelsWith" (list .Values.metrics.monitorLabels .) | nindent 4 }}
 spec:
   namespaceSelector:
-    {{- with .Values.watchNamespace }}
-    matchNames: [{{ . | quote }}]
+    {{- with include "oarlock-operator.namespaces" . }}
+    matchNames: {{ splitList "," . | toJson }}
     {{- else }}
     any: true
     {{- end }}

@@ -1,6 +1,9 @@
-{{- /* Grants only the permissions that the operator uses. Secrets are read by name and are never listed or watched.
-       With watchNamespace, the permissions are limited to that namespace. Cluster-scoped objects have their own role. */ -}}
-{{- $one := .Values.watchNamespace -}}
+{{- /* Grants only the permissions that the operator uses. With watchNamespaces, the permissions are limited to those
+       namespaces. Cluster-scoped objects have their own role. */ -}}
+{{- $missing := include "oarlock-operator.missingNamespaces" . | splitList "," | compact }}
+{{- range $one := include "oarlock-operator.namespaces" . | splitList "," }}
+{{- with and (not (has $one $missing)) $ }}
+---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: {{ ternary "Role" "ClusterRole" (ne $one "") }}
 metadata:
@@ -62,23 +65,29 @@ rules:
     verbs: [list, watch, patch, delete]
   - apiGroups: [""]
     resources: [services]
-    verbs: [get, list, create, patch, delete]
+    verbs: [get, list, watch, create, patch, delete]
   - apiGroups: [""]
     resources: [secrets]
     verbs: [get, create, patch, update]
+  {{- if ne (toString .Values.rbac.watchSecrets) "false" }}
+  # The operator watches the metadata of Secrets, so that it does not have to read them again while they are unchanged.
+  - apiGroups: [""]
+    resources: [secrets]
+    verbs: [list, watch]
+  {{- end }}
   # A ConfigMap publishes the cluster's CA certificate for applications.
   - apiGroups: [""]
     resources: [configmaps]
-    verbs: [get, create, patch]
+    verbs: [get, list, watch, create, patch]
   - apiGroups: [""]
     resources: [events]
-    verbs: [list, create]
+    verbs: [list, watch, create]
   - apiGroups: [policy]
     resources: [poddisruptionbudgets]
-    verbs: [get, list, create, patch, delete]
+    verbs: [get, list, watch, create, patch, delete]
   - apiGroups: [networking.k8s.io]
     resources: [networkpolicies]
-    verbs: [get, create, patch, delete]
+    verbs: [get, list, watch, create, patch, delete]
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
     verbs: [get, create, update]
@@ -110,6 +119,8 @@ subjects:
   - kind: ServiceAccount
     name: {{ include "oarlock-operator.serviceAccount" . | quote }}
     namespace: {{ .Release.Namespace | quote }}
+{{- end }}
+{{- end }}
 {{- if .Values.rbac.readNodes }}
 ---
 # Lets the operator detect that an unresponsive member's Node, and the disk on it, are permanently gone. Without this
@@ -123,10 +134,10 @@ metadata:
 rules:
   - apiGroups: [""]
     resources: [nodes]
-    verbs: [list]
+    verbs: [list, watch]
   - apiGroups: [""]
     resources: [persistentvolumes]
-    verbs: [get]
+    verbs: [get, list, watch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding

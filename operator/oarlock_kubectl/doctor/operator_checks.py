@@ -41,11 +41,13 @@ def check_presence(observed: ObservedCluster) -> Iterator[Finding]:
         yield Finding("NoOperator", what, "The operator is not installed.", (install,), _RUNBOOK)
         return
     responsible = [
-        deployment for deployment in deployments if _find_watched_namespace(deployment) in ("", observed.namespace)
+        deployment for deployment in deployments if {"", observed.namespace} & _find_watched_namespaces(deployment)
     ]
     if not responsible:
-        others = ", ".join(sorted({_find_watched_namespace(deployment) for deployment in deployments}))
-        fix_command = f"{_format_upgrade_command(deployments[0])} --set watchNamespace="
+        others = ", ".join(
+            sorted({name for deployment in deployments for name in _find_watched_namespaces(deployment)})
+        )
+        fix_command = f"{_format_upgrade_command(deployments[0])} --set watchNamespace= --set-json 'watchNamespaces=[]'"
         why = f"The operator does not watch this cluster's namespace. It watches only {others}."
         yield Finding("OperatorElsewhere", what, why, (fix_command,), _RUNBOOK)
         return
@@ -67,13 +69,13 @@ def check_presence(observed: ObservedCluster) -> Iterator[Finding]:
         yield Finding("NoOperator", what, why, (fix_command,), _RUNBOOK)
 
 
-def _find_watched_namespace(deployment: ReadOnlyManifest) -> str:
-    """Returns the only namespace that this operator watches, or an empty string if it watches all namespaces."""
+def _find_watched_namespaces(deployment: ReadOnlyManifest) -> set[str]:
+    """Returns the namespaces that this operator watches. An empty string stands for all namespaces."""
     for container in deployment["spec"]["template"]["spec"]["containers"]:
         for variable in container.get("env") or ():
             if variable["name"] == WATCH_NAMESPACE_VARIABLE:
-                return str(variable.get("value", ""))
-    return ""
+                return {name.strip() for name in variable.get("value", "").split(",")}
+    return {""}
 
 
 def check_definition(observed: ObservedCluster) -> Iterator[Finding]:

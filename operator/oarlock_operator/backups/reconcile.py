@@ -24,6 +24,7 @@ from ..api.base import Manifest
 from ..api.status import FinalBackupStatus, RestoreStatus
 from ..backoff import Backoff
 from ..controller import events
+from ..k8s.caching_client import poll, require_direct_reads
 from ..k8s.client import Kube, KubeError
 from ..metrics import Metrics
 from ..resources.common import covers
@@ -88,6 +89,11 @@ class BackupReconciler:
         This method never returns None, because None would stop the reconcile loop. The loop must keep running, because
         a new backup can appear at any time.
         """
+        if woken or self._jobs_active:
+            return await self._reconcile_namespace()
+        return await poll(self._reconcile_namespace)
+
+    async def _reconcile_namespace(self) -> float:
         view = await observe_backups(
             self._kube, self._namespace, self._fetch_progress, self._wall(), with_jobs=self._jobs_active
         )
@@ -240,6 +246,7 @@ class BackupReconciler:
         """
         if step is None:
             return
+        require_direct_reads()
         what, kind = _name_target(step), STEP_LABELS[type(step)]
         key = (kind, what, _identify_write(step))
         if not self._retries.begin(key, what, self._wall()):
@@ -265,6 +272,7 @@ class BackupReconciler:
 
     async def _write_status(self, manifest: Manifest, manager: str = names.STATUS_MANAGER) -> bool:
         """Writes a status. Returns False if the write failed, or was skipped because it is still in backoff."""
+        require_direct_reads()
         key = (manager, manifest["metadata"]["uid"])
         if not self._retries.begin(key, "", self._wall()):
             self._pending = True

@@ -111,6 +111,10 @@ class AuthReconciler:
         secrets = dict(filter(None, await asyncio.gather(*map(self._read_secret, chosen))))
         return replace(observed_auth, secrets=secrets, failures=self._list_recent_failures())
 
+    def repeat_batch(self) -> None:
+        """Makes the next `observe` check the same RaftUsers as the last one."""
+        self._round -= MAX_SECRET_READS
+
     async def perform(self, action: ReconcileAuth, world: ObservedState, diagnosis: Diagnosis) -> str:
         """Performs the step and returns a description for the log.
 

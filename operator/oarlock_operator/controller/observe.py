@@ -258,7 +258,9 @@ async def read_surroundings(kube: Kube, world: ObservedState) -> Surroundings | 
         volume.terminating or needs_new_class(world, volume) for volume in world.volumes
     ):
         return None
-    mounts = _collect_mounts(await kube.list("v1", "Pod", world.cluster.namespace))
+    # Listing all Pods is expensive, and no volume is replaced while no member responds.
+    needs_mounts = bool(answered) or any(volume.terminating for volume in world.volumes)
+    mounts = _collect_mounts(await kube.list("v1", "Pod", world.cluster.namespace)) if needs_mounts else {}
     warnings = await _read_warnings(kube, world)
     silent = [volume for volume in silent if volume.disk]
     try:

@@ -1,8 +1,8 @@
 """Runs one reconcile of one cluster: observe, diagnose, ensure the children, plan, act, and write the status.
 
-The members are queried in every reconcile. The Kubernetes objects are read after a watch event, before any write, and
-at least every 30 s. Between these reads, a reconcile uses the cached objects. If such a reconcile finds work to do, it
-reads the objects again before it acts.
+The members are queried in every reconcile. The Kubernetes objects are read from the API server after a watch event and
+before any write. They are also polled every 30 s, which costs requests only for objects that have changed
+(`k8s/caching_client.py`). In between, a reconcile reuses the objects of the previous reconcile.
 """
 
 from __future__ import annotations
@@ -21,6 +21,7 @@ from ..api.status import OperationStatus, Status
 from ..backoff import LONGEST_SECONDS, Backoff
 from ..diagnosis.diagnose import Diagnosis, diagnose
 from ..diagnosis.tls_migration import needs_certificate
+from ..k8s.caching_client import has_used_cache, poll, require_direct_reads
 from ..k8s.client import Kube, KubeError
 from ..k8s.cluster_lease import ClusterLease
 from ..metrics import ACTION_LABELS, Metrics
@@ -88,6 +89,7 @@ class Reconciler:
         self._rollout_limiter = rollout_limiter if rollout_limiter is not None else RolloutLimiter(1)
         self._auth = AuthReconciler(kube, members, watch_namespace, monotonic)
         self._cached: _CachedObjects | None = None
+        self._acquisitions = 0  # identifies the tenure of the Lease that the observations and timers belong to
         self._backoff = Backoff()
         self._drain_timer = DrainTimer()
         self._progress = stall_detection.ProgressTracker()
@@ -138,8 +140,18 @@ class Reconciler:
             # The Lease holder reports these metrics.
             self._metrics.set_cluster_conditions(self._namespace, self._name, ())
             self._metrics.set_available(self._namespace, self._name, None)
+            self._cached = None  # This reconcile may have consumed a watch event.
             return QUIET_SECONDS
-        fresh = woken or self._cached is None or self._monotonic() - self._cached.at > REREAD_SECONDS
+        if self._acquisitions != self._lease.acquisitions:  # Another operator may have acted in between.
+            self._acquisitions, self._cached = self._lease.acquisitions, None
+            self._drain_timer, self._progress = DrainTimer(), stall_detection.ProgressTracker()
+        if woken or self._cached is None:
+            return await self._reconcile_as_holder(fresh=True)
+        if self._monotonic() - self._cached.at > REREAD_SECONDS:
+            return await poll(lambda: self._reconcile_as_holder(fresh=True), self._auth.repeat_batch)
+        return await self._reconcile_as_holder(fresh=False)
+
+    async def _reconcile_as_holder(self, *, fresh: bool) -> float | None:
         while True:
             if fresh:
                 objects = await observe.read_objects(self._kube, self._namespace, self._name, self._uid)
@@ -171,14 +183,15 @@ class Reconciler:
             world = replace(world, children_differ=bool(steps))
             decision = operation_record.with_operation_record(world, diagnosis, plan.plan(world, diagnosis))
             self._progress.observe(world, diagnosis, decision, self._monotonic())
-            if fresh or (
+            if (fresh and not has_used_cache()) or (
                 not steps and isinstance(decision, Wait) and not self._status_differs(world, diagnosis, decision)
             ):
                 break
+            require_direct_reads()
             fresh = True  # A write is needed, so read the objects again first.
         if isinstance(decision, WriteOperation) and _is_rolling_update(decision.operation):
             self._rollout_limiter.hold(self._uid)
-        if fresh:
+        if fresh and self._lease.held:
             await self._auth.write_statuses(world, self._wall())
         return await self._write(world, diagnosis, steps, decision)
 
@@ -211,7 +224,7 @@ class Reconciler:
     ) -> float:
         """Writes the children, performs at most one action, and writes the status. Returns the next delay in seconds.
 
-        The operator checks that it still holds the Lease before it writes each child and before it performs the action.
+        The operator checks that it still holds the Lease before it writes a child, acts, or writes the status.
         """
         error, activity, completed_steps, acted, refused = "", "Creating the child objects", [], False, False
         required = [step for step in steps if not children.is_optional(step)]
@@ -325,6 +338,8 @@ class Reconciler:
         self._metrics.set_cluster_conditions(self._namespace, self._name, desired.conditions)
         if desired == before:
             return
+        require_direct_reads()
+        self._check_lease()
         changes = cluster_status.list_status_changes(before, desired)
         for change in changes:
             if change.kind is not None:

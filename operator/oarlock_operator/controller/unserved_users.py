@@ -23,6 +23,7 @@ from oarlock.wire.token import generate_client_token
 
 from .. import names
 from ..api.base import Manifest
+from ..k8s.caching_client import poll
 from ..k8s.client import Kube, KubeError
 from ..resources.client_secrets import build_detach_patch, is_copy, token_name
 from ..state.users import Key, User, parse_user
@@ -44,12 +45,12 @@ def report_ready(user: User, cluster: Manifest | None, watched: str) -> Conditio
     If a paused or hibernated cluster postpones the token, the result is a False condition Reconciling instead. The
     RaftUser is not ready then, but a False condition Ready would make deployment tools wait.
 
-    `watched` is the namespace that the operator manages, or an empty string if it manages all namespaces.
+    `watched` has the managed namespaces, separated by commas. It is empty if the operator manages all namespaces.
     """
     make_condition, where = partial(ConditionValue, "Ready"), "/".join(user.cluster)
     condition = kstatus.find_condition(user.status.conditions, "Ready")
     current = condition is not None and condition.observed_generation == user.generation
-    if watched not in ("", user.cluster[0]):
+    if watched and user.cluster[0] not in watched.split(","):
         why = f"This operator manages only namespace {watched}, so it cannot issue a token for RaftCluster {where}."
         # Another operator may manage the cluster.
         return None if current else make_condition(None, "ClusterNotWatched", why)
@@ -120,6 +121,11 @@ class UnservedUsersReconciler:
     async def reconcile(self, *, woken: bool) -> float | None:
         """Runs one reconcile and returns the seconds until the next. Raises KubeError."""
         await asyncio.sleep(self._gather_seconds)
+        delay = await (self._reconcile_users() if woken else poll(self._reconcile_users))
+        self._round += MAX_USERS_PER_RECONCILE
+        return delay
+
+    async def _reconcile_users(self) -> float:
         users = await self._list_users()  # Users are listed first, so that no user is newer than the list of clusters.
         self._conditions.replace(
             (names.USER_KIND, self._namespace),
@@ -137,7 +143,6 @@ class UnservedUsersReconciler:
         ]
         secrets += [(user.cluster, user) for user, _ in users if not user_status.is_ready(user)]
         start = self._round % len(secrets) if secrets else 0
-        self._round += MAX_USERS_PER_RECONCILE
         for cluster, raft_user in (secrets[start:] + secrets[:start])[:MAX_USERS_PER_RECONCILE]:
             await self._detach(cluster, raft_user)
         written = 0

@@ -108,6 +108,11 @@ class KubeClient:
         """Creates a client. Raises CannotStart if there is no usable Kubernetes configuration."""
         return cls(await kubeconfig.load())
 
+    @property
+    def configuration(self) -> aio_client.Configuration:
+        """The API server's address and the current credentials."""
+        return cast(aio_client.Configuration, self._client.client.configuration)
+
     async def close(self) -> None:
         for client in (self._client, self._previous_client):
             if client is not None:
@@ -115,7 +120,7 @@ class KubeClient:
 
     async def get(self, api: str, kind: str, namespace: str, name: str) -> Manifest | None:
         try:
-            return await self._request("get", _build_path(api, kind, namespace, name))
+            return await self._request("get", build_path(api, kind, namespace, name))
         except KubeError as error:
             if error.status == 404:
                 return None
@@ -127,7 +132,7 @@ class KubeClient:
         `selector` is a label selector, and `fields` is a field selector such as `involvedObject.name=x`.
         """
         response = await self._request(
-            "get", _build_path(api, kind, namespace), label_selector=selector or None, field_selector=fields or None
+            "get", build_path(api, kind, namespace), label_selector=selector or None, field_selector=fields or None
         )
         return [{"apiVersion": api, "kind": kind, **item} for item in response["items"]]
 
@@ -157,7 +162,7 @@ class KubeClient:
         )
 
     async def create(self, manifest: Manifest, *, dry_run: bool = False) -> Manifest:
-        path = _build_path(manifest["apiVersion"], manifest["kind"], manifest["metadata"]["namespace"])
+        path = build_path(manifest["apiVersion"], manifest["kind"], manifest["metadata"]["namespace"])
         dry = ALL if dry_run else None
         return await self._request("post", path, body=manifest, field_manager=names.MANAGER, dry_run=dry)
 
@@ -196,7 +201,7 @@ class KubeClient:
         Raises KubeError with status 429 while a PodDisruptionBudget forbids the eviction.
         """
         meta = manifest["metadata"]
-        path = _build_path("v1", "Pod", meta["namespace"], meta["name"])
+        path = build_path("v1", "Pod", meta["namespace"], meta["name"])
         body = {
             "apiVersion": "policy/v1",
             "kind": "Eviction",
@@ -228,7 +233,7 @@ class KubeClient:
         An empty `namespace` means all namespaces. The list request asks for at most one RaftCluster.
         """
         try:
-            await self._request("get", _build_path(names.API_VERSION, names.KIND, namespace), limit=1)
+            await self._request("get", build_path(names.API_VERSION, names.KIND, namespace), limit=1)
         except KubeError as error:
             absent = f"{names.PLURAL}.{names.GROUP} is not served"
             return absent if error.status == 404 else f"cannot list RaftClusters: {error}"
@@ -291,7 +296,7 @@ def _check_response(response: Any) -> Manifest:
     return cast(Manifest, response)
 
 
-def _build_path(api: str, kind: str, namespace: str, name: str = "") -> str:
+def build_path(api: str, kind: str, namespace: str, name: str = "") -> str:
     """Returns the URL path of an object or a collection. Raises KubeError for an invalid name.
 
     The namespace is empty for a cluster-scoped kind, and for a list across all namespaces.
@@ -315,7 +320,7 @@ def _encode_segment(name: str) -> str:
 
 def _path_of(manifest: Manifest) -> str:
     meta = manifest["metadata"]
-    return _build_path(manifest["apiVersion"], manifest["kind"], meta["namespace"], meta["name"])
+    return build_path(manifest["apiVersion"], manifest["kind"], meta["namespace"], meta["name"])
 
 
 def _extract_message(error: ApiException) -> str:

@@ -1,57 +1,53 @@
-"""Manages the Lease `oarlock-<cluster>`, which lets only one operator process act on a cluster at a time.
+"""Manages the Lease `oarlock-<cluster>`. See safety rule 44 (one operator per cluster).
 
-The Lease avoids duplicate work, but safety does not depend on it. A membership change is a compare-and-set in the Raft
-log, and other changes have preconditions such as a UID or a resourceVersion (see `controller/act.py`).
-
-Invariants:
-
-* If another process holds the Lease, this process measures how long the Lease stays unchanged. The Lease counts as
-  expired once that time reaches the Lease's duration. The time is measured on the local monotonic clock. The timestamps
-  in the Lease are ignored.
-* This process considers itself the holder for `DURATION_SECONDS` after each renewal. That time counts from the start of
-  the renewal request.
+The safety of the data does not depend on the Lease. A membership change is a compare-and-set in the Raft log, and other
+changes have preconditions such as a UID or a resourceVersion (see `controller/act.py`).
 """
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable
-from dataclasses import dataclass
-from datetime import UTC, datetime
 
 from .. import names
-from ..api.base import Manifest
 from .client import Kube, KubeError
+from .lease import Lease
 
-DURATION_SECONDS = 15.0
-RENEW_SECONDS = 5.0
-
-
-@dataclass(slots=True)
-class _ForeignHolder:
-    """The resourceVersion of a Lease that another process holds, and the time when that version was first seen."""
-
-    resource_version: str
-    since: float
+RENEW_SECONDS = 10.0
 
 
 class ClusterLease:
-    """The Lease of one cluster. Call `ensure` before each action."""
+    """The Lease of one cluster. Call `ensure` before each reconcile, and check `held` before each write.
+
+    `leadership` is the Lease with which the operator's replicas elected this process. With `in_background`, a task also
+    renews the cluster's Lease during long actions and between reconciles, until `release` is called.
+    """
 
     def __init__(
-        self, kube: Kube, namespace: str, cluster: str, uid: str, identity: str, monotonic: Callable[[], float]
+        self,
+        kube: Kube,
+        namespace: str,
+        cluster: str,
+        uid: str,
+        identity: str,
+        monotonic: Callable[[], float],
+        *,
+        leadership: Lease | None = None,
+        in_background: bool = False,
     ):
-        self._kube = kube
-        self._namespace = namespace
-        self._name = names.lease(cluster)
-        self._owner = names.owner(cluster, uid)  # the Lease is garbage-collected with the RaftCluster
-        self._identity = identity
-        self._monotonic = monotonic
-        self._held_since: float | None = None
-        self._foreign: _ForeignHolder | None = None
+        owners = [names.owner(cluster, uid)]  # The Lease is garbage-collected with the RaftCluster.
+        metadata = {"name": names.lease(cluster), "namespace": namespace, "ownerReferences": owners}
+        self._lease = Lease(kube, metadata, identity, monotonic)
+        self._leadership, self._in_background = leadership, in_background
+        self._renewals: asyncio.Task[None] | None = None
 
     @property
     def held(self) -> bool:
-        return self._held_since is not None and self._monotonic() - self._held_since < DURATION_SECONDS
+        return self._lease.held and self._is_leader()
+
+    @property
+    def acquisitions(self) -> int:
+        return self._lease.acquisitions
 
     async def ensure(self) -> bool:
         """Acquires or renews the Lease if necessary. Returns True if this process holds the Lease.
@@ -61,59 +57,22 @@ class ClusterLease:
         Raises KubeError if the request is forbidden (403) and this process does not hold the Lease. If the method only
         returned False, the cluster would stay unmanaged and nothing would report the missing permission.
         """
-        began = self._monotonic()
-        if self._held_since is not None and began - self._held_since < RENEW_SECONDS:
-            return True
+        if not self._is_leader():
+            return False
         try:
-            live = await self._kube.get("coordination.k8s.io/v1", "Lease", self._namespace, self._name)
-            if live is None:
-                await self._kube.create(self._manifest({}))
-            elif self._may_take(live, began):
-                await self._kube.replace(self._manifest(live))
-            else:
-                self._held_since = None
-                return False
+            await self._lease.acquire(RENEW_SECONDS, self._leadership.predecessor if self._leadership else "")
         except KubeError as error:
             if error.status == 403 and not self.held:
                 raise
-            return self.held
-        self._held_since, self._foreign = began, None
-        return True
+        if self._in_background and self.held and (self._renewals is None or self._renewals.done()):
+            self._renewals = asyncio.create_task(self._lease.keep_renewed(RENEW_SECONDS), name="Lease renewals")
+        return self.held
 
     async def release(self) -> None:
         """Releases the Lease so that another process can take over immediately. Errors are ignored."""
-        if not self.held:
-            return
-        self._held_since = None
-        try:
-            live = await self._kube.get("coordination.k8s.io/v1", "Lease", self._namespace, self._name)
-            if live is not None and live["spec"].get("holderIdentity") == self._identity:
-                spec = {**live["spec"], "holderIdentity": ""}
-                await self._kube.replace({**live, "spec": spec})
-        except KubeError:
-            return
+        if self._renewals is not None:
+            self._renewals.cancel()
+        await self._lease.release()
 
-    def _may_take(self, live: Manifest, now: float) -> bool:
-        holder = live["spec"].get("holderIdentity", "")
-        if holder in ("", self._identity):
-            return True
-        version = live["metadata"]["resourceVersion"]
-        if self._foreign is None or self._foreign.resource_version != version:
-            self._foreign = _ForeignHolder(version, now)
-        return now - self._foreign.since > float(live["spec"].get("leaseDurationSeconds", DURATION_SECONDS))
-
-    def _manifest(self, live: Manifest) -> Manifest:
-        now = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%S.%fZ")
-        before = live.get("spec", {})
-        same = before.get("holderIdentity") == self._identity
-        spec = {
-            "holderIdentity": self._identity,
-            "leaseDurationSeconds": int(DURATION_SECONDS),
-            "renewTime": now,
-            "acquireTime": before.get("acquireTime", now) if same else now,
-            "leaseTransitions": int(before.get("leaseTransitions", 0)) + (0 if same or not before else 1),
-        }
-        meta = {"name": self._name, "namespace": self._namespace, "ownerReferences": [self._owner]}
-        if live:
-            meta["resourceVersion"] = live["metadata"]["resourceVersion"]
-        return {"apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": meta, "spec": spec}
+    def _is_leader(self) -> bool:
+        return self._leadership is None or self._leadership.held

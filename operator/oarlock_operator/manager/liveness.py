@@ -8,6 +8,7 @@ process exit if one of the operator's background tasks ends.
 from __future__ import annotations
 
 import asyncio
+import itertools
 from collections.abc import Callable, Collection
 from dataclasses import dataclass
 from typing import Any
@@ -32,40 +33,46 @@ class _Watch:
 
 
 class WatchHealth:
-    """Tracks each resource's watch by plural name. `dead()` and `rejected()` may be called from any thread."""
+    """Tracks the watches by plural name and namespace. `dead()` and `rejected()` may be called from any thread.
 
-    def __init__(self, monotonic: Callable[[], float]):
+    `namespaces` are the watched namespaces, where an empty string means all. A resource counts as rejected only if it
+    is rejected in all of them, because a namespace may be missing.
+    """
+
+    def __init__(self, monotonic: Callable[[], float], namespaces: Collection[str] = ("",)):
+        self._namespaces = namespaces
         self._monotonic = monotonic
-        self._watches: dict[str, _Watch] = {}
+        self._watches: dict[tuple[str, str], _Watch] = {}
 
     def expect(self, plurals: Collection[str]) -> None:
         """Starts to track the watches of these resources."""
-        self._watches = dict.fromkeys(plurals, _Watch(self._monotonic()))
+        self._watches = dict.fromkeys(itertools.product(plurals, self._namespaces), _Watch(self._monotonic()))
 
     async def middleware(self, request: ClientRequest, handler: ClientHandlerType) -> ClientResponse:
         """Records each request of an aiohttp session and its HTTP status, to track the health of the watches."""
         plural = request.url.name
-        self.record(plural, 0)
+        namespace = request.url.parent.name if request.url.parent.parent.name == "namespaces" else ""
+        self.record(plural, 0, namespace)
         response = await handler(request)
         if "watch" in request.url.query or not response.ok:  # permission to list does not imply permission to watch
-            self.record(plural, response.status)
+            self.record(plural, response.status, namespace)
         return response
 
-    def record(self, plural: str, status: int) -> None:
+    def record(self, plural: str, status: int, namespace: str = "") -> None:
         """Records an API request for the resource `plural`, such as `raftclusters`.
 
         `status` is the HTTP status of the response, or 0 if no response has arrived yet.
         """
-        before, now = self._watches.get(plural), self._monotonic()
+        before, now = self._watches.get((plural, namespace)), self._monotonic()
         if before is None:
             return
         if status == 200:
-            self._watches[plural] = _Watch(now, worked=True)
+            self._watches[plural, namespace] = _Watch(now, worked=True)
         elif status in REJECTIONS:
             since = now if before.rejected_since is None else before.rejected_since
-            self._watches[plural] = _Watch(now, before.worked, since, status)
+            self._watches[plural, namespace] = _Watch(now, before.worked, since, status)
         else:
-            self._watches[plural] = _Watch(now, before.worked, before.rejected_since, before.status)
+            self._watches[plural, namespace] = _Watch(now, before.worked, before.rejected_since, before.status)
 
     def dead(self) -> str:
         """Returns why the operator should restart, or an empty string.
@@ -74,19 +81,21 @@ class WatchHealth:
         a restart would not help. An unreachable API server is not a reason to restart either, because the watches
         resume when the API server is back.
         """
-        for plural, watch in self._watches.items():
+        for (plural, _), watch in self._watches.items():
             if self._monotonic() - watch.requested_at > SILENT_SECONDS:
                 return f"the watch of {plural} has stopped"
-        return self.rejected([plural for plural, watch in self._watches.items() if watch.worked])
+        return self.rejected([plural for (plural, _), watch in self._watches.items() if watch.worked])
 
     def rejected(self, plurals: Collection[str]) -> str:
         """Describes the first of these watches that the API server keeps rejecting, or returns an empty string."""
         for plural in plurals:
-            watch = self._watches.get(plural)
-            since = watch.rejected_since if watch is not None else None
-            if watch is not None and since is not None and self._monotonic() - since > REJECTED_SECONDS:
+            watches = [watch for key, watch in self._watches.items() if key[0] == plural]
+            if watches and all(
+                watch.rejected_since is not None and self._monotonic() - watch.rejected_since > REJECTED_SECONDS
+                for watch in watches
+            ):
                 return (
-                    f"the API server rejects the watch of {plural} with status {watch.status}: "
+                    f"the API server rejects the watch of {plural} with status {watches[0].status}: "
                     "check the operator's permissions and CustomResourceDefinitions"
                 )
         return ""

@@ -14,6 +14,7 @@ from importlib.metadata import version
 
 import httpx
 import structlog
+from prometheus_client import ProcessCollector
 
 from .. import names
 from ..admin_client import MemberClient
@@ -23,11 +24,16 @@ from ..backups.reconcile import BackupReconciler
 from ..controller.reconcile import Reconciler
 from ..controller.rollout_limiter import RolloutLimiter
 from ..controller.unserved_users import UnservedUsersReconciler
+from ..k8s.cache_watches import CacheWatches
+from ..k8s.caching_client import CachingClient
 from ..k8s.client import Kube, KubeClient, KubeError
 from ..k8s.cluster_lease import ClusterLease
+from ..k8s.lease import Lease
+from ..k8s.namespaces import NamespaceAccess
 from ..metrics import Metrics
 from ..planner.rules.rolling_update import ROLLING
 from ..settings import CannotStart, MustRestart, Settings
+from .election import Election
 from .health_server import serve
 from .liveness import WatchHealth, supervise
 from .loops import STALE_SECONDS, Loops
@@ -73,6 +79,15 @@ async def wait_until_served(kube: Kube, namespace: str) -> list[Manifest]:
             log.info("start_delayed", why=why)
             last_message = why
         await asyncio.sleep(1)
+
+
+async def explain_unreadable(kube: KubeClient, namespaces: Iterable[str]) -> str:
+    """Returns why RaftClusters cannot be listed, or an empty string if they can be listed in at least one namespace."""
+    why = ""
+    for namespace in namespaces:
+        if not (why := await kube.unreadable(namespace)):
+            break
+    return why
 
 
 async def are_users_served(kube: Kube) -> bool:
@@ -165,10 +180,21 @@ async def operate(settings: Settings) -> None:
     Raises CannotStart or MustRestart. After MustRestart, kopf may have left tasks that cannot be cancelled.
     """
     cancel_on_signals()
-    kube = await KubeClient.connect()
+    client = await KubeClient.connect()
     http = httpx.AsyncClient(trust_env=False, limits=httpx.Limits(max_keepalive_connections=50))
     members, metrics, heartbeat = MemberClient(http), Metrics(), EventLoopHeartbeat()
     rollout_limiter = RolloutLimiter(settings.rolling_clusters)
+    ProcessCollector(registry=metrics.registry)
+    namespaces = settings.watch_namespace.split(",")
+    cache_watches = CacheWatches(client, time.monotonic, cluster_wide=not settings.watch_namespace)
+    access = NamespaceAccess(time.monotonic, on_missing=metrics.forget_backups)
+    kube = CachingClient(client, cache_watches.cache, access)
+    # Leases have their own connections, so that a burst of reconciles does not delay a renewal.
+    lease_client = KubeClient(client.configuration)
+    election = None
+    if settings.leader_lease:
+        metadata = {"name": settings.leader_lease, "namespace": settings.namespace}
+        election = Election(Lease(lease_client, metadata, settings.identity, time.monotonic))
 
     def make(namespace: str, name: str, uid: str) -> Reconciler:
         return Reconciler(
@@ -177,7 +203,16 @@ async def operate(settings: Settings) -> None:
             uid,
             kube=kube,
             members=members,
-            lease=ClusterLease(kube, namespace, name, uid, settings.identity, time.monotonic),
+            lease=ClusterLease(
+                lease_client,
+                namespace,
+                name,
+                uid,
+                settings.identity,
+                time.monotonic,
+                leadership=election.lease if election else None,
+                in_background=True,
+            ),
             metrics=metrics,
             default_image=settings.node_image,
             monotonic=time.monotonic,
@@ -210,7 +245,7 @@ async def operate(settings: Settings) -> None:
         monotonic=time.monotonic,
         rng=random.Random(),
     )
-    watches, ended = WatchHealth(time.monotonic), asyncio.Event()
+    watches, ended = WatchHealth(time.monotonic, namespaces), asyncio.Event()
 
     async def stop_loops() -> None:
         await asyncio.gather(loops.stop(), backups.stop(), waiting.stop())
@@ -234,13 +269,13 @@ async def operate(settings: Settings) -> None:
     readiness = Readiness(time.monotonic)
 
     def unready() -> str:
-        return readiness.unready() or watches.rejected(REQUIRED)
+        return readiness.unready() or watches.rejected(REQUIRED) or (election.error if election else "")
 
     try:
         _, stop_serving = serve(settings.host, settings.port, metrics.registry, check_liveness, unready)
     except OSError as error:
         raise CannotStart(f"cannot listen on {settings.host}:{settings.port}: {error.strerror}") from None
-    ready = readiness.run(lambda: kube.unreadable(settings.watch_namespace))
+    ready = readiness.run(lambda: explain_unreadable(client, namespaces))
     background_tasks = [
         asyncio.create_task(heartbeat.run(), name="pulse"),
         asyncio.create_task(ready, name="readiness"),
@@ -250,6 +285,10 @@ async def operate(settings: Settings) -> None:
         log.info(
             "operator_started", version=version("oarlock"), identity=settings.identity, node_image=settings.node_image
         )
+        if election is not None:
+            await election.wait_until_leader()
+            background_tasks.append(asyncio.create_task(election.stay_leader(), name="leader election"))
+        metrics.leader.set(1)
         reserve_rollout_slots(await wait_until_served(kube, settings.watch_namespace), rollout_limiter, loops)
         users = await are_users_served(kube)
         served = backups if await are_backups_served(kube) else None
@@ -270,6 +309,10 @@ async def operate(settings: Settings) -> None:
         await stop_loops()  # kopf's cleanup handler does this only if the watches had started
         for task in background_tasks:
             task.cancel()
+        if election is not None:
+            await election.lease.release()
+        await cache_watches.stop()
         await members.close()
-        await kube.close()
+        await lease_client.close()
+        await client.close()
         stop_serving()

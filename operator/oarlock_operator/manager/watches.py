@@ -40,7 +40,7 @@ class Backoffs:
     """An endless sequence of retry delays with jitter, so that kopf reconnects after an outage of any length."""
 
     def __iter__(self) -> Iterator[float]:
-        return (random.uniform(0.5, 1.0) * min(30.0, 2.0**n) for n in itertools.count())
+        return (random.uniform(0.5, 1.0) * min(30.0, 2.0 ** min(n, 5)) for n in itertools.count())
 
 
 class BackupEvents:
@@ -209,7 +209,7 @@ async def run_watches(
     watches: WatchHealth | None = None,
     waiting: Loops | None = None,
 ) -> None:
-    """Watches `namespace`, or all namespaces if it is empty, until SIGTERM or SIGINT.
+    """Watches the comma-separated namespaces in `namespace`, or all namespaces if it is empty, until SIGTERM or SIGINT.
 
     Call this only after the API server serves RaftClusters. If a watch is started earlier, it never receives events.
 
@@ -218,6 +218,6 @@ async def run_watches(
     loop for all RaftUsers that no cluster's loop handles.
     """
     logging.getLogger("kopf.objects").setLevel(logging.WARNING)  # at INFO, kopf logs every successful handler call
-    where: dict[str, Any] = {"namespaces": [namespace]} if namespace else {"clusterwide": True}
+    where: dict[str, Any] = {"namespaces": namespace.split(",")} if namespace else {"clusterwide": True}
     registry = build_watch_registry(loops, on_exit, users=users, backups=backups, watches=watches, waiting=waiting)
     await kopf.operator(registry=registry, standalone=True, **where)

@@ -67,6 +67,25 @@ async def test_two_operators_of_different_versions_take_over_from_each_other(
     kube.kubectl("delete", "deployment", "oarlock-operator-next", "-n", operators.NAMESPACE)
 
 
+@pytest.mark.timeout(600)
+def test_standby_replica_takes_over_after_a_crash_and_during_an_update(installed: Kubernetes, found: Found) -> None:
+    kube, deployment = installed, ("deployment/oarlock-operator", "-n", operators.NAMESPACE)
+    operators.apply_replicas(kube, 2)
+    until("only the two replicas run", lambda: len(list(operators.processes())) == 2, 60)
+    budget = ("pdb", "oarlock-operator", "-n", operators.NAMESPACE)
+    until("one replica may be evicted", lambda: kube.get(*budget)["status"]["disruptionsAllowed"] == 1, 60)
+    cluster = found("standby", replicas=1)
+    pod, uid = kill_holder(kube, cluster)
+    cluster.scale(3)
+    until("the standby holds the Lease", functools.partial(taken, cluster, pod, uid), 60)
+    cluster.wait_members(3, 120)
+    kube.kubectl("rollout", "restart", *deployment)
+    cluster.scale(1)
+    kube.kubectl("rollout", "status", *deployment, "--timeout=120s")
+    cluster.wait_members(1, 120)
+    operators.apply_replicas(kube, 1)
+
+
 def operation(status: dict) -> str:
     return str((status.get("operation") or {}).get("type", ""))
 

@@ -20,7 +20,6 @@ from oarlock_operator.api.spec import USAGE, Spec
 from oarlock_operator.backups.recorded_spec import rebuild_spec, record_spec
 from oarlock_operator.controller.reconcile import TIMEOUT_SECONDS
 from oarlock_operator.diagnosis.diagnose import diagnose
-from oarlock_operator.k8s.cluster_lease import DURATION_SECONDS, RENEW_SECONDS
 from oarlock_operator.planner.actions import Configure, StartDrain
 from oarlock_operator.planner.drain import with_drain
 from oarlock_operator.planner.rules.rolling_update import repair_pods
@@ -66,9 +65,8 @@ def test_operator_assumes_the_defaults_of_serve() -> None:
     assert all(usage.omit is defaults[usage.variable] for usage in USAGE.values() if usage.omit is not None)
 
 
-def test_longest_timeouts_fit_into_a_reconcile_and_the_lease() -> None:
+def test_longest_timeouts_fit_into_a_reconcile() -> None:
     assert 3 * SLOWEST.read_seconds + SLOWEST.change_seconds < TIMEOUT_SECONDS
-    assert 2 * SLOWEST.read_seconds <= DURATION_SECONDS - RENEW_SECONDS
 
 
 @pytest.mark.parametrize(("timing", "expected"), [(Timing(), [3, 20]), (SLOWEST, [5, 35])])

@@ -342,6 +342,7 @@ class Alone:
     """Of an operator that believes it is."""
 
     held = True
+    acquisitions = 1
 
     async def ensure(self) -> bool:
         return True

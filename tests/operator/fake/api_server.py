@@ -153,6 +153,8 @@ class FakeKube:
         version = wanted["metadata"].pop("resourceVersion")
         if live is not None and live["metadata"]["resourceVersion"] != version:
             raise KubeError(409, "resourceVersion differs")
+        if live is None and key[0] == "Lease" and "uid" in wanted["metadata"]:
+            raise KubeError(409, "uid differs")
         if live is not None:  # a Lease that is gone is made anew
             wanted["metadata"]["uid"] = live["metadata"]["uid"]
         if key[0] != "Lease":
@@ -176,7 +178,7 @@ class FakeKube:
         self.sim.maybe_crash()
         return self._told(copied(live))
 
-    async def delete(self, manifest: Manifest, *, unchanged: bool, orphan: bool = False) -> None:
+    async def delete(self, manifest: Manifest, *, unchanged: bool, orphan: bool = False, wait: bool = False) -> None:
         meta = manifest["metadata"]
         key = (manifest["kind"], meta["name"])
         await self.sim.before("delete", *key)

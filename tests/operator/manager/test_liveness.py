@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 
 import pytest
 from tests.operator.manager.support import LoopHarness
 
 from oarlock_operator.manager.liveness import REJECTED_SECONDS, SILENT_SECONDS, WatchHealth, supervise
+from oarlock_operator.manager.watches import Backoffs
 from oarlock_operator.settings import MustRestart
 
 
@@ -66,3 +68,18 @@ async def test_a_loop_whose_task_was_cancelled_is_stale_immediately() -> None:
     task.cancel()
     await asyncio.wait([task])
     assert harness.loops.stale() == ["ns/a"]
+
+
+def test_a_deleted_namespace_fails_no_probe_while_another_namespace_works() -> None:
+    now = 0.0
+    watches = WatchHealth(lambda: now, ["a", "b"])
+    watches.expect(["pods"])
+    for namespace, status in (("a", 200), ("b", 200), ("b", 403), ("a", 403)):
+        assert (watches.dead(), watches.rejected(["pods"])) == ("", "")
+        watches.record("pods", status, namespace)
+        now += REJECTED_SECONDS + 1
+    assert "status 403" in watches.dead()
+
+
+def test_a_rejected_watch_can_be_retried_for_days() -> None:
+    assert max(itertools.islice(Backoffs(), 10_000)) <= 30

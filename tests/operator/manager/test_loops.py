@@ -11,7 +11,8 @@ from tests.operator.fake.cluster import NAME, NAMESPACE, FakeKube, Sim
 from tests.operator.manager.support import LoopHarness
 
 from oarlock_operator.k8s.client import KubeError
-from oarlock_operator.k8s.cluster_lease import DURATION_SECONDS, RENEW_SECONDS, ClusterLease
+from oarlock_operator.k8s.cluster_lease import RENEW_SECONDS, ClusterLease
+from oarlock_operator.k8s.lease import DURATION_SECONDS
 from oarlock_operator.manager.loops import STALE_SECONDS
 
 
@@ -179,7 +180,7 @@ async def test_own_lease_expires_when_it_cannot_be_renewed(monkeypatch: pytest.M
     async def broken(*_: Any) -> None:
         raise KubeError(0, "no answer")
 
-    monkeypatch.setattr(mine._kube, "get", broken)
+    monkeypatch.setattr(sim, "before", broken)
     sim.now += RENEW_SECONDS + 1
     assert await mine.ensure()
     sim.now += DURATION_SECONDS

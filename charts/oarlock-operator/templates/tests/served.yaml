@@ -32,7 +32,7 @@ spec:
           {{- .Files.Get "files/served.py" | nindent 10 }}
       args:
         - http://{{ include "oarlock-operator.service" . }}:8080/healthz
-        - {{ .Values.watchNamespace | quote }}
+        - {{ include "oarlock-operator.namespaces" . | quote }}
       resources:
         requests:
           cpu: 10m
