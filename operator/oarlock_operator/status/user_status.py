@@ -128,6 +128,10 @@ def _find_certificate_problem(world: ObservedState, access: ObservedAuth, user: 
     if pair is None or not user_certificates.is_valid(world, pair) or not is_certificate_registered(user, name, access):
         return "CertificatePending", "The client certificate has not been issued and registered with the members yet."
     if rejecting := user_certificates.list_rejecting_members(world, pair):
+        stalled = kstatus.find_condition(cluster.status.conditions, kstatus.STALLED)
+        if stalled is not None and stalled.status == "True":  # Helm waits as long as any object is reconciling.
+            why = f"The members have not loaded the certificate's CA, and RaftCluster {cluster.scope} is stalled."
+            return "CertificateUnavailable", f"{why} See that cluster's conditions."
         return (
             "CertificatePending",
             f"The certificate's CA has not been loaded by {', '.join(rejecting)} yet. This takes up to two minutes, or "

@@ -72,6 +72,7 @@ async def test_status_and_one_event_report_that_authentication_is_still_enabled(
         await sim.run(2, operator)
         assert said(sim, "Degraded").startswith("True AuthLeftEnabled")
     assert sim.progressing().reason == "Idle"
+    assert [said(sim, type_).split()[0] for type_ in ("Reconciling", "Stalled")] == ["False", "False"]
     (event,) = [item for item in sim.objects.values() if item.get("reason") == "AuthLeftEnabled"]
     assert "set spec.auth.enabled to false" in event["message"]
     for auth in ({"enabled": False}, None):

@@ -203,3 +203,14 @@ async def test_unrelated_secret_with_the_name_of_the_ca_restarts_no_pod() -> Non
     await sim.run(20, operator)
     assert (pods(sim), sim.secret(CA[1])) == (started, {})
     assert CA[1] in sim.ready("web")[2]
+
+
+async def test_certificate_is_not_pending_after_the_rolling_update_has_failed() -> None:
+    sim = new_sim(3, tls={})
+    operator = await sim.run(40)
+    sim.edit(tls=TLS, image="crash:1")
+    for _ in range(12):
+        sim.now += 60
+        await sim.run(4, operator)
+    assert sim.ready("web")[:2] == ("False", "CertificateUnavailable")
+    assert "is stalled" in sim.ready("web")[2]
