@@ -15,6 +15,7 @@ UID = "oarlock-cluster"
 NAME = "oarlock-dashboard"
 
 LEFT_OUT = {
+    "oarlock_operator_condition": "It exists for alerts. `kubectl raft status` shows the conditions with messages.",
     "oarlock_peer_duplicates": "It is zero unless the alert OarlockDuplicateMember fires.",
     "oarlock_access_rights": "It is a setting, which the member's status also shows.",
     "oarlock_operator_backup_due_timestamp_seconds": "It exists for the alert OarlockBackupTooOld.",

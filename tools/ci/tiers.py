@@ -108,6 +108,10 @@ def helm() -> None:
     prepare(PYTHON, "tools/helm.py", "version")
 
 
+def health_checks() -> None:
+    prepare(PYTHON, "-m", "tests.apiserver.health_checks")
+
+
 def s3_server() -> None:
     if shutil.which("go"):  # without it the test that needs one is skipped
         prepare(PYTHON, "tests/s3/server.py")
@@ -284,7 +288,7 @@ TIERS = (
         minutes=3,
         paths=("tests/apiserver",),
         requirements=(host_capabilities.go,),
-        preparations=(kubernetes, helm),
+        preparations=(kubernetes, helm, health_checks),
         first_time=COMPILE_NOTICE,
     ),
     Tier(

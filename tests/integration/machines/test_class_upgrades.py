@@ -141,9 +141,15 @@ async def test_failed_migration_is_reported_until_the_class_is_fixed(tmp_path: P
         assert "version 2" in failure
         assert "ValueError" in failure
         assert "secret" not in failure
+
+        async def is_pending() -> bool:
+            return 2 in await cluster.reported("pending_class_version")
+
+        await until(is_pending)
         assert sum([await cluster.metric(name, "oarlock_machine_activation_failures_total") for name in NAMES]) >= 1
         assert await cluster.do("add") == 1
         for member in NAMES:
             await cluster.crash(member, machine="demanding_machine.py:V2")
         await cluster.wait_for("class_version", 2)
         assert await cluster.reported("class_version_failure") == {None}
+        await cluster.wait_for("pending_class_version", 0)

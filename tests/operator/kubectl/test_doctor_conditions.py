@@ -134,3 +134,19 @@ def test_authentication_that_was_left_enabled_is_found_once_and_beside_other_pro
         seen = changed(status={"authLeftEnabled": True, "conditions": [condition("Degraded", "True", reason)]})
         assert codes(seen) == ["AuthLeftEnabled", *others]
         assert "set spec.auth.enabled to false" in examine(seen)[0].why
+
+
+def test_summary_conditions_do_not_repeat_a_finding() -> None:
+    repeated = [condition(type_, "True", "RolledBack") for type_ in ("Degraded", "Stalled")]
+    conditions = [condition("Progressing", "False", "RolledBack"), *repeated]
+    assert codes(changed(status={"conditions": conditions})) == ["RolledBack"]
+    assert codes(changed(status={"conditions": [condition("Reconciling", "True", "UpdatingTLS")]})) == []
+    assert codes(changed(status={"conditions": [condition("Stalled", "True", "UpdatingTLS")]})) == ["UpdatingTLS"]
+    failed = dependent("RaftBackup", ("Succeeded", "False", "Killed"), ("Stalled", "True", "Killed"))
+    assert codes(having(failed)) == ["BackupFailed"]
+
+
+def test_conditions_that_replace_ready_are_understood() -> None:
+    (finding,) = examine(having(dependent("RaftBackupSchedule", ("Degraded", "True", "BackupFailed"))))
+    assert "BackupFailed" in finding.why
+    assert codes(having(dependent("RaftUser", ("Reconciling", "False", "ClusterPaused"), age=120))) == []

@@ -1,6 +1,6 @@
 # Argo CD health checks for Oarlock's custom resources. This file is a patch, not a complete manifest:
 #
-#   kubectl -n argocd patch configmap argocd-cm --type=merge --patch-file manifests/argocd/health-checks.yaml
+#   kubectl -n argocd patch configmap argocd-cm --type=merge --patch-file examples/argocd-health.yaml
 data:
   resource.customizations.health.oarlock.dev_RaftCluster: &check |
     if obj.status == nil or obj.status.observedGeneration ~= obj.metadata.generation then
