@@ -65,6 +65,16 @@ def bridged(aggregate: Callable[..., str], metric: str, *labels: str, gap: str =
     )
 
 
+def true_condition(matchers: str, *labels: str) -> str:
+    """Returns the matching conditions that are True, with `reason` and the given labels."""
+    return bridged(by_resource, f'oarlock_operator_condition{{status="True",{matchers}}}', "reason", *labels)
+
+
+# These reasons of the condition Degraded have their own alerts, or are a normal part of a long operation.
+COVERED_REASONS = (
+    "NoLeader|MembersUnhealthy|StatesDiffer|DuplicateMember|CertificateExpires|SnapshotFailed|RolledBack"
+    "|MigrationFailed|StorageClassDiffers"
+)
 APPLY_LAG = bridged(by_member, "oarlock_raft_apply_lag_entries")
 FREE_BYTES = bridged(by_member, "oarlock_storage_free_bytes")
 EXPIRES = bridged(by_member, "oarlock_certificate_expires_timestamp_seconds")
@@ -227,6 +237,39 @@ ALERTS = (
         f"A backup of cluster {CLUSTER} on the schedule {{{{ $labels.schedule }}}} "
         "was due {{ $value | humanizeDuration }} ago, and no backup has succeeded since.",
         "A backup of a RaftBackupSchedule was due more than one hour ago, and no backup has succeeded since.",
+    ),
+    Alert(
+        "OarlockRolloutStalled",
+        "warning",
+        5,
+        true_condition('kind="RaftCluster",type="Stalled",reason!="MigrationFailed"'),
+        f"The operator cannot apply the spec of cluster {CLUSTER} ({{{{ $labels.reason }}}}).",
+        "A change to a RaftCluster is invalid, was rejected, is stuck or was rolled back.",
+    ),
+    Alert(
+        "OarlockMigrationFailed",
+        "warning",
+        5,
+        true_condition('kind="RaftCluster",type="Stalled",reason="MigrationFailed"'),
+        f"Cluster {CLUSTER} cannot activate the new version of its state machine, so new commands are rejected.",
+        "The migration of a RaftCluster's custom state machine keeps failing.",
+    ),
+    Alert(
+        "OarlockClusterDegraded",
+        "warning",
+        30,
+        true_condition(f'kind="RaftCluster",type="Degraded",reason!~"{COVERED_REASONS}"'),
+        f"Cluster {CLUSTER} has been degraded for 30 minutes ({{{{ $labels.reason }}}}).",
+        "A RaftCluster is `Degraded` for a reason that has no alert of its own, such as `SharedNode`.",
+    ),
+    Alert(
+        "OarlockResourceStalled",
+        "warning",
+        15,
+        true_condition('kind=~"RaftUser|RaftBackupSchedule",type="Stalled"', "kind", "name"),
+        "The operator cannot apply {{ $labels.kind }} {{ $labels.namespace }}/{{ $labels.name }} "
+        "({{ $labels.reason }}).",
+        "A RaftUser cannot get its credentials, or a RaftBackupSchedule is invalid.",
     ),
     Alert(
         "OarlockOperatorBlind",

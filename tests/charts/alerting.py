@@ -45,7 +45,16 @@ LEADS = {
     "oarlock_raft_failure_tolerance": "1",
     **{f'oarlock_raft_peer_in_contact{{peer="db-{n}-c0ffee"}}': "1" for n in NUMBERS},
 }
+
+
+def condition(type_: str, reason: str, status: str = "True", kind: str = "RaftCluster", name: str = "db") -> str:
+    return (
+        f'oarlock_operator_condition{{kind="{kind}",name="{name}",type="{type_}",status="{status}",reason="{reason}"}}'
+    )
+
+
 OPERATOR = {
+    condition("Degraded", "AllHealthy", "False"): "1",
     "oarlock_operator_cluster_available": "1",
     "oarlock_operator_cluster_seen_timestamp_seconds": "0+30",
     'oarlock_operator_backup_due_timestamp_seconds{schedule="nightly"}': "90000",

@@ -25,6 +25,7 @@ from tests.charts.alerting import (
     Changes,
     Fired,
     Scenario,
+    condition,
     ever_fired,
     fires_once,
     gone,
@@ -65,6 +66,7 @@ def of(number: int) -> dict[str, str]:
 NO_LEADER = "Cluster {} has had no leader for 2 minutes and cannot serve writes or linearizable reads."
 SILENT = {n: {"oarlock_raft_leader_contact_age_seconds": "9+30"} for n in NUMBERS}
 DOWN = {n: {**gone(n)[n], "up": "0"} for n in NUMBERS}
+APPEARS = f"_ 1x{END - BEGIN}"  # A new series would otherwise start one sample before the scenario.
 CASES = {
     "nobody hears a leader": Case("NoLeader", "critical", 2, NO_LEADER.format("shop/db"), SILENT),
     "every pod is gone": Case(
@@ -172,6 +174,30 @@ CASES = {
         {None: {'oarlock_operator_backup_due_timestamp_seconds{schedule="nightly"}': str(BEGAN - 3630)}},
         {**CLUSTER, "schedule": "nightly"},
     ),
+    "a rollout was rolled back": Case(
+        *("RolloutStalled", "warning", 5),
+        "The operator cannot apply the spec of cluster shop/db (RolledBack).",
+        {None: {condition("Stalled", "RolledBack"): APPEARS}},
+        {**CLUSTER, "reason": "RolledBack"},
+    ),
+    "a migration fails": Case(
+        *("MigrationFailed", "warning", 5),
+        "Cluster shop/db cannot activate the new version of its state machine, so new commands are rejected.",
+        {None: {condition("Stalled", "MigrationFailed"): APPEARS}},
+        {**CLUSTER, "reason": "MigrationFailed"},
+    ),
+    "voters share a Node": Case(
+        *("ClusterDegraded", "warning", 30),
+        "Cluster shop/db has been degraded for 30 minutes (SharedNode).",
+        {None: {condition("Degraded", "SharedNode"): APPEARS}},
+        {**CLUSTER, "reason": "SharedNode"},
+    ),
+    "a RaftUser is stalled": Case(
+        *("ResourceStalled", "warning", 15),
+        "The operator cannot apply RaftUser shop/web (SecretTaken).",
+        {None: {condition("Stalled", "SecretTaken", kind="RaftUser", name="web"): APPEARS}},
+        {**CLUSTER, "reason": "SecretTaken", "kind": "RaftUser", "name": "web"},
+    ),
     "no operator": Case(
         *("OperatorBlind", "warning", 7),
         "The operator has not observed cluster shop/db for 7m 30s, "
@@ -244,6 +270,14 @@ THREE_CHANGES = " ".join("_" if t % 3 else "3" if t < 30 else "6" for t in range
 FOUNDING = {name: GONE for name in OPERATOR if name.endswith("available")}
 INTENDED = {
     "nothing happens": {},
+    "a long operation beside an old stalled backup": {
+        None: {
+            condition("Reconciling", "ChangeStorageClass"): "1",
+            condition("Degraded", "StorageClassDiffers"): "1",
+            condition("Stalled", "NotStalled", "False"): "1",
+            condition("Stalled", "StorageFailed", kind="RaftBackup"): "1",
+        }
+    },
     "a rolling update": rolling_update(),
     "three changes of the leader": {1: {LEADER_TERM: f"{THREE_CHANGES} 6x0"}},
     "a restore at a higher term": {

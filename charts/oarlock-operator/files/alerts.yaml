@@ -158,6 +158,42 @@ groups:
         annotations:
           summary: "A backup of cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }} on the schedule {{ $labels.schedule }} was due {{ $value | humanizeDuration }} ago, and no backup has succeeded since."
           runbook_url: docs/runbook.md#oarlockbackuptooold
+      - alert: OarlockRolloutStalled
+        expr: |-
+          (max by (namespace, cluster, reason) (oarlock_operator_condition{status="True",kind="RaftCluster",type="Stalled",reason!="MigrationFailed"})
+            or max by (namespace, cluster, reason) (last_over_time(oarlock_operator_condition{status="True",kind="RaftCluster",type="Stalled",reason!="MigrationFailed"}[3m])))
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The operator cannot apply the spec of cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }} ({{ $labels.reason }})."
+          runbook_url: docs/runbook.md#oarlockrolloutstalled
+      - alert: OarlockMigrationFailed
+        expr: |-
+          (max by (namespace, cluster, reason) (oarlock_operator_condition{status="True",kind="RaftCluster",type="Stalled",reason="MigrationFailed"})
+            or max by (namespace, cluster, reason) (last_over_time(oarlock_operator_condition{status="True",kind="RaftCluster",type="Stalled",reason="MigrationFailed"}[3m])))
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }} cannot activate the new version of its state machine, so new commands are rejected."
+          runbook_url: docs/runbook.md#oarlockmigrationfailed
+      - alert: OarlockClusterDegraded
+        expr: |-
+          (max by (namespace, cluster, reason) (oarlock_operator_condition{status="True",kind="RaftCluster",type="Degraded",reason!~"NoLeader|MembersUnhealthy|StatesDiffer|DuplicateMember|CertificateExpires|SnapshotFailed|RolledBack|MigrationFailed|StorageClassDiffers"})
+            or max by (namespace, cluster, reason) (last_over_time(oarlock_operator_condition{status="True",kind="RaftCluster",type="Degraded",reason!~"NoLeader|MembersUnhealthy|StatesDiffer|DuplicateMember|CertificateExpires|SnapshotFailed|RolledBack|MigrationFailed|StorageClassDiffers"}[3m])))
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }} has been degraded for 30 minutes ({{ $labels.reason }})."
+          runbook_url: docs/runbook.md#oarlockclusterdegraded
+      - alert: OarlockResourceStalled
+        expr: |-
+          (max by (namespace, cluster, reason, kind, name) (oarlock_operator_condition{status="True",kind=~"RaftUser|RaftBackupSchedule",type="Stalled"})
+            or max by (namespace, cluster, reason, kind, name) (last_over_time(oarlock_operator_condition{status="True",kind=~"RaftUser|RaftBackupSchedule",type="Stalled"}[3m])))
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The operator cannot apply {{ $labels.kind }} {{ $labels.namespace }}/{{ $labels.name }} ({{ $labels.reason }})."
+          runbook_url: docs/runbook.md#oarlockresourcestalled
       - alert: OarlockOperatorBlind
         expr: |-
           time() - max by (namespace, cluster) (last_over_time(oarlock_operator_cluster_seen_timestamp_seconds[1d])) > 120

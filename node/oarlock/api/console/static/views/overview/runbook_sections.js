@@ -94,6 +94,30 @@ export const SECTIONS = {
     {"paragraph": ["The Job's log may be gone, because Kubernetes deletes a Job ten minutes after the Job has finished."]},
     {"paragraph": [{"strong": "Fix:"}, " Apply the remedy for the ", {"link": "condition's reason", "target": "reference/conditions.md#raftbackup"}, ". The alert resolves when the schedule's next backup succeeds. If you need a backup sooner, ", {"link": "take one manually", "target": "guides/backup-and-restore.md"}, ". A manual backup does not resolve the alert, because only the schedule's own backups count."]},
   ]},
+  oarlockrolloutstalled: {title: "OarlockRolloutStalled", blocks: [
+    {"paragraph": ["The cluster does not match its spec, and the operator cannot complete the change. The members usually keep serving clients with their previous settings."]},
+    {"paragraph": [{"strong": "Diagnose:"}, " Read the message of the ", {"code": "Stalled"}, " condition."]},
+    {"code": "kubectl describe raft/NAME\nkubectl raft doctor NAME"},
+    {"paragraph": [{"strong": "Fix:"}, " For ", {"code": "RolledBack"}, ", ", {"code": "TemplateRefused"}, " or ", {"code": "InvalidSpec"}, ", correct the spec or restore the previous spec, for example with ", {"code": "helm rollback"}, ". For ", {"code": "Stuck"}, ", the message names the Pod or step that the operator is waiting for. Look up other reasons in the ", {"link": "condition reference", "target": "reference/conditions.md#reconciling-and-stalled"}, "."]},
+  ]},
+  oarlockmigrationfailed: {title: "OarlockMigrationFailed", blocks: [
+    {"paragraph": ["Every member runs a new version of the custom state machine, but the leader cannot activate that version. The data is unchanged. Commands that need the new version fail with status 503."]},
+    {"paragraph": [{"strong": "Diagnose:"}, " The ", {"code": "Stalled"}, " condition names the leader's Pod. Its log event ", {"code": "migration_failed"}, " has the traceback."]},
+    {"code": "kubectl describe raft/NAME\nkubectl logs POD --since=10m"},
+    {"paragraph": [{"strong": "Fix:"}, " Deploy an image with a ", {"link": "corrected migration", "target": "guides/state-machine-upgrades.md"}, ", or return to the previous image. Returning is safe because the new version was never active."]},
+  ]},
+  oarlockclusterdegraded: {title: "OarlockClusterDegraded", blocks: [
+    {"paragraph": ["The cluster tolerates fewer failures than it should, or a part of its spec is not met. For example, most voters may run on one Node."]},
+    {"paragraph": [{"strong": "Diagnose:"}, " Read the message of the ", {"code": "Degraded"}, " condition."]},
+    {"code": "kubectl raft doctor NAME"},
+    {"paragraph": [{"strong": "Fix:"}, " Apply the remedy for the ", {"link": "condition's reason", "target": "reference/conditions.md#degraded"}, "."]},
+  ]},
+  oarlockresourcestalled: {title: "OarlockResourceStalled", blocks: [
+    {"paragraph": ["A RaftUser does not have the credentials that it requests, or a RaftBackupSchedule takes no backups."]},
+    {"paragraph": [{"strong": "Diagnose:"}, " Read the ", {"code": "Stalled"}, " condition of the object that the alert names."]},
+    {"code": "kubectl describe raftusers,raftbackupschedules"},
+    {"paragraph": [{"strong": "Fix:"}, " Apply the remedy for the reason of the ", {"link": "RaftUser", "target": "reference/conditions.md#raftuser"}, " or the ", {"link": "schedule", "target": "reference/conditions.md#ready-raftbackupschedule"}, "."]},
+  ]},
   oarlockoperatorblind: {title: "OarlockOperatorBlind", blocks: [
     {"paragraph": ["The cluster's members are running and serve clients, but the operator is not observing the cluster. Failed members are not replaced, volumes are not expanded, and certificates are not renewed."]},
     {"paragraph": [{"strong": "Diagnose:"}, " Check that the operator is running and that the RaftCluster exists. If you installed the operator as the Helm release ", {"code": "oarlock"}, ", its Deployment is named ", {"code": "oarlock-oarlock-operator"}, "."]},
