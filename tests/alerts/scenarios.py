@@ -30,9 +30,14 @@ ROOT = pathlib.Path(__file__).resolve().parents[2]
 SUPPORT = ROOT / "tests/integration/support"
 UNHURRIED = 10  # times faster, where members come back: by sixty, their ten seconds would be ten minutes
 EXPIRES = "tests/charts/test_alerts.py::test_certificate_alert_fires_for_a_real_member_until_renewal"
+CONDITIONS = "tests/charts/test_condition_alerts.py::test_exported_conditions_fire_their_alerts"
 ELSEWHERE = {  # `make test-long PART=alerts` runs these, too
     "OarlockCertificateExpires warning": EXPIRES,
     "OarlockCertificateExpires critical": EXPIRES,
+    "OarlockRolloutStalled warning": CONDITIONS,
+    "OarlockMigrationFailed warning": CONDITIONS,
+    "OarlockClusterDegraded warning": CONDITIONS,
+    "OarlockResourceStalled warning": CONDITIONS,
     "OarlockBackupTooOld warning": "tests/operator/backups/test_backups.py::"
     "test_a_backup_is_overdue_from_its_time_until_one_succeeds",
 }
@@ -129,7 +134,8 @@ async def test_unresponsive_api_server_fires_the_operator_blind_alert(
     (port,) = free_ports(1)
     with operator(tmp_path, port, server):
         async with watched(tmp_path, jobs={"operator": {"operator": f"127.0.0.1:{port}"}}) as now, now.writing():
-            cluster = {"apiVersion": names.API_VERSION, "kind": names.KIND, "metadata": {"name": "db"}, "spec": {}}
+            meta = {"name": "db", "annotations": {names.PAUSED_ANNOTATION: "true"}}  # It would stall without Pods.
+            cluster = {"apiVersion": names.API_VERSION, "kind": names.KIND, "metadata": meta, "spec": {}}
             server.make(f"/apis/{names.API_VERSION}/namespaces/default/{names.PLURAL}", cluster)
             seen = "oarlock_operator_cluster_seen_timestamp_seconds"
             await asyncio.to_thread(now.prometheus.until, seen, bool, by="cluster")

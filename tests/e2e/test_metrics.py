@@ -30,7 +30,7 @@ OF_THE_OPERATOR = {
     *("oarlock_operator_reconciles_total", "oarlock_operator_reconcile_failures_total"),
     *("oarlock_operator_reconcile_duration_seconds_bucket", "oarlock_operator_membership_changes_total"),
     *("oarlock_operator_cluster_available", "oarlock_operator_cluster_seen_timestamp_seconds"),
-    "oarlock_operator_cluster_desired_members",
+    *("oarlock_operator_cluster_desired_members", "oarlock_operator_condition"),
 }
 
 

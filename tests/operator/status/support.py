@@ -4,10 +4,23 @@ from __future__ import annotations
 
 from tests.operator.fake.cluster import NAME, Sim
 
+from oarlock.wire.admin_models import StatusResponse
 from oarlock_operator import names
 from oarlock_operator.api.base import Manifest
 from oarlock_operator.controller.reconcile import Reconciler
 from oarlock_operator.status.condition_metrics import ConditionCollector
+
+
+class MachineSim(Sim):
+    """Version 1 of a state machine is active. Members with the image `a:2` also report `upgrade`."""
+
+    def __init__(self) -> None:
+        super().__init__(1)
+        self.upgrade: dict[str, object] = {}
+
+    def answer(self, pod: Manifest, now: StatusResponse) -> StatusResponse:
+        is_new = pod["spec"]["containers"][0]["image"] == "a:2"
+        return now.model_copy(update={"class_version": 1, **(self.upgrade if is_new else {})})
 
 
 def outcome_of(manifest: Manifest) -> str:

@@ -13,11 +13,9 @@ from tests.operator.controller.support import HOSTS, AuthSim, authority, give, s
 from tests.operator.fake import controllers
 from tests.operator.fake.cluster import NAME, NAMESPACE, FakeKube, Oracle, Sim
 from tests.operator.oracles import OperatorView
-from tests.operator.status.support import exported, outcome, outcome_of, stored, wait_for_result
+from tests.operator.status.support import MachineSim, exported, outcome, outcome_of, stored, wait_for_result
 
-from oarlock.wire.admin_models import StatusResponse
 from oarlock_operator import names
-from oarlock_operator.api.base import Manifest
 from oarlock_operator.controller.reconcile import Reconciler
 from oarlock_operator.controller.rollout_limiter import RolloutLimiter
 from oarlock_operator.controller.unserved_users import UnservedUsersReconciler
@@ -138,18 +136,6 @@ async def test_queued_rolling_update_never_stalls() -> None:
         sim.now += 3600
     limiter.release("another cluster")
     assert await wait_for_result(sim, operator) == "Current"
-
-
-class MachineSim(Sim):
-    """Version 1 of a state machine is active. Members with the image `a:2` also report `upgrade`."""
-
-    def __init__(self) -> None:
-        super().__init__(1)
-        self.upgrade: dict[str, object] = {}
-
-    def answer(self, pod: Manifest, now: StatusResponse) -> StatusResponse:
-        is_new = pod["spec"]["containers"][0]["image"] == "a:2"
-        return now.model_copy(update={"class_version": 1, **(self.upgrade if is_new else {})})
 
 
 async def test_only_a_failing_migration_stalls_the_cluster() -> None:
