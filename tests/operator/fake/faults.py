@@ -123,7 +123,7 @@ class Chaos(Sim):
     # ---- what becomes of a call
 
     async def before(self, verb: str, kind: str, name: str) -> None:
-        if self._quiet:
+        if self._quiet or verb == "tokens":  # These scenarios have no client tokens, so that list decides nothing.
             return
         self.counts["calls"] += 1
         if self._chance(self.fault_rates.turns):
