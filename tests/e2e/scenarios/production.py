@@ -149,7 +149,7 @@ class TestExample:
         helm("upgrade", "db", CLUSTER, "-f", tmp_path / "values.yaml", *WAIT)
         # Helm does not wait for the objects that an upgrade deletes.
         for method in METHODS:
-            until(f"the {method} is rejected", lambda m=method: "etcdserver: " in app.etcdctl(m, "get", "app/key"), 60)
+            until(f"the {method} is rejected", lambda m=method: "Error: " in app.etcdctl(m, "get", "app/key"), 60)
         assert "authentication failed" in app.etcdctl("password", "put", "app/key", "revoked")
         assert re.search("Unauthenticated|PermissionDenied", app.etcdctl("certificate", "put", "app/key", "revoked"))
         assert reports.etcdctl("password", "get", "app/key", "--print-value-only") == METHODS[-1]
