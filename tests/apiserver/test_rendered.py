@@ -21,9 +21,10 @@ import yaml
 from tests.apiserver import schema_values
 from tests.apiserver.conftest import Port
 from tests.apiserver.server import ApiServer
-from tests.apiserver.support import assert_accepted, pod_of
+from tests.apiserver.support import asking, assert_accepted, pod_of
 from tests.charts.rendering import CLUSTER, OPERATOR, template
 from tests.e2e.cluster import until
+from tests.operator import spec_cases
 
 from oarlock_operator import crd, names
 from oarlock_operator.api.base import Manifest
@@ -34,7 +35,7 @@ from oarlock_operator.controller.namespace_limits import choose_defaults
 from oarlock_operator.diagnosis.diagnose import diagnose
 from oarlock_operator.k8s.client import Kube
 from oarlock_operator.planner import children
-from oarlock_operator.resources import client_secrets, pdb
+from oarlock_operator.resources import client_secrets, pdb, statefulset
 from oarlock_operator.state.observed import Cluster, ObservedState
 
 SEEDS = range(int(os.environ.get("OARLOCK_RENDER_SEEDS", "16")))
@@ -133,6 +134,27 @@ async def test_the_children_of_a_valid_cluster_are_accepted(server: ApiServer, r
         assert_accepted(server, manifest)
     for made in (raw, backup, *world.children.values()):  # Short names recur in other cases.
         await kube.delete(made, unchanged=False)
+
+
+async def test_removing_a_field_restores_the_children(real: Port) -> None:
+    """The API server keeps some values after their field is removed. The fake API server does not model this."""
+
+    async def apply(spec: Manifest) -> Manifest:
+        cluster = observe.parse_cluster(await real.kube.apply(asking(real, **spec)))
+        world = await create_children(real.kube, cluster)
+        template = statefulset.build_template(cluster, "a:1")  # No Pod runs here, so no rolling update writes it.
+        updated = await real.kube.apply(statefulset.build_statefulset(cluster, 1, template, world.statefulset))
+        live = world.children | {"StatefulSet/demo": updated}
+        return {
+            key: (child.get("spec"), child["metadata"]["annotations"] | {names.DESIRED_ANNOTATION: ""})
+            for key, child in live.items()
+        }
+
+    for path, case in spec_cases.CHILDREN.items():
+        without, with_field = case.specs(path, {"replicas": 1})
+        before = await apply(without)
+        assert await apply(with_field) != before, path
+        assert await apply(without) == before, path
 
 
 def chart_values(rng: random.Random, chart: pathlib.Path) -> Manifest:

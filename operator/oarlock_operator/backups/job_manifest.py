@@ -70,6 +70,7 @@ def build_restore_job(cluster: Cluster, order: JobOrder, image: str, account: st
     }
     manifest["spec"] |= {"backoffLimit": 3, "activeDeadlineSeconds": RESTORE_SECONDS}
     _apply_settings(manifest, order, _dump_settings(_cluster_settings(cluster)))
+    manifest["metadata"]["annotations"][names.ACCOUNT_ANNOTATION] = account or ""
     return manifest
 
 

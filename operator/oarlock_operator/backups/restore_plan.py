@@ -5,7 +5,8 @@ The Job sends the backup to the seed member, which is the first member of the ne
 * `planner/rules/bootstrap.py` has already verified that every member is empty. It has also recorded the seed member and
   the bootstrap request in `status.bootstrap`. The Job sends that request to the seed member. Even if the request is
   repeated, the cluster is bootstrapped only once.
-* If the spec is changed to a different backup, the first Job is deleted before the second Job is created.
+* If the spec is changed to a different backup or ServiceAccount, the first Job is deleted before the second Job is
+  created.
 """
 
 from __future__ import annotations
@@ -47,6 +48,8 @@ def plan_step(view: ObservedBackups, cluster: Cluster, image: str) -> BackupStep
         return EndJob(job) if job is not None and not bootstrap.cluster_id else None
     order = _build_order(view, cluster)
     if job is not None and (order is None or _identify_restore(order) != _identify_restore(_parse_order(job))):
+        return EndJob(job)
+    if job is not None and _has_outdated_account(job, cluster):
         return EndJob(job)
     return (
         None
@@ -156,6 +159,12 @@ def _build_order(view: ObservedBackups, cluster: Cluster) -> JobOrder | None:
 def _find_service_account(cluster: Cluster) -> str | None:
     desired = cluster.spec.bootstrap
     return desired.restore.service_account_name if desired is not None and desired.restore is not None else None
+
+
+def _has_outdated_account(job: Job, cluster: Cluster) -> bool:
+    """Returns True if the spec names a different ServiceAccount now. A Job of an earlier release records none."""
+    recorded = (job.manifest["metadata"].get("annotations") or {}).get(names.ACCOUNT_ANNOTATION)
+    return recorded not in (None, _find_service_account(cluster) or "")
 
 
 def _find_job(view: ObservedBackups, cluster: Cluster) -> Job | None:

@@ -128,8 +128,8 @@ def plan_step(world: ObservedState) -> MakeCa | WriteCertificate | None:
     elif issuer.given is not None:
         new, pair = issuer.given != key_pair, issuer.given
     else:
-        lacks_hosts = not set(list_hosts(cluster)) <= set(before.names)
-        new = issuer_changed or lacks_hosts or before.until - now < RENEW_BEFORE
+        hosts_changed = set(list_hosts(cluster)) != set(before.names)
+        new = issuer_changed or hosts_changed or before.until - now < RENEW_BEFORE
         pair = key_pair
     if taken_up:
         signed_by, old_until = issuer.id, before.until

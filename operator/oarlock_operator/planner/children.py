@@ -168,7 +168,7 @@ def _plan_steps(world: ObservedState, diagnosis: Diagnosis) -> Iterator[ChildSte
         if key in others:
             continue
         if live is None or ("deletionTimestamp" not in live["metadata"] and not covers(live, manifest)):
-            yield from _apply_if_changed(manifest, live)
+            yield from _apply_if_changed(services.reset_ip_families(manifest, live), live)
     yield from _restart_copied_pods(world, copies.list_foreign_pods(world))
     yield from _delete_unused_services(world)
     yield from _plan_budget(world, diagnosis)

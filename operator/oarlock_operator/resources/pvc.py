@@ -40,9 +40,8 @@ def build_metadata_patch(cluster: Cluster, volume: Volume, member: str = "", *, 
     node_id = member or volume.member
     temporary = _is_temporary(cluster, volume, new=new)
     live = is_owned(volume.manifest, cluster), volume.member, volume.temporary
-    if (deletes_volumes(cluster), node_id, temporary) == live and names.UNPRUNED.keys() <= _read_annotations(
-        volume
-    ).keys():
+    is_annotated = {*names.UNPRUNED, *_record_class(cluster, volume)} <= _read_annotations(volume).keys()
+    if (deletes_volumes(cluster), node_id, temporary) == live and is_annotated:
         return None
     return _build_claim(cluster, volume, node_id, read_requested_size(volume), temporary=temporary)
 
@@ -58,6 +57,17 @@ def build_expansion_patch(cluster: Cluster, volume: Volume, member: str = "", *,
         return None
     temporary = _is_temporary(cluster, volume, new=new)
     return _build_claim(cluster, volume, member or volume.member, cluster.spec.storage.size, temporary=temporary)
+
+
+def read_requested_class(volume: Volume) -> str | None:
+    """Returns the PVC's storage class if a spec has named it, or None if the PVC got the default class."""
+    return _read_annotations(volume).get(names.CLASS_ANNOTATION)
+
+
+def _record_class(cluster: Cluster, volume: Volume) -> dict[str, str]:
+    actual = volume.manifest.get("spec", {}).get("storageClassName")
+    requested = cluster.spec.storage.storage_class_name, read_requested_class(volume)
+    return {names.CLASS_ANNOTATION: actual} if actual is not None and actual in requested else {}
 
 
 def _read_annotations(volume: Volume) -> dict[str, str]:
@@ -77,6 +87,7 @@ def _build_claim(cluster: Cluster, volume: Volume, node_id: str, size: str, *, t
     # The claim template of an older StatefulSet lacks the annotations for Argo CD. A user's own values are kept.
     annotations = {key: _read_annotations(volume).get(key, value) for key, value in names.UNPRUNED.items()}
     annotations |= {names.MEMBER_ANNOTATION: node_id} if node_id else {}
+    annotations |= _record_class(cluster, volume)
     if temporary or volume.temporary:  # "false" is explicit, because another field manager could keep an omitted key
         annotations[names.TEMPORARY_ANNOTATION] = "true" if temporary else "false"
     owners = [names.owner(cluster.name, cluster.uid, controller=False)] if deletes_volumes(cluster) else []

@@ -74,6 +74,19 @@ def _build_ip_families(shape: ServiceShape | None) -> dict[str, str]:
     return {"ipFamilyPolicy": shape.ip_family_policy} if shape is not None and shape.ip_family_policy else {}
 
 
+def reset_ip_families(manifest: Manifest, live: Manifest | None) -> Manifest:
+    """Returns the manifest with an explicit SingleStack if it omits a dual-stack policy that the operator has set.
+
+    The API server would otherwise keep the old policy. A policy that another field manager has set is left alone.
+    """
+    if live is None or live.get("spec", {}).get("ipFamilyPolicy") != "PreferDualStack":
+        return manifest
+    entries = (entry for entry in live["metadata"].get("managedFields", ()) if entry["manager"] == names.MANAGER)
+    if not any("f:ipFamilyPolicy" in entry.get("fieldsV1", {}).get("f:spec", ()) for entry in entries):
+        return manifest
+    return {**manifest, "spec": {"ipFamilyPolicy": "SingleStack", **manifest["spec"]}}
+
+
 def build_peers_service(cluster: Cluster) -> Manifest:
     spec = {
         "clusterIP": "None",

@@ -19,7 +19,7 @@ from ..planner.actions import Decision, ReconcileAuth, TakeSnapshot, Wait
 from ..planner.children import list_name_conflicts
 from ..planner.rules import divergence, wait_for_detach
 from ..planner.rules.volume_replacement import find_obstacle
-from ..resources.pvc import describe_expansion, explain_too_small, is_shrink_requested
+from ..resources.pvc import describe_expansion, explain_too_small, is_shrink_requested, read_requested_class
 from ..state.observed import ObservedState, Pod, Volume, quorum, voters_of
 
 RECENT_SECONDS = 600.0
@@ -251,6 +251,8 @@ def report_degraded(world: ObservedState, diagnosis: Diagnosis) -> ConditionValu
             "RolledBack",
             f"All {len(voters)} voters participate, but the rolling update to the Pod template in the spec has failed.",
         )
+    if kept := _explain_class_kept(world, diagnosis):
+        return make_condition(True, "StorageClassKept", kept)
     if len(voters) % 2 == 0:
         return make_condition(
             False, "EvenSize", f"All {len(voters)} voters participate. {_explain_even_voters(len(voters))}"
@@ -367,6 +369,18 @@ def _describe_unreachable(world: ObservedState) -> str:
     return " ".join(
         f"{names.pod(world.cluster.name, ordinal)} is unreachable: {explain_unreachable(world, ordinal)}."
         for ordinal in silent
+    )
+
+
+def _explain_class_kept(world: ObservedState, diagnosis: Diagnosis) -> str:
+    """Returns a message if volumes still have a storage class that was removed from the spec."""
+    classes = {volume.name: read_requested_class(volume) for volume in _list_used_volumes(world, diagnosis)}
+    kept = ", ".join(f"{claim} ({name or 'no class'})" for claim, name in classes.items() if name is not None)
+    if not kept or world.cluster.spec.storage.storage_class_name is not None:
+        return ""
+    return (
+        f"spec.storage.storageClassName was removed, but these PVCs keep their storage class: {kept}. New volumes get "
+        "the default class. Set the field to the class that all volumes should have."
     )
 
 

@@ -84,6 +84,7 @@ async def test_disabling_deletes_only_the_operators_policy() -> None:
     assert POLICY not in sim.objects
     sim.put({"apiVersion": "networking.k8s.io/v1", "kind": POLICY[0], "metadata": {"name": POLICY[1]}, "spec": {}})
     await sim.run(2, reconciler)
+    assert POLICY in sim.objects
     assert said(sim, "Available").startswith("True")
     sim.edit(networkPolicy=None)
     await sim.run(2, reconciler)

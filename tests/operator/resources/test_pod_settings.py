@@ -15,6 +15,7 @@ from oarlock_operator import names
 from oarlock_operator.api.spec import Spec
 from oarlock_operator.controller import pod_admission_check
 from oarlock_operator.resources import services, statefulset
+from oarlock_operator.resources.services import reset_ip_families
 
 
 def template(**pod: Any) -> Any:
@@ -171,3 +172,15 @@ async def test_foreign_service_is_left_unchanged() -> None:
 
 def test_empty_service_settings_do_not_change_the_service() -> None:
     assert services.build_client_service(cluster(service={})) == services.build_client_service(world().cluster)
+
+
+def test_only_the_operators_dual_stack_policy_is_reset() -> None:
+    dual = {"ipFamilyPolicy": "PreferDualStack"}
+    for manager, desired, applied in (
+        (names.MANAGER, {}, {"ipFamilyPolicy": "SingleStack"}),
+        (names.MANAGER, dual, dual),
+        ("kubectl-edit", {}, {}),
+    ):
+        owners = [{"manager": manager, "fieldsV1": {"f:spec": {"f:ipFamilyPolicy": {}}}}]
+        live = {"metadata": {"managedFields": owners}, "spec": dual}
+        assert reset_ip_families({"spec": desired}, live) == {"spec": applied}
