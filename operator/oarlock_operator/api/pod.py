@@ -18,7 +18,7 @@ PRESERVE_UNKNOWN = "x-kubernetes-preserve-unknown-fields"
 OpaqueObject = Annotated[dict[str, Any], WithJsonSchema({"type": "object", PRESERVE_UNKNOWN: True})]
 StringMap = dict[str, str]
 
-_RESERVED = {
+_RESERVED: dict[str, list[Any]] = {
     "label": [*names.labels("")],
     "variable": ["POD_NAME", "POD_UID", "POD_IP"],
     "volume": ["data", "token", "tmp", "certificate", "oarlock-client-ca", "oarlock-user-ca"],

@@ -46,7 +46,7 @@ def save_managers(old: ReadOnlyManifest, new: ReadOnlyManifest) -> dict[str, str
     for entry in _merge_saved(old) or old.get("managedFields", ()):
         owned = entry.get("fieldsV1", {})
         spec = {key: fields for key, fields in owned.get("f:spec", {}).items() if key != "f:bootstrap"}
-        meta = {
+        meta: Manifest = {
             f"f:{part}": {
                 key: {}
                 for key in owned.get("f:metadata", {}).get(f"f:{part}", ())
