@@ -143,5 +143,7 @@ async def measure_reactions(cluster: RaftCluster) -> None:
             await wait_for_degraded("False")
         os.kill(pid, signal.SIGKILL)
         print(f"  A killed member was reported after {await wait_for_degraded('True'):.1f} s.")
+        # The cluster would stay Degraded for minutes while the Pod shows the restart.
+        cluster.kube.kubectl("delete", "pod", follower["name"], "-n", cluster.namespace)
         await wait_for_degraded("False")
     cluster.wait_members(3, 60)
