@@ -85,7 +85,8 @@ def render_schema() -> str:
     """Returns the content of values.schema.json."""
     user = _object(USER_METADATA | _convert_model(UserSpec, "users.")) | OPTIONAL
     resources = {
-        "users": OPTIONAL | {"propertyNames": DNS_LABEL, "additionalProperties": user},
+        # The template checks the keys, because Helm reports an error of `propertyNames` under an unrelated value.
+        "users": OPTIONAL | {"additionalProperties": user},
         "backupSchedule": _object(_convert_model(ScheduleSpec, "backupSchedule.")) | OPTIONAL,
     }
     schema = {

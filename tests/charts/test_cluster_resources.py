@@ -118,7 +118,7 @@ def test_notes_name_the_secrets_and_recommend_no_put_to_a_state_machine() -> Non
         (AUTH | {"users.web.reed": [""]}, REFUSED),
         (AUTH | {"users.web.read": "a/"}, REFUSED),
         (AUTH | {"users.web.cluster.name": "other"}, REFUSED),
-        (AUTH | {"users.Web_1": {}}, REFUSED),
+        (AUTH | {"users.Web_1": {}}, 'The key "Web_1" in users is invalid'),
         (AUTH | {"users.reports": {}, "name": "a" * 40}, "Set users.reports.name"),
         (AUTH | {"users": {"a": {}, "b": {"name": "db-user-a"}}}, "users.a and users.b both define"),
         (AUTH | {"users.web.namespace": "team"}, "Add that namespace to auth.userNamespaces"),

@@ -1,6 +1,9 @@
 {{- $keys := dict }}
 {{- range $key, $user := .Values.users }}
 {{- if kindIs "map" $user }}
+{{- if not (regexMatch "^[a-z0-9]([-a-z0-9]*[a-z0-9])?$" $key) }}
+{{- fail (printf "The key %q in users is invalid. Use only lowercase letters, digits and hyphens, and start and end with a letter or digit." $key) }}
+{{- end }}
 {{- $name := include "oarlock-cluster.userName" (list $key $) }}
 {{- $namespace := $user.namespace | default $.Release.Namespace }}
 {{- $id := printf "%s/%s" $namespace $name }}
