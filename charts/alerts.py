@@ -266,7 +266,7 @@ ALERTS = (
         "OarlockResourceStalled",
         "warning",
         15,
-        true_condition('kind=~"RaftUser|RaftBackupSchedule",type="Stalled"', "kind", "name"),
+        true_condition('kind=~"RaftUser|RaftBackupSchedule",type="Stalled",reason!~"Backup.*"', "kind", "name"),
         "The operator cannot apply {{ $labels.kind }} {{ $labels.namespace }}/{{ $labels.name }} "
         "({{ $labels.reason }}).",
         "A RaftUser cannot get its credentials, or a RaftBackupSchedule is invalid.",

@@ -33,6 +33,8 @@ TEMPLATE_ANNOTATION = f"{GROUP}/template"
 """On the StatefulSet: the hash of the Pod template that the operator rendered."""
 PAUSED_ANNOTATION = f"{GROUP}/paused"
 """On a RaftCluster: if "true", the operator only updates the status and changes nothing else."""
+FAILURE_CONDITION_ANNOTATION = f"{GROUP}/failure-condition"
+"""On a RaftBackupSchedule: if "Degraded", that condition replaces Ready while backups fail."""
 SNAPSHOT_ANNOTATION = f"{GROUP}/snapshot-now"
 """On a RaftCluster: each new value makes every participating member take one snapshot."""
 

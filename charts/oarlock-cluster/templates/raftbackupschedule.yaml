@@ -18,6 +18,9 @@ metadata:
   namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "oarlock-cluster.labels" . | nindent 4 }}
+  annotations:
+    # A failed backup must not block `helm upgrade --wait`.
+    oarlock.dev/failure-condition: Degraded
 spec:
   {{- toYaml $spec | nindent 2 }}
 {{- end }}

@@ -187,8 +187,8 @@ groups:
           runbook_url: docs/runbook.md#oarlockclusterdegraded
       - alert: OarlockResourceStalled
         expr: |-
-          (max by (namespace, cluster, reason, kind, name) (oarlock_operator_condition{status="True",kind=~"RaftUser|RaftBackupSchedule",type="Stalled"})
-            or max by (namespace, cluster, reason, kind, name) (last_over_time(oarlock_operator_condition{status="True",kind=~"RaftUser|RaftBackupSchedule",type="Stalled"}[3m])))
+          (max by (namespace, cluster, reason, kind, name) (oarlock_operator_condition{status="True",kind=~"RaftUser|RaftBackupSchedule",type="Stalled",reason!~"Backup.*"})
+            or max by (namespace, cluster, reason, kind, name) (last_over_time(oarlock_operator_condition{status="True",kind=~"RaftUser|RaftBackupSchedule",type="Stalled",reason!~"Backup.*"}[3m])))
         for: 15m
         labels: {severity: warning}
         annotations:

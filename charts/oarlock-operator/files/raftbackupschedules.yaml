@@ -375,8 +375,7 @@ spec:
                 default: 0
               conditions:
                 description: Conditions of the schedule. Ready is True if backups are taken on schedule and the last backup
-                  did not fail. It is also True while the schedule is inactive on purpose. While backups fail, the condition
-                  Degraded replaces Ready.
+                  did not fail. It is also True while the schedule is inactive on purpose.
                 items:
                   properties:
                     type:

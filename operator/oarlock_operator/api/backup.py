@@ -205,8 +205,7 @@ class ScheduleStatus(Model):
         Field(
             max_length=16,
             description="Conditions of the schedule. Ready is True if backups are taken on schedule and the last "
-            "backup did not fail. It is also True while the schedule is inactive on purpose. While backups fail, the "
-            "condition Degraded replaces Ready.",
+            "backup did not fail. It is also True while the schedule is inactive on purpose.",
             json_schema_extra=MAP_BY_TYPE,
         ),
     ] = ()

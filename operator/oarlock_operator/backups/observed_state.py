@@ -105,6 +105,7 @@ class Schedule:
     spec: ScheduleSpec
     status: ScheduleStatus
     deleting: bool = False
+    reports_degraded: bool = False  # See `names.FAILURE_CONDITION_ANNOTATION`.
 
     @property
     def both_days(self) -> bool:
@@ -262,5 +263,6 @@ def parse_schedule(raw: Manifest) -> Schedule:
         created=datetime.fromisoformat(meta["creationTimestamp"]).astimezone(UTC),
         spec=ScheduleSpec.model_validate(raw.get("spec", {})),
         status=ScheduleStatus.model_validate(raw.get("status", {})),
+        reports_degraded=(meta.get("annotations") or {}).get(names.FAILURE_CONDITION_ANNOTATION) == "Degraded",
         deleting="deletionTimestamp" in meta,
     )

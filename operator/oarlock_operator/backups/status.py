@@ -41,14 +41,11 @@ from .plan import (
 from .plan import plan_schedule as next_step
 from .schedules import find_next_time, translate_schedule
 
-INTENDED_REASONS = (
-    "Suspended",
-    "ClusterPaused",
-    "ClusterHibernated",
-)  # An inactive schedule is Ready for these reasons.
+# An inactive schedule is Ready for these reasons.
+INTENDED_REASONS = ("Suspended", "ClusterPaused", "ClusterHibernated")
 SCHEDULE_GRACE_SECONDS = {
     "InvalidSchedule": 0.0,
-    "ReconcileError": kstatus.DEFAULT_GRACE_SECONDS,
+    **dict.fromkeys(("BackupFailed", "BackupStalled", "ReconcileError"), kstatus.DEFAULT_GRACE_SECONDS),
 }
 _FROM_MANIFEST = ("size_bytes", "sha256", "index", "term", "revision", "cluster_id", "version", "source")
 
@@ -313,6 +310,9 @@ def build_schedule_status(view: ObservedBackups, schedule: Schedule, now: dateti
         condition = ConditionValue("Ready", quiet[0] in INTENDED_REASONS, *quiet)
     else:
         condition = _report_ready(view, schedule, now)
+        if not condition.status and schedule.reports_degraded:
+            # While Ready is False, deployment tools reject every upgrade, including one that repairs the backups.
+            condition = ConditionValue("Degraded", True, condition.reason, condition.message)
     last_due_time = find_last_due_time(view, schedule)
     return ScheduleStatus(
         observed_generation=schedule.generation,
@@ -336,23 +336,19 @@ def _build_schedule_conditions(
 
 
 def _report_ready(view: ObservedBackups, schedule: Schedule, now: datetime) -> ConditionValue:
-    """Returns the condition Ready of an active schedule, or the condition Degraded if its backups do not succeed.
-
-    A False condition Ready would make deployment tools reject every upgrade, including one that repairs the backups.
-    """
-    make_condition, backups = partial(ConditionValue, "Degraded"), list_original_backups(view, schedule)
+    make_condition, backups = partial(ConditionValue, "Ready"), list_original_backups(view, schedule)
     step = next_step(view, schedule, now)
     if isinstance(step, CreateObject) and (
         why := view.rejections.get(f"RaftBackup/{step.manifest['metadata']['name']}")
     ):
-        return make_condition(True, "BackupStalled", f"Kubernetes rejected the next RaftBackup: {why.rstrip('.')}.")
+        return make_condition(False, "BackupStalled", f"Kubernetes rejected the next RaftBackup: {why.rstrip('.')}.")
     for backup in backups:
         if backup.succeeded is None and (why := backup.message("Stalled")):
-            return make_condition(True, "BackupStalled", f"The RaftBackup {backup.name} cannot start. {why}")
+            return make_condition(False, "BackupStalled", f"The RaftBackup {backup.name} cannot start. {why}")
     last = next((other_backup for other_backup in reversed(backups) if other_backup.succeeded is not None), None)
     if last is not None and not last.succeeded:
         return make_condition(
-            True, "BackupFailed", f"The latest RaftBackup, {last.name}, did not succeed. {last.message('Succeeded')}"
+            False, "BackupFailed", f"The latest RaftBackup, {last.name}, did not succeed. {last.message('Succeeded')}"
         )
     due = find_overdue_time(view, schedule)
     if due is not None and (now - due).total_seconds() > schedule.spec.active_deadline_seconds:
@@ -362,8 +358,7 @@ def _report_ready(view: ObservedBackups, schedule: Schedule, now: datetime) -> C
             if other_backup.succeeded is None
         ]
         why = f"A backup was due at {format_timestamp(due)}, and none has succeeded since.{''.join(waiting[-1:])}"
-        return make_condition(True, "BackupStalled", why)
-    make_condition = partial(ConditionValue, "Ready")
+        return make_condition(False, "BackupStalled", why)
     if last is not None and last.unchecked:
         why = f"The latest RaftBackup, {last.name}, is unchecked. {last.message('Succeeded')}"
         return make_condition(True, "BackupUnchecked", why)

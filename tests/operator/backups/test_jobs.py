@@ -253,7 +253,7 @@ async def test_failing_backups_show_in_their_schedule_and_do_not_pile_up() -> No
     await hours(sim, FAILED_KEPT + 2)
     await live(sim, 6)
     ready = schedule["status"]["conditions"][0]
-    assert (ready["type"], ready["reason"]) == ("Degraded", "BackupFailed")
+    assert (ready["type"], ready["status"], ready["reason"]) == ("Ready", "False", "BackupFailed")
     assert "InvalidAccessKeyId" in ready["message"]
     assert len(sim.of(names.BACKUP_KIND)) == FAILED_KEPT
     sim.storage_error = ""
@@ -274,7 +274,7 @@ async def test_a_backup_that_cannot_start_shows_in_its_schedule(cause: str) -> N
         sim.now += timedelta(hours=1)
     await passes(sim)
     ready = schedule["status"]["conditions"][0]
-    assert (ready["type"], ready["reason"]) == ("Degraded", "BackupStalled")
+    assert (ready["type"], ready["status"], ready["reason"]) == ("Ready", "False", "BackupStalled")
     assert cause.replace("refused", QUOTA) in ready["message"]
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+from datetime import timedelta
 from typing import Any
 
 import pytest
@@ -209,13 +210,19 @@ async def test_condition_series_follow_a_cluster_and_its_user() -> None:
     assert exported(metrics.conditions) == exported(collector) == []
 
 
-async def test_failed_backup_stalls_itself_but_not_its_schedule() -> None:
+async def test_failed_backup_stalls_itself_and_its_schedule_unless_that_is_annotated() -> None:
     sim = kubernetes()
     sim.storage_error = "InvalidAccessKeyId"
     schedule, backup = sim.put(names.SCHEDULE_KIND, "hourly", HOURLY), sim.put(names.BACKUP_KIND, "one", BACKUP)
     await finish(sim)
     await hours(sim, 1)
     await live(sim, 6)
+    sim.now += timedelta(minutes=2)
+    await live(sim, 1)
+    assert outcome_of(schedule) == "Stalled BackupFailed"
+    assert ("hourly", "Ready", "False", "BackupFailed") in exported(sim.metrics.conditions)
+    schedule["metadata"]["annotations"] = {"oarlock.dev/failure-condition": "Degraded"}
+    await live(sim, 1)
     assert (outcome_of(backup), outcome_of(schedule)) == ("Stalled StorageFailed", "Current")
     assert ("hourly", "Degraded", "True", "BackupFailed") in exported(sim.metrics.conditions)
     sim.remove((names.SCHEDULE_KIND, "hourly"))
