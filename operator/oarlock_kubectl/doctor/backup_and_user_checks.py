@@ -15,6 +15,7 @@ GRACE = timedelta(minutes=1)  # A new or changed object is normally pending for 
 RUNNING = ("Starting", "Running", "LookingUp")
 INTENDED = ("Suspended", "ClusterPaused", "ClusterHibernated")
 _BACKUPS = "docs/reference/conditions.md#raftbackup"
+_SCHEDULES = "docs/reference/conditions.md#ready-raftbackupschedule"
 _UNSEEN = {"status": "Unknown", "reason": "NoStatus", "message": "The operator has not reported a status yet."}
 
 
@@ -73,7 +74,7 @@ def check_schedules(observed: ObservedCluster) -> Iterator[Finding]:
             list_command = format_kubectl(observed, f"get raftbackups -l {names.SCHEDULE_LABEL}={name}")
             commands = (list_command, format_kubectl(observed, f"edit raftbackupschedule/{name}"))
             what = f"RaftBackupSchedule {name} is not producing backups."
-            yield Finding("ScheduleNotReady", what, _describe_condition(ready), commands, _BACKUPS)
+            yield Finding("ScheduleNotReady", what, _describe_condition(ready), commands, _SCHEDULES)
 
 
 def check_auth(observed: ObservedCluster) -> Iterator[Finding]:

@@ -47,7 +47,8 @@ def check_presence(observed: ObservedCluster) -> Iterator[Finding]:
         others = ", ".join(
             sorted({name for deployment in deployments for name in _find_watched_namespaces(deployment)})
         )
-        fix_command = f"{_format_upgrade_command(deployments[0])} --set watchNamespace= --set-json 'watchNamespaces=[]'"
+        namespaces = ",".join(sorted({observed.namespace, *_find_watched_namespaces(deployments[0])}))
+        fix_command = f"{_format_upgrade_command(deployments[0])} --set-string 'watchNamespaces={{{namespaces}}}'"
         why = f"The operator does not watch this cluster's namespace. It watches only {others}."
         yield Finding("OperatorElsewhere", what, why, (fix_command,), _RUNBOOK)
         return
@@ -56,7 +57,7 @@ def check_presence(observed: ObservedCluster) -> Iterator[Finding]:
         if deployment["spec"].get("replicas", 1) == 0:
             fix_command, why = f"kubectl -n {where} scale deployment/{name} --replicas=1", f"{name} is scaled to 0."
         elif deployment.get("status", {}).get("readyReplicas"):
-            fix_command = f"kubectl -n {where} logs deployment/{name} --since=10m"
+            fix_command = f"kubectl -n {where} logs deployment/{name} --all-pods --since=10m"
             why = f"{name} is running, but does not reconcile this cluster. Check its log for the cause."
         else:
             pods = [

@@ -36,7 +36,7 @@ def _suggest_inspections(observed: ObservedCluster, condition: Condition) -> Ite
             workload["metadata"] for workload in observed.surroundings.operators if workload["kind"] == "Deployment"
         ]
         meta = deployments[0] if deployments else {"namespace": "oarlock-system", "name": "oarlock-operator"}
-        yield f"kubectl -n {meta['namespace']} logs deployment/{meta['name']} --since=10m"
+        yield f"kubectl -n {meta['namespace']} logs deployment/{meta['name']} --all-pods --since=10m"
     if NO_LASTING_EFFECT in condition.message:
         yield "kubectl get mutatingwebhookconfigurations"
     if _has_reason(condition, "PodsRefused", "JobStalled"):

@@ -160,5 +160,7 @@ def _explain_name_taken(user: User, live: Manifest) -> str:
     owners = live["metadata"].get("ownerReferences") or []
     if any((owner["kind"], owner["name"]) == (names.USER_KIND, user.name) for owner in owners):
         return f"Secret {user.name} belongs to an earlier RaftUser of this name, and is being deleted with it."
+    if any(owner["kind"] == names.KIND for owner in owners):
+        return f"Secret {user.name} belongs to a RaftCluster, which needs it. Give the RaftUser a different name."
     what = f"Secret {user.name} already exists and belongs to something else"
-    return f"{what}. Delete it, or give the RaftUser a different name."
+    return f"{what}. Give the RaftUser a different name, or delete the Secret if nothing uses it."

@@ -134,6 +134,15 @@ async def test_secrets_from_another_namespace_get_new_tokens() -> None:
         assert sim.secret(name)["endpoint"] == names.endpoint(NAME, NAMESPACE)
 
 
+async def test_user_named_like_a_cluster_secret_is_not_advised_to_delete_it() -> None:
+    sim, operator = await with_user()
+    sim.add_user(ADMIN[1], write=[""])
+    await sim.run(4, operator)
+    _, reason, message = sim.ready(ADMIN[1])
+    assert reason == "SecretTaken"
+    assert "delete" not in message.lower()
+
+
 async def test_a_user_does_not_take_a_restored_secret_of_the_cluster() -> None:
     sim, operator = await with_user()
     sim.put(exported(sim.objects.pop(ADMIN)))

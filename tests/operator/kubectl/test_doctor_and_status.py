@@ -134,10 +134,14 @@ CASES: dict[str, tuple[ObservedCluster, str, str]] = {  # the code, words of the
         "NoOperator",
         "describe pods",
     ),
-    "an operator that gets at nothing": (replace(HEALTHY, **STALE), "NoOperator", "logs deployment/oarlock-operator"),
+    "an operator that gets at nothing": (
+        replace(HEALTHY, **STALE),
+        "NoOperator",
+        "logs deployment/oarlock-operator --all-pods",
+    ),
     "an operator of another namespace": (
-        replace(around(operators=(deployment(only="shop"),)), **STALE),
-        *("OperatorElsewhere", "watchNamespace="),
+        replace(around(operators=(deployment(only="a,b"),)), **STALE),
+        *("OperatorElsewhere", f"--set-string 'watchNamespaces={{a,b,{NAMESPACE}}}'"),
     ),
     "an old definition": (
         around(
