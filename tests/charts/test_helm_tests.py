@@ -124,3 +124,12 @@ def test_network_policy_that_an_older_crd_dropped_fails_the_test(tmp_path: Path,
     output = run("writes", tmp_path, api, serve(), networkPolicy__clientsFrom=[])
     assert output.startswith("The values set networkPolicy, but the RaftCluster lacks it.")
     assert output.endswith("exit 1")
+
+
+def test_authentication_left_enabled_is_reported(tmp_path: Path, serve: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(ANSWER, "status", {"observedGeneration": 1, "authLeftEnabled": True})
+    api = serve(authority(tmp_path))
+    (tmp_path / "token").write_text("a")
+    output = run("writes", tmp_path, api, serve())
+    assert output.startswith("Removing auth.enabled has left authentication enabled.")
+    assert output.endswith("exit 1")

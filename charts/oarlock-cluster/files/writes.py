@@ -28,6 +28,7 @@ def unavailable(url: str, context: ssl.SSLContext, headers: dict[str, str], fiel
     """Returns why the current generation of the RaftCluster is not Available, or an empty string if it is.
 
     Exits the program if the spec lacks one of `fields`. With client-side apply, an older CRD drops unknown fields.
+    Also exits if authentication is still enabled after spec.auth was removed, because the test then has no token.
     """
     try:
         told = httpx.get(url, verify=context, headers=headers, timeout=5, trust_env=False)
@@ -42,6 +43,9 @@ def unavailable(url: str, context: ssl.SSLContext, headers: dict[str, str], fiel
     status = cluster.get("status", {})
     if status.get("observedGeneration") != cluster["metadata"]["generation"]:
         return "the operator has not reconciled the current spec yet; check that the operator is running"
+    if status.get("authLeftEnabled") and "auth" not in cluster.get("spec", {}):
+        print("Removing auth.enabled has left authentication enabled. Set that value to true or false, and test again.")
+        sys.exit(1)
     for condition in status.get("conditions", []):
         if condition["type"] == "Available":
             return "" if condition["status"] == "True" else f"{condition['reason']}: {condition['message']}"
