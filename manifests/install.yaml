@@ -1145,9 +1145,8 @@ spec:
                           type: string
                           x-kubernetes-validations:
                           - message: 'these volume names are reserved for the operator:
-                              data, token, tmp, certificate, oarlock-client-ca, oarlock-user-ca'
-                            rule: '!(self in [''data'', ''token'', ''tmp'', ''certificate'',
-                              ''oarlock-client-ca'', ''oarlock-user-ca''])'
+                              data, token, tmp, certificate'
+                            rule: '!(self in [''data'', ''token'', ''tmp'', ''certificate''])'
                       required:
                       - name
                       type: object

@@ -373,9 +373,8 @@ spec:
                           maxLength: 63
                           type: string
                           x-kubernetes-validations:
-                          - message: 'these volume names are reserved for the operator: data, token, tmp, certificate, oarlock-client-ca,
-                              oarlock-user-ca'
-                            rule: '!(self in [''data'', ''token'', ''tmp'', ''certificate'', ''oarlock-client-ca'', ''oarlock-user-ca''])'
+                          - message: 'these volume names are reserved for the operator: data, token, tmp, certificate'
+                            rule: '!(self in [''data'', ''token'', ''tmp'', ''certificate''])'
                       required:
                       - name
                       type: object

@@ -21,7 +21,7 @@ StringMap = dict[str, str]
 _RESERVED: dict[str, list[Any]] = {
     "label": [*names.labels("")],
     "variable": ["POD_NAME", "POD_UID", "POD_IP"],
-    "volume": ["data", "token", "tmp", "certificate", "oarlock-client-ca", "oarlock-user-ca"],
+    "volume": ["data", "token", "tmp", "certificate"],
     "port": [names.CLIENT_PORT, names.PEER_PORT, names.OPS_PORT],
     "port name": ["client", "peer", "ops"],
 }
