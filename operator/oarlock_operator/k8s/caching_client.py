@@ -6,6 +6,7 @@ again with direct reads. See safety rule 44 (one operator per cluster).
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable
 from contextvars import ContextVar
 from dataclasses import dataclass
@@ -16,6 +17,8 @@ from ..api.base import Manifest
 from .client import Kube
 from .namespaces import NamespaceAccess
 from .read_cache import Query, ReadCache
+
+MAX_CONCURRENT_READS = 16
 
 _Result = TypeVar("_Result")
 
@@ -57,17 +60,23 @@ def require_direct_reads() -> None:
 
 
 class CachingClient:
-    """Implements `Kube` on top of another client and a cache."""
+    """Implements `Kube` on top of another client and a cache.
+
+    It also limits the number of concurrent reads. When a whole fleet reconciles at once, as after a restart, the reads
+    would otherwise time out while they wait for a connection. Writes never wait, because the Lease was just checked.
+    """
 
     def __init__(self, kube: Kube, cache: ReadCache, access: NamespaceAccess):
         self._kube, self._cache, self._access = kube, cache, access
+        self._read_slots = asyncio.Semaphore(MAX_CONCURRENT_READS)
 
     async def _read(self, query: Query, read: Callable[[], Awaitable[list[Manifest]]]) -> list[Manifest]:
         state = _poll_state.get()
         if state is not None and (cached := self._cache.find(query)) is not None:
             state.used_cache = True
             return cached
-        return await self._cache.load(query, read)
+        async with self._read_slots:
+            return await self._cache.load(query, read)
 
     async def get(self, api: str, kind: str, namespace: str, name: str) -> Manifest | None:
         async def read() -> list[Manifest]:

@@ -190,11 +190,11 @@ async def operate(settings: Settings) -> None:
     access = NamespaceAccess(time.monotonic, on_missing=metrics.forget_backups)
     kube = CachingClient(client, cache_watches.cache, access)
     # Leases have their own connections, so that a burst of reconciles does not delay a renewal.
-    lease_client = KubeClient(client.configuration)
+    lease_client, election_client = KubeClient(client.configuration), KubeClient(client.configuration)
     election = None
     if settings.leader_lease:
         metadata = {"name": settings.leader_lease, "namespace": settings.namespace}
-        election = Election(Lease(lease_client, metadata, settings.identity, time.monotonic))
+        election = Election(Lease(election_client, metadata, settings.identity, time.monotonic))
 
     def make(namespace: str, name: str, uid: str) -> Reconciler:
         return Reconciler(
@@ -313,6 +313,7 @@ async def operate(settings: Settings) -> None:
             await election.lease.release()
         await cache_watches.stop()
         await members.close()
+        await election_client.close()
         await lease_client.close()
         await client.close()
         stop_serving()

@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable
 
 import pytest
 from pydantic import ValidationError
+from tests.operator.fake.cluster import FakeKube, Sim
+from tests.operator.fake.running_operator import run_in_virtual_time
 
 from oarlock_operator import names
 from oarlock_operator.api.base import Manifest
+from oarlock_operator.k8s.caching_client import MAX_CONCURRENT_READS, CachingClient
 from oarlock_operator.k8s.client import KubeError
 from oarlock_operator.k8s.namespaces import GRACE_SECONDS, RECHECK_SECONDS, NamespaceAccess
 from oarlock_operator.k8s.read_cache import MAX_AGE_SECONDS, Query, ReadCache
@@ -93,6 +97,22 @@ async def test_old_results_expire_and_are_freed() -> None:
     assert harness.cache.find(SECRET) is None
     await harness.load(PODS)
     assert harness.cache._entries[watch] == {}
+
+
+def test_burst_of_reads_is_queued_and_does_not_delay_a_write() -> None:
+    sim = Sim()
+    sim.before = lambda *_: asyncio.sleep(1)
+
+    async def test() -> None:
+        kube, began = CachingClient(FakeKube(sim), Harness().cache, NamespaceAccess(lambda: sim.now)), sim.now
+        reads = asyncio.gather(*(kube.get("v1", "Secret", "ns", "a") for _ in range(3 * MAX_CONCURRENT_READS)))
+        await asyncio.sleep(0)
+        await kube.create({"kind": "Event", "metadata": {"name": "a"}})
+        assert sim.now - began == 1
+        await reads
+        assert sim.now - began == 3
+
+    run_in_virtual_time(sim, test())
 
 
 async def test_forbidden_namespace_counts_as_empty_unless_it_was_just_readable() -> None:
