@@ -12,13 +12,16 @@ from tests.apiserver.conftest import Port
 from tests.apiserver.schema_values import SIDECAR
 from tests.apiserver.server import ApiServer
 from tests.apiserver.support import MERGE, asking, cluster, refused, until
-from tests.support.releases import RELEASED, extract
+from tests.operator.controller.support import running
+from tests.support.releases import RELEASED, V0_3_0, extract
 
 from oarlock_operator import crd, names
 from oarlock_operator.api.base import Manifest
 from oarlock_operator.controller import observe
 from oarlock_operator.controller.pod_admission_check import find_template_rejection
+from oarlock_operator.controller.reconcile_errors import KEPT_FIELDS
 from oarlock_operator.k8s.client import KubeError
+from oarlock_operator.k8s.status_writes import apply_status
 from oarlock_operator.resources import statefulset
 from oarlock_operator.resources.common import covers
 from oarlock_operator.state.observed import ObservedState, Pod
@@ -140,6 +143,26 @@ async def test_cluster_stored_by_an_earlier_release_can_be_changed_and_deleted(
     assert covers(changed["spec"], {**made["spec"], "pod": {"labels": {"team": "a"}}})
     await real.kube.delete(changed, unchanged=True)
     assert await real.kube.get(names.API_VERSION, names.KIND, real.namespace, "demo") is None
+
+
+@pytest.mark.parametrize("release", [RELEASED[0], V0_3_0])
+async def test_status_is_written_with_the_definition_of_an_earlier_release(
+    server: ApiServer, real: Port, tmp_path: pathlib.Path, release: str
+) -> None:
+    sim, _ = await running(3)
+    status = {key: value for key, value in sim.objects[names.KIND, "demo"]["status"].items() if key in KEPT_FIELDS}
+    status |= {"authLeftEnabled": True, "machineVersion": 2}
+    extract(release, tmp_path, FILE)
+    try:
+        serve(server, real.namespace, yaml.safe_load((tmp_path / FILE).read_text()), f"status-{release}")
+        await real.kube.create(cluster(real))
+        stored = await apply_status(real.kube, cluster(real, status=status))
+        await refused(apply_status(real.kube, cluster(real, status={"observedGeneration": -1})), 422)
+        await real.kube.delete(stored, unchanged=False)
+    finally:
+        serve(server, real.namespace, crd.build_cluster_definition(), f"after-status-{release}")
+    assert "knownRevision" in status.keys() - stored["status"].keys()
+    assert (stored["status"]["conditions"], len(stored["status"]["members"])) == (status["conditions"], 3)
 
 
 # ---- what Kubernetes says of a template

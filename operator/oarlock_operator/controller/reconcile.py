@@ -15,7 +15,6 @@ from datetime import datetime
 
 import structlog
 
-from .. import names
 from ..admin_client import MemberClient, MemberError
 from ..api.status import OperationStatus, Status
 from ..backoff import LONGEST_SECONDS, Backoff
@@ -24,6 +23,7 @@ from ..diagnosis.tls_migration import needs_certificate
 from ..k8s.caching_client import has_used_cache, poll, require_direct_reads
 from ..k8s.client import Kube, KubeError
 from ..k8s.cluster_lease import ClusterLease
+from ..k8s.status_writes import apply_status
 from ..metrics import ACTION_LABELS, Metrics
 from ..planner import action_descriptions, children, operation_record, plan
 from ..planner.actions import Decision, ReconcileAuth, TakeSnapshot, Wait, WriteOperation
@@ -320,7 +320,7 @@ class Reconciler:
     def _find_previous_status(self, live: Status) -> Status:
         """Returns the previous status. The reconciler writes a new status only if it differs from this one.
 
-        This is normally the live status. However, an older CRD may have pruned some fields from the operator's last
+        This is normally the live status. However, an older CRD may lack some fields of the operator's last
         write. The live status would then never equal the new status, and every reconcile would write again. To avoid
         that, this method returns the status that the operator sent, provided that the live status has not changed since
         that write.
@@ -346,7 +346,7 @@ class Reconciler:
                 self._metrics.membership.labels(self._namespace, self._name, change.kind).inc()
         await events.post(self._kube, world.cluster, changes, now)
         manifest = cluster_status.build_manifest(world, desired)
-        stored = await self._kube.apply(manifest, manager=names.STATUS_MANAGER, subresource="status")
+        stored = await apply_status(self._kube, manifest)
         self._last_status = (
             desired,
             cluster_status.without_recorded_intents(Status.model_validate(stored.get("status", {}))),

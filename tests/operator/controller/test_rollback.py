@@ -11,6 +11,7 @@ from tests.operator.fuzzer import quiet_logs
 
 from oarlock_operator import names
 from oarlock_operator.api.status import Status
+from oarlock_operator.k8s.client import KubeError
 
 
 @pytest.fixture(autouse=True)
@@ -84,7 +85,7 @@ async def test_kubelet_eviction_does_not_count_as_a_crash(reason: str) -> None:
 
 
 async def test_restart_event_is_emitted_once_with_an_older_crd(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A newer operator, and the CRD of the chart before: the API server drops the fields that it does not know."""
+    """The API server rejects the fields that an older CRD lacks, so the operator omits them."""
     sim = Sim(3, spec={"image": "a:1"})
     reconciler = await sim.run(30)
     real, apply = controllers._running, FakeKube.apply
@@ -96,14 +97,15 @@ async def test_restart_event_is_emitted_once_with_an_older_crd(monkeypatch: pyte
             status["containerStatuses"] = [{"name": "oarlock", "restartCount": 1, "lastState": {"terminated": ended}}]
         return status
 
-    async def pruned(self: FakeKube, manifest: Any, **more: Any) -> Any:
+    async def apply_with_older_crd(self: FakeKube, manifest: Any, **more: Any) -> Any:
         for member in manifest.get("status", {}).get("members", []):
-            member.pop("restarts", None)
-            member.pop("lastRestart", None)
+            for field in sorted(member.keys() & {"restarts", "lastRestart"}):
+                path = f'.status.members[nodeID="{member["nodeID"]}"].{field}'
+                raise KubeError(500, f"failed to create typed patch object: {path}: field not declared in schema")
         return await apply(self, manifest, **more)
 
     monkeypatch.setattr(controllers, "_running", running)
-    monkeypatch.setattr(FakeKube, "apply", pruned)
+    monkeypatch.setattr(FakeKube, "apply", apply_with_older_crd)
     sim.settle()
     end, told = sim.now + 600, 0
     while sim.now < end:
