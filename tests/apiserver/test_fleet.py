@@ -67,6 +67,7 @@ def read_lease(server: ApiServer, namespace: str, name: str = "demo") -> Manifes
 
 async def test_watch_invalidates_the_cache_across_reconnections(real: Port, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(cache_watches, "WATCH_SECONDS", 1)
+    monkeypatch.setattr(cache_watches, "SHORTEST_WATCH_SECONDS", 0)
     watches = cache_watches.CacheWatches(real.kube, time.monotonic, cluster_wide=False)
     kube = CachingClient(real.kube, watches.cache, NamespaceAccess(time.monotonic))
 

@@ -24,6 +24,7 @@ log = structlog.get_logger(__name__)
 
 WATCH_SECONDS = 1800
 SILENT_SECONDS = 75.0  # For most kinds, the API server sends a bookmark every minute.
+SHORTEST_WATCH_SECONDS = 1.0
 FIRST_RETRY_SECONDS, LAST_RETRY_SECONDS = 1.0, 300.0
 METADATA = "application/json;as=PartialObjectMetadata{};g=meta.k8s.io;v=v1"
 
@@ -74,12 +75,16 @@ class CacheWatches:
         while True:
             async with self._request(watch, accept, resourceVersion=version, **options) as response:
                 self.cache.opened(watch)
+                opened_at, first_version = self._monotonic(), version
                 async for event in _read_events(response):
                     if event["type"] == "ERROR":
                         raise KubeError(event["object"].get("code", 500), "the watch cannot continue")
                     version = event["object"]["metadata"]["resourceVersion"]
                     if event["type"] != "BOOKMARK":
                         self.cache.changed(watch, event["object"])
+            # Some proxies close the stream instead of reporting that the resourceVersion has expired.
+            if version == first_version and self._monotonic() - opened_at < SHORTEST_WATCH_SECONDS:
+                raise KubeError(0, "the watch was closed immediately")
             await asyncio.sleep(FIRST_RETRY_SECONDS)
 
     @contextlib.asynccontextmanager

@@ -14,7 +14,7 @@ from oarlock_operator import names
 from oarlock_operator.api.base import Manifest
 from oarlock_operator.k8s.caching_client import MAX_CONCURRENT_READS, CachingClient
 from oarlock_operator.k8s.client import KubeError
-from oarlock_operator.k8s.namespaces import GRACE_SECONDS, RECHECK_SECONDS, NamespaceAccess
+from oarlock_operator.k8s.namespaces import GRACE_SECONDS, RECHECK_SECONDS, RECOVERY_SECONDS, NamespaceAccess
 from oarlock_operator.k8s.read_cache import MAX_AGE_SECONDS, Query, ReadCache
 from oarlock_operator.settings import Settings
 
@@ -115,7 +115,8 @@ def test_burst_of_reads_is_queued_and_does_not_delay_a_write() -> None:
     run_in_virtual_time(sim, test())
 
 
-async def test_forbidden_namespace_counts_as_empty_unless_it_was_just_readable() -> None:
+@pytest.mark.parametrize("restarts", [False, True])
+async def test_forbidden_namespace_counts_as_empty_unless_it_was_just_readable(restarts: bool) -> None:
     now, forbidden, missing = 0.0, {"c"}, []
     access = NamespaceAccess(lambda: now, missing.append)
 
@@ -137,10 +138,19 @@ async def test_forbidden_namespace_counts_as_empty_unless_it_was_just_readable()
     now += RECHECK_SECONDS
     assert await collect() == ["a", "b", "c"]
     forbidden.update("abc")
-    for status in (503, 403):
-        with pytest.raises(KubeError, match=str(status)):
+    if restarts:
+        access = NamespaceAccess(lambda: now)
+    for _ in range(2):
+        now += RECOVERY_SECONDS
+        with pytest.raises(KubeError, match="403"):
             await collect()
-        now += GRACE_SECONDS
+    forbidden.remove("a")  # An API server that starts may load the RoleBindings one at a time.
+    now += RECOVERY_SECONDS - 1
+    with pytest.raises(KubeError, match="503"):
+        await collect()
+    forbidden.remove("b")
+    now += 1
+    assert await collect() == ["a", "b"]
 
 
 def test_settings_for_namespaces_and_the_election_are_validated() -> None:
