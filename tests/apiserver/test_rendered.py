@@ -157,6 +157,43 @@ async def test_removing_a_field_restores_the_children(real: Port) -> None:
         assert await apply(without) == before, path
 
 
+async def test_sidecar_with_unset_nested_fields_is_written_only_once(real: Port) -> None:
+    """Templates produce such values, and the API server replaces them with its defaults."""
+    handler = {"httpGet": {"port": 80, "path": None, "scheme": "", "httpHeaders": [{"name": "a", "value": ""}]}}
+    sidecar = {
+        "name": "exporter",
+        "image": "a:1",
+        "args": ["--prefix", ""],
+        "env": [{"name": "POD", "valueFrom": {"fieldRef": {"apiVersion": "", "fieldPath": "metadata.name"}}}],
+        "resources": {"limits": {"cpu": None}, "requests": {"memory": "0.1Gi"}},
+        "readinessProbe": handler | {"periodSeconds": 0},
+        "lifecycle": {"preStop": handler},
+        "securityContext": {"runAsUser": 0, "runAsNonRoot": False},
+    }
+    raw = await real.kube.create(asking(real, pod={"extraContainers": [sidecar]}))
+    world = await create_children(real.kube, observe.parse_cluster(raw))
+    assert world.statefulset is not None
+    stored = world.statefulset["spec"]["template"]["spec"]["containers"][1]
+    assert (stored["args"], stored["securityContext"]) == (sidecar["args"], sidecar["securityContext"])
+
+
+async def test_fields_that_were_added_to_the_network_policy_are_removed(server: ApiServer, real: Port) -> None:
+    sources = [
+        {"podSelector": {"matchLabels": {}, "matchExpressions": []}},
+        {"namespaceSelector": {"matchExpressions": [{"key": "a", "operator": "Exists", "values": []}]}},
+        {"ipBlock": {"cidr": "192.0.2.0/24", "except": []}},
+    ]
+    cluster = observe.parse_cluster(await real.kube.create(asking(real, networkPolicy={"clientsFrom": sources})))
+    path = f"/apis/networking.k8s.io/v1/namespaces/{real.namespace}/networkpolicies/{names.network_policy('demo')}"
+    await create_children(real.kube, cluster)
+    before = server.http.get(path).json()["spec"]
+    for field, value in (("podSelector/matchLabels/debug", "on"), ("ingress/0/from/4/namespaceSelector", {})):
+        patch = [{"op": "add", "path": f"/spec/{field}", "value": value}]
+        server.http.patch(path, json=patch, headers={"content-type": "application/json-patch+json"}).raise_for_status()
+        await create_children(real.kube, cluster)
+        assert server.http.get(path).json()["spec"] == before, field
+
+
 def chart_values(rng: random.Random, chart: pathlib.Path) -> Manifest:
     schema = json.loads((chart / "values.schema.json").read_text())
     if chart == CLUSTER:  # The chart passes these through, and only the CRD describes them.

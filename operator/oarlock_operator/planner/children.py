@@ -191,8 +191,10 @@ def _plan_network_policy(world: ObservedState) -> Iterator[ChildStep]:
         return
     if cluster.spec.has_network_policy:
         manifest = network_policy.build_policy(cluster, world.operator_namespace)
-        if not covers(live, manifest):
-            optional = cluster.spec.network_policy is not None and (live is not None or bool(world.pods))
+        is_configured = cluster.spec.network_policy is not None
+        # Users of earlier releases may have narrowed the default policy by hand. An upgrade must not open it again.
+        if not (network_policy.is_up_to_date(live, manifest) if is_configured else covers(live, manifest)):
+            optional = is_configured and (live is not None or bool(world.pods))
             yield from _apply_if_changed(manifest, live, optional=optional)
     elif live is not None:
         yield DeleteChild(live, optional=True)

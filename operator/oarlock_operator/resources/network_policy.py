@@ -21,7 +21,7 @@ from .. import names
 from ..api.base import Manifest
 from ..api.network_policy import NetworkPolicySettings, Source
 from ..state.observed import Cluster
-from .common import build_child
+from .common import build_child, covers
 
 NAMESPACE_LABEL = "kubernetes.io/metadata.name"  # set by Kubernetes and immutable
 OPERATOR_LABELS = {"app.kubernetes.io/name": "oarlock-operator"}  # as the chart sets them on the operator's Pod
@@ -48,6 +48,28 @@ def build_policy(cluster: Cluster, operator_namespace: str) -> Manifest:
         ingress.append({"ports": [_build_port(names.OPS_PORT)], "from": scrapers})
     spec = {**members, "policyTypes": ["Ingress"], "ingress": ingress}
     return build_child(cluster, "networking.k8s.io/v1", "NetworkPolicy", names.network_policy(cluster.name), spec=spec)
+
+
+def is_up_to_date(live: Manifest | None, desired: Manifest) -> bool:
+    """Returns True if the live policy has exactly the desired rules.
+
+    Unlike in other objects, an additional field is not a harmless default. One more label in `podSelector` exempts the
+    members from the policy, and an empty `namespaceSelector` in a source admits every namespace.
+    """
+    return (
+        live is not None
+        and covers(live, desired)
+        and all(_normalize(live["spec"][field]) == _normalize(value) for field, value in desired["spec"].items())
+    )
+
+
+def _normalize(value: Any) -> Any:
+    """Omits empty lists and an empty `matchLabels`, as the API server does. An empty selector is significant."""
+    if isinstance(value, dict):
+        return {
+            key: _normalize(item) for key, item in value.items() if item != [] and (key, item) != ("matchLabels", {})
+        }
+    return [_normalize(item) for item in value] if isinstance(value, list) else value
 
 
 def _dump_sources(sources: tuple[Source, ...]) -> list[Manifest]:

@@ -6,6 +6,8 @@ replaces the operator's values instead, its description in the CRD says so.
 
 from __future__ import annotations
 
+from typing import Any
+
 from ..api.base import Manifest
 from ..api.pod import PodSettings
 
@@ -52,15 +54,14 @@ def apply_pod_settings(body: Manifest, settings: PodSettings) -> None:
         meta["annotations"].setdefault("kubectl.kubernetes.io/default-container", container["name"])
 
 
-def _omit_unset_fields(container: Manifest) -> Manifest:
+def _omit_unset_fields(value: Any, field: str = "") -> Any:
     """Omits the zero values that the API server replaces with defaults. The live template would never match them."""
-    return {
-        field: {key: item for key, item in value.items() if item}
-        if field.endswith("Probe") and isinstance(value, dict)
-        else value
-        for field, value in container.items()
-        if value != ""
-    }
+    if isinstance(value, list):
+        return [_omit_unset_fields(item) for item in value]
+    if not isinstance(value, dict):
+        return value
+    unset: tuple[object, ...] = (None, "", 0, {}) if field.endswith("Probe") else (None, "")
+    return {key: _omit_unset_fields(item, key) for key, item in value.items() if item not in unset}
 
 
 def without_ids(spec: Manifest) -> Manifest:

@@ -108,3 +108,13 @@ async def test_new_cluster_does_not_start_without_its_policy() -> None:
     sim.edit(networkPolicy={"clientsFrom": []})
     await sim.run(5)
     assert (sim.seen_all("Pod"), sim.progressing().reason) == ([], "ReconcileError")
+
+
+@pytest.mark.parametrize("settings", [None, {}])
+async def test_sources_that_were_added_by_hand_are_kept_only_in_the_default_policy(settings: Any) -> None:
+    sim, reconciler = await running(1)
+    sim.edit(networkPolicy=settings)
+    await sim.run(2, reconciler)
+    sim.objects[POLICY]["spec"]["ingress"][0]["from"] = [{"podSelector": {}}]
+    await sim.run(2, reconciler)
+    assert open_ports(sim.objects[POLICY], OUTSIDE) == (set() if settings is None else {2379})
