@@ -28,7 +28,7 @@ CLUSTERS_PER_NAMESPACE = 20
 SAMPLE_SECONDS = 70  # The sample has seven renewals of each Lease, and two polls of each cluster's objects.
 
 
-@pytest.mark.timeout(600)
+@pytest.mark.timeout(900)
 async def test_measure_a_fleet(kube: Kubernetes) -> None:
     operators.install(kube)
     operators.apply_replicas(kube, 2)
@@ -49,6 +49,22 @@ async def test_measure_a_fleet(kube: Kubernetes) -> None:
     await measure_reactions(running)
     assert measure_cost(kube, SIZE, SAMPLE_SECONDS) <= 15
     assert list_operator_pods(kube) == pods, "an operator restarted"
+    measure_takeover(kube)
+
+
+def measure_takeover(kube: Kubernetes) -> None:
+    """Deletes the leader's Pod, and prints the time until its successor has reconciled every cluster."""
+    (leader,) = (address for address in list_operator_pods(kube) if scrape(address)["oarlock_operator_leader"])
+    began = time.monotonic()
+    kube.kubectl("delete", "pods", "-n", operators.NAMESPACE, f"--field-selector=status.podIP={leader}")
+    kube.kubectl("rollout", "status", "deployment/oarlock-operator", "-n", operators.NAMESPACE, "--timeout=90s")
+
+    def has_taken_over() -> bool:
+        series = [name for address in list_operator_pods(kube) for name in scrape(address)]
+        return sum(name.startswith("oarlock_operator_cluster_desired_members{") for name in series) == SIZE
+
+    until("the new leader has reconciled every cluster", has_taken_over, 180, 3)
+    print(f"  A new leader had reconciled every cluster after {time.monotonic() - began:.0f} s.")
 
 
 def build_fleet() -> Iterator[tuple[str, Object]]:
