@@ -26,8 +26,9 @@ from ..k8s.cluster_lease import ClusterLease
 from ..k8s.status_writes import apply_status
 from ..metrics import ACTION_LABELS, Metrics
 from ..planner import action_descriptions, children, operation_record, plan
-from ..planner.actions import Decision, ReconcileAuth, TakeSnapshot, Wait, WriteOperation
+from ..planner.actions import Action, Decision, ReconcileAuth, TakeSnapshot, Wait, WriteOperation
 from ..planner.drain import DrainTimer
+from ..planner.rules.auth import list_revocations
 from ..state.observed import ObservedState
 from ..status import cluster_status, stall_detection
 from . import act, events, observe, reconcile_errors
@@ -250,9 +251,7 @@ class Reconciler:
                 else:
                     completed_steps.append(await act.perform_action(decision, world, self._kube, self._members))
                 acted = True
-                self._metrics.actions.labels(self._namespace, self._name, ACTION_LABELS[type(decision)]).inc()
-                log.info("action_done", cluster=self._name, what=completed_steps[-1])
-                await events.post(self._kube, world.cluster, events.describe_action(decision), self._wall())
+                await self._record_action(world, decision, completed_steps[-1])
         except ActionDeferred as later:
             decision, refused = later.wait, True
         except (KubeError, MemberError) as failed:
@@ -278,12 +277,31 @@ class Reconciler:
             self._metrics.set_available(self._namespace, self._name, None)
         else:
             await self._write_status(world, diagnosis, decision, error)
+        if not acted and (required or refused or error):
+            await self._revoke_tokens(world, diagnosis)
         if steps or acted or error:
             self._cached = None  # The cached objects predate these writes.
         delay = self._choose_delay(
             decision, completed_steps, error, required=bool(required), acted=acted, refused=refused
         )
         return max(delay, self._progress.delay_seconds()) if completed_steps else delay
+
+    async def _revoke_tokens(self, world: ObservedState, diagnosis: Diagnosis) -> None:
+        """Revokes tokens in place of an action that could not run, because that action may be blocked indefinitely."""
+        try:
+            for revocation in list_revocations(world, diagnosis):
+                self._check_lease()
+                self._cached = None
+                await self._record_action(world, revocation, await self._auth.perform(revocation, world, diagnosis))
+        except (KubeError, MemberError) as failed:
+            log.warning("reconcile_failed", cluster=self._name, why=f"Revoking a token failed: {failed}.")
+
+    async def _record_action(
+        self, world: ObservedState, action: Action | TakeSnapshot | ReconcileAuth, description: str
+    ) -> None:
+        self._metrics.actions.labels(self._namespace, self._name, ACTION_LABELS[type(action)]).inc()
+        log.info("action_done", cluster=self._name, what=description)
+        await events.post(self._kube, world.cluster, events.describe_action(action), self._wall())
 
     def _choose_delay(
         self, decision: Decision, completed_steps: list[str], error: str, *, required: bool, acted: bool, refused: bool

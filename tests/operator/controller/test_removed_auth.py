@@ -9,6 +9,7 @@ from tests.operator.fake.cluster import NAME, FakeKube
 from oarlock_operator import names
 from oarlock_operator.controller.reconcile import Reconciler
 from oarlock_operator.controller.unserved_users import UnservedUsersReconciler
+from oarlock_operator.k8s.client import KubeError
 
 
 async def rolled_back(enabled: bool = True) -> tuple[AuthSim, Reconciler]:
@@ -42,6 +43,32 @@ async def test_deleted_users_are_revoked_and_the_others_keep_their_tokens(enable
     await sim.run(3)
     assert not sim.book.knows(jobs)
     assert sim.book.on == enabled
+
+
+@pytest.mark.parametrize("request_name", ["evict", "apply"])
+async def test_rejected_request_does_not_postpone_a_revocation(request_name, monkeypatch) -> None:
+    sim = AuthSim(3)
+    sim.add_user("web", read=["a/"])
+    sim.add_user("jobs", read=["b/"])
+    operator = await sim.run(30)
+    web, jobs = (sim.secret(name)["token"] for name in ("web", "jobs"))
+    send, rejected = getattr(FakeKube, request_name), []
+
+    async def reject(kube, manifest, **options):
+        if manifest["kind"] in ("Pod", "StatefulSet") and not options.get("dry_run"):
+            rejected.append(manifest)
+            raise KubeError(429, "Cannot evict pod as it would violate the pod's disruption budget.")
+        return await send(kube, manifest, **options)
+
+    monkeypatch.setattr(FakeKube, request_name, reject)
+    sim.edit(image="a:2", auth=None)
+    await sim.run(10, operator)
+    assert rejected
+    assert sim.book.knows(web)
+    del sim.objects[names.USER_KIND, "web"]
+    await sim.run(2, operator)
+    assert not sim.book.knows(web)
+    assert sim.book.knows(jobs)
 
 
 @pytest.mark.parametrize("collected", [True, False])
