@@ -124,15 +124,17 @@ async def test_the_volume_claims_of_a_statefulset_cannot_be_changed(port: Port) 
 
 # ---- the status
 
+STATUS = {"leader": "demo-0", "observedGeneration": 1}
+
 
 async def test_spec_and_status_are_written_independently(port: Port) -> None:
     made = await port.kube.create(cluster(port, 3))
-    said = {**cluster(port, 5), "status": {"leader": "demo-0"}}
+    said = {**cluster(port, 5), "status": STATUS}
     told = await port.kube.apply(said, manager=names.STATUS_MANAGER, subresource="status")
-    assert (told["spec"]["replicas"], told["status"]) == (3, {"leader": "demo-0"})
+    assert (told["spec"]["replicas"], told["status"]) == (3, STATUS)
     assert told["metadata"]["generation"] == made["metadata"]["generation"], "a status wakes nobody"
     asked = await port.kube.apply({**cluster(port, 5), "status": {"leader": "demo-1"}})
-    assert (asked["spec"]["replicas"], asked["status"]) == (5, {"leader": "demo-0"})
+    assert (asked["spec"]["replicas"], asked["status"]) == (5, STATUS)
     assert asked["metadata"]["generation"] > made["metadata"]["generation"]
 
 
@@ -143,11 +145,11 @@ async def test_operation_status_is_removed_only_by_its_own_field_manager(port: P
         "operation": {"type": "ScaleOut", "target": "5", "step": "a", "startedTime": "2026-01-01T00:00:00Z"}
     }
     await port.kube.apply(cluster(port, status=operation_status), manager=names.OPERATION_MANAGER, subresource="status")
-    said = cluster(port, status={"leader": "demo-0"})
+    said = cluster(port, status=STATUS)
     both = await port.kube.apply(said, manager=names.STATUS_MANAGER, subresource="status")
-    assert both["status"] == {"leader": "demo-0", **operation_status}
+    assert both["status"] == STATUS | operation_status
     cleared = await port.kube.apply(cluster(port, status={}), manager=names.OPERATION_MANAGER, subresource="status")
-    assert cleared["status"] == {"leader": "demo-0"}
+    assert cleared["status"] == STATUS
 
 
 async def test_status_write_with_a_stale_resource_version_is_rejected_with_409(port: Port) -> None:

@@ -148,6 +148,7 @@ async def test_backups_and_schedules(real: Port, storage_error: str, result: str
     backup = sim.put(names.BACKUP_KIND, "one", BACKUP)
     changes = ({}, {"suspend": True}, {"schedule": "61 * * * *"}, {"cluster": {"name": "later"}})
     schedules = [sim.put(names.SCHEDULE_KIND, f"s{n}", HOURLY | change) for n, change in enumerate(changes)]
+    schedules[0]["metadata"]["annotations"] = {names.FAILURE_CONDITION_ANNOTATION: "Degraded"}  # as in the chart
     await live(sim, 1)
     assert await verdict(real, backup) == "InProgress"
     await finish(sim)
@@ -155,3 +156,6 @@ async def test_backups_and_schedules(real: Port, storage_error: str, result: str
     for _ in range(3):
         assert [await verdict(real, item) for item in schedules] == ["Current", "Current", "Failed", "InProgress"]
         await hours(sim, 1)
+    schedules[0]["metadata"]["annotations"] = {}
+    await hours(sim, 2)
+    assert await verdict(real, schedules[0]) == result

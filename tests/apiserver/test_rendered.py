@@ -200,6 +200,10 @@ def chart_values(rng: random.Random, chart: pathlib.Path) -> Manifest:
         fields = spec_schema(names.PLURAL)["properties"]
         schema["properties"] |= {key: fields[key] for key in ("bootstrap", "finalBackupDestination", "job")}
     values: Manifest = schema_values.value(rng, schema)
+    if schedule := values.get("backupSchedule"):  # The templates check these requirements, which the schema omits.
+        schedule["schedule"] = schedule.get("schedule") or "@daily"
+        if not schedule.get("destination"):
+            values["backupVolume"] = (values.get("backupVolume") or {}) | {"size": "1Gi"}
     return values
 
 

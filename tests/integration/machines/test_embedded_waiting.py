@@ -21,18 +21,30 @@ def parked(leader, count):
     until(lambda: execution._pipeline is not None and len(execution._pipeline.executor.waits) == count)
 
 
+def read_positions(leader):
+    pipeline = leader._lifecycle.running_node().driver.execution._pipeline
+    waiters = pipeline.executor.waits._waiters.copy() if pipeline is not None else {}
+    return {ticket: waiter.order for ticket, waiter in waiters.items()}
+
+
 def test_waiters_survive_a_leader_change_and_end_when_their_member_stops(tmp_path):
     with ThreadPoolExecutor() as pool, cluster(tmp_path, 3, machine=Jobs) as (leader, second, third):
-        waiters = []
+        waiters, positions = {}, {}
         for member in (third, leader, second):
-            waiters.append(pool.submit(member.waiting(math.inf).do, Jobs.take, "w"))
+            waiters[pool.submit(member.waiting(math.inf).do, Jobs.take, "w")] = member
             parked(leader, len(waiters))
+            member.do(Jobs.add, count=0)  # This response follows the one that tells the waiter its position.
+            positions |= read_positions(leader)
+        assert len(positions) == 3
         leader.transfer(second.id)
-        parked(second, 3)
+        until(lambda: read_positions(second) == positions)
+        # A waiter that is still being resubmitted can take a job before an older waiter is woken.
         third.do(Jobs.add, count=2)
-        assert [one.result(PATIENCE_SECONDS) for one in waiters[:2]] == [Job(0), Job(1)]
-        second.stop()
-        error = waiters[2].exception(PATIENCE_SECONDS)
+        until(lambda: sum(waiter.done() for waiter in waiters) == 2)
+        assert sorted(waiter.result().number for waiter in waiters if waiter.done()) == [0, 1]
+        (remaining,) = (waiter for waiter in waiters if not waiter.done())
+        waiters[remaining].stop()
+        error = remaining.exception(PATIENCE_SECONDS)
         assert (type(error), error.code, error.outcome) == (Error, "stopping", "not_applied")
 
 
