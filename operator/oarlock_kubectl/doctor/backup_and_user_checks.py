@@ -9,11 +9,10 @@ from oarlock_kubectl.doctor.finding import Finding, format_kubectl, format_kubec
 from oarlock_kubectl.observed_state import ObservedCluster
 from oarlock_operator import names
 from oarlock_operator.api.base import ReadOnlyManifest
-from oarlock_operator.api.status import AUTH_LEFT_ENABLED, AUTH_LEFT_ENABLED_MESSAGE
+from oarlock_operator.api.status import AUTH_LEFT_ENABLED, AUTH_LEFT_ENABLED_MESSAGE, INTENDED_REASONS
 
 GRACE = timedelta(minutes=1)  # A new or changed object is normally pending for a few seconds.
 RUNNING = ("Starting", "Running", "LookingUp")
-INTENDED = ("Suspended", "ClusterPaused", "ClusterHibernated")
 _BACKUPS = "docs/reference/conditions.md#raftbackup"
 _SCHEDULES = "docs/reference/conditions.md#ready-raftbackupschedule"
 _UNSEEN = {"status": "Unknown", "reason": "NoStatus", "message": "The operator has not reported a status yet."}
@@ -68,7 +67,7 @@ def check_schedules(observed: ObservedCluster) -> Iterator[Finding]:
         name, ready = schedule["metadata"]["name"], _find_condition(schedule, "Ready")
         if (degraded := _find_condition(schedule, "Degraded"))["status"] == "True":
             ready = {**degraded, "status": "False"}
-        if ready["status"] == "True" or ready["reason"] in INTENDED:
+        if ready["status"] == "True" or ready["reason"] in INTENDED_REASONS:
             continue
         if ready["status"] == "False" or _has_persisted(observed, schedule, ready):
             list_command = format_kubectl(observed, f"get raftbackups -l {names.SCHEDULE_LABEL}={name}")
@@ -94,7 +93,7 @@ def check_users(observed: ObservedCluster) -> Iterator[Finding]:
     for user in _find_dependents(observed, names.USER_KIND):
         name, namespace, ready = user["metadata"]["name"], user["metadata"]["namespace"], _find_condition(user, "Ready")
         pending = ready["reason"] in ("TokenPending", "CertificatePending", _UNSEEN["reason"])
-        if _find_condition(user, "Reconciling")["reason"] in INTENDED:
+        if _find_condition(user, "Reconciling")["reason"] in INTENDED_REASONS:
             continue
         if ready["status"] == "True" or (pending and not _has_persisted(observed, user, ready)):
             continue

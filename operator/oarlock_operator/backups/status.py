@@ -11,7 +11,7 @@ from pydantic import BaseModel
 from .. import names
 from ..api.backup import BackupCondition, BackupStatus, ScheduleCondition, ScheduleStatus
 from ..api.base import Manifest
-from ..api.status import LastBackupStatus
+from ..api.status import INTENDED_REASONS, LastBackupStatus
 from ..state.observed import Cluster
 from ..status import kstatus
 from ..status.conditions import ConditionValue
@@ -41,8 +41,6 @@ from .plan import (
 from .plan import plan_schedule as next_step
 from .schedules import find_next_time, translate_schedule
 
-# An inactive schedule is Ready for these reasons.
-INTENDED_REASONS = ("Suspended", "ClusterPaused", "ClusterHibernated")
 SCHEDULE_GRACE_SECONDS = {
     "InvalidSchedule": 0.0,
     **dict.fromkeys(("BackupFailed", "BackupStalled", "ReconcileError"), kstatus.DEFAULT_GRACE_SECONDS),

@@ -31,7 +31,7 @@ from ..diagnosis.diagnose import Diagnosis
 from ..k8s.client import Kube, KubeError
 from ..planner.actions import ReconcileAuth
 from ..planner.certificates import CERTIFICATE_DAYS
-from ..planner.rules.auth import has_same_permissions, is_accepted, may_manage_tokens
+from ..planner.rules.auth import has_same_permissions, list_accepted_users, may_manage_tokens
 from ..resources.client_secrets import (
     SUFFIX_BYTES,
     build_patch_without_certificate,
@@ -103,11 +103,7 @@ class AuthReconciler:
         observed_auth = replace(
             observed_auth, tokens={token_info.name: token_info for token_info in tokens}, admin=admin
         )
-        chosen = self._choose_users(
-            cluster,
-            [user for user in observed_auth.users or () if is_accepted(cluster, user) and not user.deleting],
-            observed_auth,
-        )
+        chosen = self._choose_users(cluster, list_accepted_users(cluster, observed_auth), observed_auth)
         secrets = dict(filter(None, await asyncio.gather(*map(self._read_secret, chosen))))
         return replace(observed_auth, secrets=secrets, failures=self._list_recent_failures())
 

@@ -225,6 +225,7 @@ class Reconciler:
     ) -> float:
         """Writes the children, performs at most one action, and writes the status. Returns the next delay in seconds.
 
+        If the action cannot run, pending token revocations are performed instead.
         The operator checks that it still holds the Lease before it writes a child, acts, or writes the status.
         """
         error, activity, completed_steps, acted, refused = "", "Creating the child objects", [], False, False

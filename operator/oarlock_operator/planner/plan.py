@@ -27,7 +27,8 @@ The rules run in this order:
 If a rule removes a member that may have clients, that member is drained first (see `drain.py`).
 
 Authentication is reconciled whenever these rules return a `Wait`. A client token can therefore be revoked without
-delay, even while the rules are waiting for a Pod that cannot start.
+delay, even while the rules are waiting for a Pod that cannot start. If an action fails or is refused, the reconciler
+performs the pending revocations instead.
 """
 
 from __future__ import annotations

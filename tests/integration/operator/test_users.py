@@ -76,7 +76,7 @@ async def test_raftuser_token_grants_access_to_its_keys_only(
 
 
 class Etcdctl:
-    """Runs the real etcdctl with a copy of the Secret `web`. The member's address stands in for the Service's name."""
+    """Runs the real etcdctl with a copy of the Secret `web`. It connects to the member instead of the Service."""
 
     def __init__(self, sim: Town, label: str) -> None:
         data, directory = secret(sim, "web"), sim.root / label

@@ -30,7 +30,7 @@ from oarlock_operator.admin_client import MemberClient
 from oarlock_operator.api.base import Manifest
 from oarlock_operator.controller.reconcile import Reconciler
 from oarlock_operator.planner import drain
-from oarlock_operator.resources.statefulset import CERTIFICATE_DIRECTORY, USER_CA_DIRECTORY
+from oarlock_operator.resources.statefulset import CERTIFICATE_DIRECTORY, USER_CA_DIRECTORY, _build_template
 from oarlock_operator.state.observed import Endpoint
 from oarlock_operator.state.tls_stage import stage_of_template
 
@@ -192,9 +192,11 @@ async def town(root: pathlib.Path, monkeypatch: pytest.MonkeyPatch, replicas: in
     async with httpx.AsyncClient(trust_env=False) as http:
         made = Town(root, http, replicas)
         monkeypatch.setattr(names, "host", lambda _, __, pod: made.address(pod) if "$" not in pod else pod)
+        _build_template.cache_clear()  # The cached templates contain host names.
         try:
             yield made
         finally:
+            _build_template.cache_clear()
             for member in made.processes.values():
                 member.kill()
 

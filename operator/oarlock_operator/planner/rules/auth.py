@@ -72,7 +72,7 @@ def list_revocations(world: ObservedState, diagnosis: Diagnosis) -> list[Reconci
     """Returns every pending revocation, whatever the other planner rules have decided."""
     if world.access is None or not may_manage_tokens(world, diagnosis):
         return []
-    users = _list_accepted_users(world.cluster, world.access)
+    users = list_accepted_users(world.cluster, world.access)
     return [ReconcileAuth(*step, IDLE) for step in _plan_revocations(world.cluster, users, world.access)]
 
 
@@ -118,13 +118,13 @@ def has_same_permissions(user: User, token_info: TokenModel) -> bool:
     return not (token_info.admin or token_info.expires_at) and all(map(lambda a, b: set(a) == set(b), desired, granted))
 
 
-def _list_accepted_users(cluster: Cluster, access: ObservedAuth) -> list[User]:
+def list_accepted_users(cluster: Cluster, access: ObservedAuth) -> list[User]:
     return [user for user in access.users or () if is_accepted(cluster, user) and not user.deleting]
 
 
 def _plan_steps(world: ObservedState, diagnosis: Diagnosis, access: ObservedAuth) -> Iterator[tuple[AuthStep, str]]:
     """Yields the pending authentication steps in order, each with a phrase that says why it is needed."""
-    users = _list_accepted_users(world.cluster, access)
+    users = list_accepted_users(world.cluster, access)
     if world.cluster.spec.auth is None:
         yield from _plan_revocations(world.cluster, users, access)
         return
