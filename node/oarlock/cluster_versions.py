@@ -23,3 +23,8 @@ EXECUTES_SINCE: Final = 3
 
 RANGES_SINCE: Final = 4
 """The key-value store has RangeTxn and Begin, on which etcd's API is built. The store skips version 3."""
+
+PAGED_RECORDS_SINCE: Final = 5
+"""Stored records have checksums, and large values are split into pages (rule 50, record checks)."""
+OPTIONAL_SNAPSHOTS_SINCE: Final = 5
+"""A member may rely on its checkpoint alone, which earlier releases cannot read (rule 47, snapshot policy)."""
