@@ -9,6 +9,7 @@ from tests.simulation.infrastructure.scheduler import Violated
 from tests.simulation.scenario import opened, run_scenario
 from tests.simulation.scenarios.machines import Account, DriftingScenario, Movers, SavingsScenario
 
+from oarlock.cluster_versions import LATEST_VERSION
 from oarlock.runtime.replica.replica import Replica
 
 EVENTS = 8_000
@@ -42,7 +43,7 @@ def test_execution_on_the_leader_starts_in_the_middle_of_a_run() -> None:
     for seed in range(1, 16, 2):
         with opened(seed, kind=SavingsScenario) as scenario:
             ledger: Account = scenario.oracles.ledger  # type: ignore[assignment]
-            scenario.world.run(EVENTS, until=lambda ledger=ledger: ledger.cluster_version == 3)
+            scenario.world.run(EVENTS, until=lambda ledger=ledger: ledger.cluster_version == LATEST_VERSION)
             calls = len(ledger.fates)
             scenario.run(1_000)
             if 20 < calls < len(ledger.fates) - 5 and ledger.execution > (0, 0):

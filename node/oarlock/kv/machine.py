@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import cached_property
 
-from oarlock.cluster_versions import RANGES_SINCE
+from oarlock.cluster_versions import LATEST_VERSION
 from oarlock.kv import compaction, query, restore, retention
 from oarlock.kv.apply.session import KvSession
 from oarlock.kv.commands import encode_compact, pack_number
@@ -35,7 +35,7 @@ class KvMachine(WithoutVersions):
     """The key-value store. See `machine.interface.StateMachine` for the contract of each method."""
 
     name = "kv"
-    version = RANGES_SINCE
+    version = LATEST_VERSION
     trees = (*TREES, *LEASE_TREES)
 
     @cached_property

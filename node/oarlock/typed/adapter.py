@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterator
 
-from oarlock.cluster_versions import EXECUTES_SINCE
+from oarlock.cluster_versions import EXECUTES_SINCE, LATEST_VERSION
 from oarlock.machine.interface import ContentSummary, MaintenanceLimits, StateSummary, Trees
 from oarlock.typed import metadata, restore
 from oarlock.typed.active_version import ActiveVersion
@@ -31,7 +31,8 @@ class TypedMachine(RuntimeState):
     it. In its methods, `trees` is an open LMDB transaction on the state, and `time_ms` is cluster time in milliseconds.
     """
 
-    version = executes_since = EXECUTES_SINCE
+    version = LATEST_VERSION
+    executes_since = EXECUTES_SINCE
     trees = metadata.TREES
     kept_result_bytes = KEPT_RESULT_BYTES
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from hashlib import sha256
 
-from oarlock.cluster_versions import EXECUTES_SINCE
+from oarlock.cluster_versions import LATEST_VERSION
 from oarlock.machine.errors import CannotRestore, StateDamaged
 from oarlock.machine.interface import ContentSummary, StateSummary, Trees, hashed
 from oarlock.typed.metadata import TREES, read_metadata, summary, write_metadata
@@ -45,7 +45,7 @@ def prepare_restore(trees: Trees, later: Callable[[int], int]) -> None:
 class AnyMachine:
     """Implements `oarlock.machine.interface.Inspector` for a custom state machine that is known only by name."""
 
-    version = EXECUTES_SINCE
+    version = LATEST_VERSION
     trees = TREES
 
     def __init__(self, name: str) -> None:

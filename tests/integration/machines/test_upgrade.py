@@ -17,6 +17,8 @@ from tests.support import releases
 from tests.support.process_cluster import OARLOCK, PROGRAM, MemberProcess, ProcessCluster, cluster
 from tests.support.waiting import async_wait_until
 
+from oarlock.cluster_versions import LATEST_VERSION
+
 pytestmark = pytest.mark.slow
 
 SUPPORT = pathlib.Path(__file__).parents[1] / "support"
@@ -126,7 +128,7 @@ async def test_rolling_upgrade_with_a_rollback_under_load_keeps_every_result(
             await everywhere(running, "cluster_version", 2)
             for name in "ca":
                 await update(running, name, CURRENT, original)
-            await everywhere(running, "cluster_version", 3)
+            await everywhere(running, "cluster_version", LATEST_VERSION)
             for member in members.values():
                 await logged(member, "old_calls_retired")
             assert [await deposit(running, "ann", key) for key in ("before", "under-a", "after")] == [1, 2, 4]
@@ -198,7 +200,7 @@ async def test_oarlock_and_the_class_are_upgraded_together_and_old_rows_keep_the
             await update(running, name, CURRENT, machine("NextVersion"))
             assert await deposit(running, "bob", name, name) == count
         await everywhere(running, "class_version", 2)
-        await everywhere(running, "cluster_version", 3)
+        await everywhere(running, "cluster_version", LATEST_VERSION)
         assert [await show(running, who) for who in ("ann", "migrated from 1")] == ["1 EUR", "2 EUR"]
         for member in running.members.values():
             await logged(member, "old_calls_retired")
@@ -230,7 +232,7 @@ async def test_diverged_cluster_activates_version_3_only_after_its_repair(
         assert len(await numbers()) == 3
         for name in "abc":
             await update(running, name, CURRENT, machine("Drift", "buggy_machines_fixed.py"))
-        await everywhere(running, "cluster_version", 3)
+        await everywhere(running, "cluster_version", LATEST_VERSION)
         await everywhere(running, "reason", "")
         assert len(await numbers()) == 1
 

@@ -15,6 +15,8 @@ from tests.support.metrics import metric
 from tests.support.process_cluster import ProcessCluster, cluster
 from tests.support.waiting import async_wait_until
 
+from oarlock.cluster_versions import LATEST_VERSION
+
 PATIENCE_SECONDS = 90.0
 NAMES = ("a", "b", "c")
 
@@ -124,6 +126,6 @@ async def machine_cluster(root: pathlib.Path, machine: str, *options: str) -> As
     """Yields a cluster whose leader executes commands."""
     async with cluster(root, *NAMES, options=[*machine_option(machine), *options]) as running:
         made = MachineCluster(running)
-        await made.wait_for("cluster_version", 3)
+        await made.wait_for("cluster_version", LATEST_VERSION)
         await made.wait_for("class_version", 1)
         yield made

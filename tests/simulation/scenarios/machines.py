@@ -26,6 +26,7 @@ from tests.support.encoding import payload_of
 
 from oarlock import Machine as UserMachine
 from oarlock import Rejected, Table, Value, command
+from oarlock.cluster_versions import LATEST_VERSION
 from oarlock.machine import Command, Result, StateMachine, Status, decode_batch
 from oarlock.machine.environment import Environment
 from oarlock.raft.types import Entry, EntryKind, NodeId
@@ -305,7 +306,7 @@ class DriftingScenario(SavingsScenario):
 
     def whole(self) -> bool:
         ledger: Any = self.oracles.ledger
-        return super().whole() and ledger.cluster_version == (3 if self.upgrades_release else 2)
+        return super().whole() and ledger.cluster_version == (LATEST_VERSION if self.upgrades_release else 2)
 
     def heal(self) -> None:
         super().heal()

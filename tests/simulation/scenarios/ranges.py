@@ -22,6 +22,7 @@ from tests.simulation.scenarios.coordination import PATIENCE_SECONDS, Coordinati
 from tests.support.models.kv_model import in_range
 from tests.support.models.range_commands import RangeCommands
 
+from oarlock.cluster_versions import LATEST_VERSION
 from oarlock.kv import Compacted, KeyValue, range_page
 from oarlock.kv.commands import Begin, GrantLease, Operation, RangeTxn, decode_operation, encode
 from oarlock.machine import ApplyContext, Result, Status, Trees
@@ -184,4 +185,4 @@ class RangeScenario(CoordinationScenario):
         self.keeper.after(self.world.rng.uniform(0.1, 1.5), self._upgrade_next)
 
     def whole(self) -> bool:
-        return super().whole() and self.oracles.ledger.model.cluster_version == 4
+        return super().whole() and self.oracles.ledger.model.cluster_version == LATEST_VERSION

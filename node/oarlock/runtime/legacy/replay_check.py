@@ -34,8 +34,9 @@ def activation_index(machine: StateMachine, entries: Sequence[Entry]) -> int | N
 
     Returns None if that entry is not in `entries`.
     """
-    activation = msgspec.msgpack.encode(machine.executes_since)
-    return next((e.index for e in entries if e.kind == EntryKind.VERSION and e.data == activation), None)
+    raises = (entry for entry in entries if entry.kind == EntryKind.VERSION)
+    # A cluster that skips a release goes directly to a later version.
+    return next((e.index for e in raises if msgspec.msgpack.decode(e.data) >= machine.executes_since), None)
 
 
 def has_legacy_calls(machine: StateMachine, snapshot: SnapshotMeta | None, entries: Sequence[Entry]) -> bool:
