@@ -144,8 +144,9 @@ def test_a_suspended_job_can_be_killed(bench: Bench, wrapper: str) -> None:
     shell.type("echo job=$!.; kill %1\n")
     job = int(shell.expect(r"job=\d+\.").rpartition("=")[2].removesuffix("."))
     until(lambda: not is_running(job))
-    # Bash can miss the end of a stopped job until it waits for another child process.
-    shell.type("sh -c :; wait $!; echo status=$?.\n")
+    # Bash can miss the end of a stopped job until it waits for another child process. Until then, `wait` would return
+    # the status of the stop.
+    shell.type("while kill -0 $! 2>/dev/null; do sleep 0.05; done; wait $!; echo status=$?.\n")
     shell.expect(f"status={128 + signal.SIGTERM}")
     assert bench.holder() is None
 
