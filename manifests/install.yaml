@@ -435,6 +435,13 @@ spec:
                   volumes, Secrets and Services. Set it to false to resume the cluster
                   with the same members.
                 type: boolean
+              holdClusterVersion:
+                description: If true, the cluster keeps its active cluster version
+                  after an upgrade, so that the members can return to the previous
+                  image. Set this field before or together with the new image, and
+                  remove it to make the upgrade final. Images up to 0.3.0 ignore this
+                  field. A change starts a rolling update.
+                type: boolean
               image:
                 description: Container image of the members. Defaults to the image
                   that the operator is configured with. A change starts a rolling
@@ -1488,6 +1495,11 @@ spec:
               clusterID:
                 description: Current cluster ID.
                 type: string
+              clusterVersion:
+                description: Active cluster version, which determines the formats
+                  that the members write.
+                format: int32
+                type: integer
               conditions:
                 description: Conditions of the cluster. Available is True when the
                   cluster serves clients. Progressing is True while the operator is
@@ -1562,6 +1574,11 @@ spec:
                 required:
                 - reason
                 type: object
+              heldClusterVersion:
+                description: Newer cluster version that `spec.holdClusterVersion`
+                  holds back, if there is one.
+                format: int32
+                type: integer
               knownRevision:
                 description: Highest revision that the operator has observed, rounded
                   up to the next million. A quorum recovery and `kubectl raft restore`

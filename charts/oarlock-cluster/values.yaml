@@ -58,6 +58,11 @@ commandTimeoutSeconds: null
 # If unset, the members keep 10,000 revisions. Older images ignore this field. A change starts a rolling update.
 keepRevisions: null
 
+# If true, the cluster keeps its active cluster version after an upgrade, so that the members can return to the previous
+# image. Set this field before or together with the new image, and remove it to make the upgrade final. Images up to
+# 0.3.0 ignore this field. A change starts a rolling update.
+holdClusterVersion: null
+
 # Whether the members serve the web console at /console on the client port. If unset, the console is enabled. Older
 # images have no console, and ignore this field. Disabling or re-enabling the console starts a rolling update.
 console: null

@@ -31,3 +31,8 @@ OPTIONAL_SNAPSHOTS_SINCE: Final = 5
 
 LATEST_VERSION: Final = 5
 """The highest version that this release supports, for the key-value store and for custom state machines."""
+
+
+def previous_release_version(*, is_custom_machine: bool) -> int:
+    """Returns the highest version of the previous release. A new cluster starts with it if the version is held."""
+    return EXECUTES_SINCE if is_custom_machine else RANGES_SINCE

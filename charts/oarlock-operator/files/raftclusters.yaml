@@ -207,6 +207,11 @@ spec:
                   are kept regardless of this number. Set this field to `all` if the clients compact the history themselves,
                   as the Kubernetes API server does. If unset, the members keep 10,000 revisions. Older images ignore this
                   field. A change starts a rolling update.
+              holdClusterVersion:
+                type: boolean
+                description: If true, the cluster keeps its active cluster version after an upgrade, so that the members can
+                  return to the previous image. Set this field before or together with the new image, and remove it to make
+                  the upgrade final. Images up to 0.3.0 ignore this field. A change starts a rolling update.
               console:
                 type: boolean
                 description: Whether the members serve the web console at /console on the client port. If unset, the console
@@ -1276,6 +1281,14 @@ spec:
               version:
                 description: Lowest Oarlock version among the voters.
                 type: string
+              clusterVersion:
+                type: integer
+                description: Active cluster version, which determines the formats that the members write.
+                format: int32
+              heldClusterVersion:
+                type: integer
+                description: Newer cluster version that `spec.holdClusterVersion` holds back, if there is one.
+                format: int32
               machineVersion:
                 type: integer
                 description: Active version of the custom state machine. It is unset for the key-value store.

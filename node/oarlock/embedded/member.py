@@ -72,6 +72,7 @@ class Member(Generic[M]):
     * `skip`: the indexes of commands to skip because they never finish, like `oarlock serve --skip`. This applies only
       to log entries from before cluster version 3. Pass the same indexes to all members.
     * `command_timeout`: the time in seconds, from 1 to 86,400, after which the leader aborts a command.
+    * `hold_cluster_version`: if True, the cluster keeps its version, so that you can undo an upgrade of Oarlock.
 
     The constructor raises `ValueError` for an invalid scope, index or `command_timeout`, or for a missing or invalid
     token. It raises `OSError` if `token_file` cannot be read.
@@ -92,6 +93,7 @@ class Member(Generic[M]):
         scope: str = "",
         skip: Iterable[int] = (),
         command_timeout: float = 30.0,
+        hold_cluster_version: bool = False,
     ) -> None:
         """Configures the member. The data directory is not opened before `start`."""
         check_scope(scope)
@@ -106,6 +108,7 @@ class Member(Generic[M]):
             _token(token, token_file, [url, *join]),
             scope=scope,
             command_timeout_seconds=command_timeout,
+            hold_cluster_version=hold_cluster_version,
         )
         typed = TypedMachine(machine, _parse_skip(skip))
         self._lifecycle = Lifecycle(typed, settings, join, bootstrap=bootstrap, timeout=timeout)

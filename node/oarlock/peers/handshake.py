@@ -66,6 +66,7 @@ class Handshake(Struct, frozen=True):
       no such entry.
     * `scope` is the sender's scope, for safety rule 38 (copy isolation). `process_id` is generated randomly at each
       start, for safety rule 39 (duplicate processes). Older releases send neither.
+    * `holds_version` asks the leader not to raise the cluster version.
     """
 
     format_version: int
@@ -83,6 +84,7 @@ class Handshake(Struct, frozen=True):
     access_at: int = 0
     scope: str = ""
     process_id: str = ""
+    holds_version: bool = False
 
     @property
     def process(self) -> Process:
@@ -105,6 +107,7 @@ class LocalIdentity(Struct, frozen=True):
     access_at: int = 0
     scope: str = ""
     process_id: str = ""
+    holds_version: bool = False
 
 
 class HandshakeResult(StrEnum):
@@ -180,6 +183,7 @@ def make_handshake(
         local.access_at,
         local.scope,
         local.process_id,
+        local.holds_version,
     )
 
 

@@ -23,6 +23,7 @@ from oarlock.machine.command import MEMBER, Command, Result, changes_access
 from oarlock.machine.environment import Environment
 from oarlock.machine.execution import ExecutingMachine
 from oarlock.machine.interface import MaintenanceLimits, StateMachine
+from oarlock.peers.handshake import Handshake
 from oarlock.peers.messages import ClusterTime, Forward, ForwardReply, PeerMessage, StopWaiting, TakeState, Wake
 from oarlock.peers.transport import Transport
 from oarlock.raft.core import Core
@@ -244,8 +245,8 @@ class Driver:
         self.replica.core.peer_gone(peer, self.now())
         self.wake()
 
-    def note_version(self, peer: NodeId, version: int, class_version: int) -> None:
-        self.replica.note_version(peer, version, class_version)
+    def note_version(self, peer: Handshake) -> None:
+        self.replica.note_version(peer.node_id, peer.version, peer.class_version, holds=peer.holds_version)
         self.wake()
 
     def wake(self) -> None:
@@ -615,6 +616,7 @@ class Driver:
         # Request numbers start at a random value. A late response to an earlier process then matches no new request.
         replica = Replica(core, self.now(), limits, first_number=self.host.rng.getrandbits(56))
         replica.supported_version, replica.class_version = self.machine.version, self.machine.class_version
+        replica.holds_version = self.settings.hold_cluster_version
         replica.executes_since = self.machine.executes_since
         replica.writes.may_conflict = bool(replica.executes_since)
         replica.declaration = self.machine.declaration

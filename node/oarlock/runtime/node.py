@@ -471,6 +471,7 @@ class Node(NodeState):
             access_at=self.auth.switched_at,
             scope=settings.effective_scope,
             process_id=self._process_id,
+            holds_version=settings.hold_cluster_version,
         )
 
     def _received(self, message: PeerMessage) -> None:
@@ -502,7 +503,7 @@ class Node(NodeState):
 
     def _received_handshake(self, handshake: Handshake) -> None:
         if self.driver is not None:
-            self.driver.note_version(handshake.node_id, handshake.version, handshake.class_version)
+            self.driver.note_version(handshake)
         self.auth.record_switch(handshake.access_at)
         self.participation.stale = None
 

@@ -42,6 +42,7 @@ class NodeSettings:
     further_peers: tuple[str, ...] = ()  # peer URLs to try for members that do not respond at their configured URLs
     # As the leader, the member keeps this many revisions even if they are older than five minutes. None keeps them all.
     keep_revisions: int | None = DEFAULT_KEEP_REVISIONS
+    hold_cluster_version: bool = False  # whether the cluster must keep its version; see rule 34 (mixed versions)
 
     @property
     def effective_scope(self) -> str:

@@ -92,6 +92,7 @@ class NodeStatus:
     duplicates: tuple[NodeId, ...] = ()
     class_version_failure: str | None = None
     pending_class_version: int = 0
+    held_cluster_version: int = 0
 
 
 def status_of(node: NodeState) -> NodeStatus:
@@ -159,6 +160,7 @@ def status_of(node: NodeState) -> NodeStatus:
         scope=node.settings.effective_scope or None,
         copied_from=node.participation.copied_from,
         duplicates=node.transport.duplicates.recent if node.participation.copied_from is None else (),
+        held_cluster_version=node.machine.version if driver is not None and driver.replica.version_holders else 0,
         pending_class_version=driver.replica.pending_class_version if driver is not None else 0,
         class_version_failure=(node.machine.activation_failure or None)
         if environment is not None and environment.class_version < node.machine.class_version
@@ -240,12 +242,17 @@ def state_of(node: NodeState) -> tuple[State, str]:
 
 
 def why_version_waits(driver: Driver) -> str:
-    """Returns the reason why the leader is delaying the upgrade to cluster version 3, although all members support it.
+    """Returns the reason why the leader does not raise the cluster version, other than a member's older release.
 
-    In that version, only the leader executes commands. The leader waits until it knows that all members have the same
-    state. Returns "" if this member is not a leader that is waiting for this reason.
+    Either a member holds the version, or the leader does not know yet that all members have the same state, which
+    cluster version 3 requires. Returns "" if this member is not a leader that is waiting for one of these reasons.
     """
     replica = driver.replica
+    if driver.core.role is Role.LEADER and (holders := replica.version_holders):
+        return (
+            f"cluster version {replica.supported_version} is held back by {', '.join(holders)}; to finish the upgrade,"
+            " remove --hold-cluster-version or spec.holdClusterVersion"
+        )
     if driver.core.role is not Role.LEADER or not replica.unmatched:
         return ""
     waiting = f"cluster version {replica.executes_since} is not active, because"

@@ -380,6 +380,7 @@ class StatusResponse(_Response):
     # The reason why this member, as the leader, failed to activate its newer version of a custom state machine.
     class_version_failure: str | None = None
     pending_class_version: int = 0  # The version that this member, as the leader, is trying to activate, or else 0.
+    held_cluster_version: int = 0  # The newer cluster version that a member holds back, or else 0.
     access_rights: bool = False  # Whether this member requires client tokens, and will still do so after a restart.
     certificate: CertificateModel | None = None  # None if the member does not use TLS or runs an older version.
     frozen_by: str | None = None  # The ID of the request that froze this member.

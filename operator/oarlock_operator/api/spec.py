@@ -458,6 +458,15 @@ class Spec(Model):
             "ignore this field. A change starts a rolling update."
         ),
     ] = None
+    hold_cluster_version: Annotated[
+        bool | None,
+        Usage(variable="OARLOCK_HOLD_CLUSTER_VERSION", omit=False),
+        Field(
+            description="If true, the cluster keeps its active cluster version after an upgrade, so that the members "
+            "can return to the previous image. Set this field before or together with the new image, and remove it to "
+            "make the upgrade final. Images up to 0.3.0 ignore this field. A change starts a rolling update."
+        ),
+    ] = None
     console: Annotated[
         bool | None,
         Usage(variable="OARLOCK_CONSOLE", omit=True),

@@ -287,6 +287,20 @@ class Status(Model):
     replicas: Annotated[int, Field(description="Number of voters in the committed Raft configuration.")] = 0
     ready_replicas: Annotated[int, Field(description="Number of members whose Pod is Ready.")] = 0
     version: str = Field(default="", description="Lowest Oarlock version among the voters.")
+    cluster_version: Annotated[
+        int | None,
+        Field(
+            description="Active cluster version, which determines the formats that the members write.",
+            json_schema_extra={"format": "int32"},
+        ),
+    ] = None
+    held_cluster_version: Annotated[
+        int | None,
+        Field(
+            description="Newer cluster version that `spec.holdClusterVersion` holds back, if there is one.",
+            json_schema_extra={"format": "int32"},
+        ),
+    ] = None
     machine_version: Annotated[
         int | None,
         Field(

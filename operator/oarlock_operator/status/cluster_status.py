@@ -76,6 +76,8 @@ def build_status(
         replicas=len(configuration.voters) if configuration is not None else cluster.status.replicas,
         ready_replicas=sum(pod.ready for pod in world.pods),
         version=min(versions, key=_version_key, default=cluster.status.version),
+        cluster_version=(leading or cluster.status).cluster_version or None,
+        held_cluster_version=(leading or cluster.status).held_cluster_version or None,
         machine_version=(leading.class_version or None) if leading is not None else cluster.status.machine_version,
         cluster_id=diagnosis.cluster_id,
         leader=leader.pod.name if leader is not None else "",

@@ -15,6 +15,7 @@ from tests.support.etcd_client import EtcdClient
 from tests.support.load.generator import Load
 from tests.support.process_cluster import ProcessCluster, cluster
 from tests.support.releases import RELEASED, V0_2_0, V0_3_0, python
+from tests.support.waiting import eventually
 
 from oarlock.kv import KvMachine
 
@@ -173,3 +174,41 @@ async def test_member_downgraded_too_far_reports_outdated_and_keeps_its_data(
         assert (told["state"], "run a newer version" in told["reason"]) == ("Outdated", True), told
         await change(running, "a", [sys.executable])
         assert (await running.status("a"))["node_id"] == told["node_id"]
+
+
+@pytest.mark.slow
+async def test_a_held_upgrade_can_be_undone_and_then_made_final(tmp_path: pathlib.Path) -> None:
+    previous, written = python(V0_3_0, tmp_path / "released"), {}
+
+    async def versions_are(active: int, held: int) -> bool:
+        statuses = (await running.statuses()).values()
+        return {(one["cluster_version"], one.get("held_cluster_version", 0)) for one in statuses} == {(active, held)}
+
+    async def write_and_read_all(key: str) -> None:
+        written[key] = key.encode() * 10_000
+        url = running.members[await running.leader()].client_url
+        (await running.http.put(f"{url}/v1/kv/{key}", content=written[key])).raise_for_status()
+        for member in running.members.values():
+            assert {k: (await running.http.get(f"{member.client_url}/v1/kv/{k}")).content for k in written} == written
+
+    async with cluster(tmp_path, "a", "b", "c", python=previous) as running:
+        await write_and_read_all("old")
+        for name, member in running.members.items():
+            member.options = [*member.options, "--hold-cluster-version"]
+            await change(running, name, [sys.executable])
+        await eventually(lambda: versions_are(4, KvMachine.version))
+        await write_and_read_all("held")
+        assert "held back by" in (await running.status(await running.leader()))["reason"]
+        (await running.http.post(f"{running.members['a'].peer_url}/admin/snapshot")).raise_for_status()
+        for member in running.members.values():
+            member.kill()
+        for member in running.members.values():
+            member.python, member.options = previous, member.options[:-1]
+            member.start()
+        for name in running.members:
+            await running.participating(name)
+        await write_and_read_all("back")
+        for name in running.members:
+            await change(running, name, [sys.executable])
+        await eventually(lambda: versions_are(KvMachine.version, 0))
+        await write_and_read_all("final")

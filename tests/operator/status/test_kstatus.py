@@ -139,6 +139,19 @@ async def test_queued_rolling_update_never_stalls() -> None:
     assert await wait_for_result(sim, operator) == "Current"
 
 
+async def test_a_held_cluster_version_is_reported_and_current() -> None:
+    sim = MachineSim()
+    operator = await installed(sim)
+    sim.upgrade = {"cluster_version": 4, "held_cluster_version": 5}
+    sim.edit(image="a:2", holdClusterVersion=True)
+    assert await wait_for_result(sim, operator) == "Current"
+    assert (status(sim).cluster_version, status(sim).held_cluster_version) == (4, 5)
+    sim.upgrade = {"cluster_version": 5}
+    sim.edit(holdClusterVersion=None)
+    assert await wait_for_result(sim, operator) == "Current"
+    assert (status(sim).cluster_version, status(sim).held_cluster_version) == (5, None)
+
+
 async def test_only_a_failing_migration_stalls_the_cluster() -> None:
     sim = MachineSim()
     operator = await installed(sim)

@@ -794,6 +794,43 @@ def test_cluster_version_is_raised_only_when_every_member_supports_it() -> None:
     assert raised == [2, 3]
 
 
+def announce(cluster: ReplicaCluster, version: int, holder: str = "") -> None:
+    for name in "abcd":
+        cluster[name].supported_version, cluster[name].holds_version = version, name == holder
+        for peer in "abcd":
+            cluster[name].note_version(node_id(peer), version, holds=peer == holder)
+
+
+@pytest.mark.parametrize("holder", "abcd")
+@pytest.mark.parametrize(("active", "kept"), [(0, 4), (2, 2), (4, 4)])
+def test_any_member_can_hold_the_cluster_version(holder: str, active: int, kept: int) -> None:
+    """Rule 34."""
+    cluster = ReplicaCluster("abc", "d")
+    announce(cluster, active)
+    leader = cluster[cluster.elect("abc")]
+    cluster.run(2.0)
+    announce(cluster, 5, holder)
+    cluster.run(2.0)
+    assert (leader.cluster_version, leader.version_holders) == (kept, [node_id(holder)])
+    announce(cluster, 5)
+    cluster.run(2.0)
+    announce(cluster, 5, holder)
+    cluster.run(2.0)
+    assert (leader.cluster_version, leader.version_holders) == (5, [])
+
+
+def test_a_replaying_leader_does_not_take_a_held_cluster_for_a_new_one() -> None:
+    cluster = ReplicaCluster("abc", "d")
+    announce(cluster, 2)
+    leader = cluster[cluster.elect("abc")]
+    cluster.run(2.0)
+    announce(cluster, 5, "a")
+    last_index = leader.core.last_index
+    leader.applied_index = leader.cluster_version = 0
+    cluster.run(2.0)
+    assert leader.core.last_index == last_index
+
+
 def test_a_class_version_is_raised_once_every_member_runs_it() -> None:
     """Rule 34, for a user's machine: its entry is one of its own."""
     cluster = ReplicaCluster("abc")

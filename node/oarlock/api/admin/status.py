@@ -97,6 +97,7 @@ def status_response(
         volume_uid=status.volume_uid,
         class_version=status.class_version,
         class_version_failure=status.class_version_failure,
+        held_cluster_version=status.held_cluster_version,
         pending_class_version=status.pending_class_version,
         access_rights=status.access_rights,
         frozen_by=status.frozen_by,

@@ -339,6 +339,15 @@ def serve(
             " existing alerts.",
         ),
     ] = SETTINGS.etcd_metrics,
+    hold_cluster_version: Annotated[
+        bool,
+        typer.Option(
+            "--hold-cluster-version",
+            envvar="OARLOCK_HOLD_CLUSTER_VERSION",
+            help="Keep the active cluster version after an upgrade, so that the members can return to their previous"
+            " release. The version rises once no member has this option.",
+        ),
+    ] = SETTINGS.hold_cluster_version,
     log_format: Annotated[
         LogFormat | None,
         typer.Option(
@@ -396,6 +405,7 @@ def serve(
             keep_revisions=parse_keep_revisions(keep_revisions),
             watch_progress_seconds=watch_progress_ms / 1000,
             etcd_metrics=etcd_metrics,
+            hold_cluster_version=hold_cluster_version,
             console=console,
             pod_uid=argument_text(pod_uid, "--pod-uid"),
             scope=_checked_scope(scope),

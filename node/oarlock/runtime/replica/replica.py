@@ -9,10 +9,11 @@ in `IterationWork.results`, `rejections` or `readable`.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgspec
 
+from oarlock.cluster_versions import previous_release_version
 from oarlock.machine.command import Result
 from oarlock.peers.messages import Compared, Diverged, Forward, ForwardReply, PeerMessage, Report, TakeState
 from oarlock.raft.core import Core
@@ -30,6 +31,14 @@ from oarlock.runtime.replica.types import IterationWork, ReplicaLimits, Waiter
 _RUNTIME_MESSAGES = frozenset({Forward, ForwardReply, Report, Compared, Diverged, TakeState})
 
 
+class MemberVersions(NamedTuple):
+    """The versions that a member supports. The defaults stand for a member that has not announced any."""
+
+    cluster_version: int = 0
+    class_version: int = 0
+    holds: bool = False  # whether the member keeps the cluster version from rising
+
+
 class Replica:
     def __init__(self, core: Core, now: float, limits: ReplicaLimits | None = None, first_number: int = 0) -> None:
         """`first_number` is where the numbering of forwarded batches and read index requests starts.
@@ -42,6 +51,7 @@ class Replica:
         self.applied_index = core.applied_index
         self.cluster_version = 0
         self.supported_version = 1
+        self.holds_version = False  # whether this member keeps the cluster version from rising
         self.executes_since = 0  # see `StateMachine.executes_since`
         # Versions of a custom state machine class: the one that this member runs, and the one that is active.
         self.class_version = self.active_class_version = 0
@@ -53,7 +63,7 @@ class Replica:
         self.legacy_migration = True  # whether every member would run the migration to `pending_class_version` itself
         self.dry_run_class_version = 0  # the class version whose trial migration succeeded on this member
         self.declaration: Callable[[int], bytes] = msgspec.msgpack.encode  # encodes the entry for a class version
-        self.peer_versions: dict[NodeId, tuple[int, int]] = {}  # cluster version, class version
+        self.peer_versions: dict[NodeId, MemberVersions] = {}
         self.outputs = Outputs()
         self.reports = PeerReports(core, self.outputs, self.limits.report_seconds, now)
         self.writes = Proposals(core, self.limits, self.outputs, self.reports, first_number, self._queue_leader_request)
@@ -111,12 +121,12 @@ class Replica:
             ):
                 self.outputs.reject(waiter, e)
 
-    def note_version(self, peer: NodeId, version: int, class_version: int = 0) -> None:
+    def note_version(self, peer: NodeId, version: int, class_version: int = 0, *, holds: bool = False) -> None:
         """Records the highest cluster version that `peer` supports and the version of its state machine class.
 
         Both come from the peer's handshake. See safety rule 34 (mixed versions).
         """
-        remember(self.peer_versions, peer, (version, class_version))
+        remember(self.peer_versions, peer, MemberVersions(version, class_version, holds))
         self.writes.mark_reachable(peer)
 
     def connected(self, peer: NodeId, now: float) -> None:
@@ -226,6 +236,21 @@ class Replica:
 
     # -- versions ---------------------------------------------------------------------------------------------------
 
+    @property
+    def version_holders(self) -> list[NodeId]:
+        """The members that hold back a cluster version which this member supports."""
+        if self.cluster_version >= self.supported_version:
+            return []
+        return [member for member, versions in self._member_versions().items() if versions.holds]
+
+    def _member_versions(self) -> dict[NodeId, MemberVersions]:
+        configuration = self.core.placed.configuration
+        own = MemberVersions(self.supported_version, self.class_version, self.holds_version)
+        return {
+            member: own if member == self.core.node_id else self.peer_versions.get(member, MemberVersions())
+            for member in members_of(configuration.voters, configuration.learners, configuration.outgoing)
+        }
+
     def _raise_versions(self, now: float) -> None:
         """Activates a newer version of the cluster or of the state machine class once all members support it.
 
@@ -234,11 +259,14 @@ class Replica:
         core = self.core
         if not core.noop_committed:
             return
-        configuration = core.placed.configuration
-        member_ids = members_of(configuration.voters, configuration.learners, configuration.outgoing)
-        own_versions = (self.supported_version, self.class_version)
-        versions = [own_versions if m == core.node_id else self.peer_versions.get(m, (0, 0)) for m in member_ids]
-        lowest, lowest_class = (min(column) for column in zip(*versions, strict=True)) if versions else (0, 0)
+        members = self._member_versions()
+        lowest = min((versions.cluster_version for versions in members.values()), default=0)
+        lowest_class = min((versions.class_version for versions in members.values()), default=0)
+        if self.version_holders:
+            if core.term_at(self.applied_index) != core.term:
+                return  # The entry with the active version may not be applied yet.
+            previous = previous_release_version(is_custom_machine=bool(self.executes_since))
+            lowest = min(lowest, self.cluster_version or previous)
         # A leader can activate only the class version that it runs. If some member runs an older version, nothing is
         # activated. That changes when the member is upgraded, or when a member with the older version becomes leader.
         self.pending_class_version = (
@@ -246,7 +274,7 @@ class Replica:
         )
         can_execute = 0 < self.executes_since <= lowest
         self.unmatched = []
-        if can_execute and self.cluster_version < self.executes_since and not self._states_match(member_ids):
+        if can_execute and self.cluster_version < self.executes_since and not self._states_match(members):
             lowest = self.executes_since - 1
         if lowest > self.cluster_version:
             self._propose_version(EntryKind.VERSION, lowest, msgspec.msgpack.encode, now)
