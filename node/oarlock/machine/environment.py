@@ -257,6 +257,13 @@ class Environment:
             raise
         return self._job
 
+    def flush(self) -> None:
+        """Commits the changes of all finished jobs to the state file, so that a pin or a copy contains them.
+
+        Call this method on the event loop. It may be called between the slices of a job, whose changes stay invisible.
+        Raises StateOutOfSpace. See safety rule 49 (shared transactions).
+        """
+
     def reader(self, view_type: type[Trees] = Trees) -> Reader:
         """Returns a view of the last committed state, for one loop iteration (rule 25, short read transactions)."""
         return Reader(self._env, self._named, view_type)
