@@ -34,6 +34,15 @@ class StateDamaged(WrongState):
 
     def __init__(self, reason: str) -> None:
         super().__init__(f"the file is damaged ({reason}); use an intact copy or a different backup")
+        self.reason = reason
+
+
+class RecordDamaged(StateDamaged):
+    """A stored record failed its check, or is missing, unexpected or out of order (safety rule 50, record checks).
+
+    The damage is local to this member, so it must never become the result of a command. `reason` can name a key, so it
+    belongs in the member's log, and not in a response.
+    """
 
 
 class CannotApply(Exception):
