@@ -15,7 +15,7 @@ from tests.support.etcd_client import EtcdClient
 from tests.support.load.generator import Load
 from tests.support.process_cluster import ProcessCluster, cluster
 from tests.support.releases import RELEASED, V0_2_0, V0_3_0, python
-from tests.support.waiting import eventually
+from tests.support.waiting import async_wait_until
 
 from oarlock.kv import KvMachine
 
@@ -196,7 +196,7 @@ async def test_a_held_upgrade_can_be_undone_and_then_made_final(tmp_path: pathli
         for name, member in running.members.items():
             member.options = [*member.options, "--hold-cluster-version"]
             await change(running, name, [sys.executable])
-        await eventually(lambda: versions_are(4, KvMachine.version))
+        await async_wait_until(lambda: versions_are(4, KvMachine.version))
         await write_and_read_all("held")
         assert "held back by" in (await running.status(await running.leader()))["reason"]
         (await running.http.post(f"{running.members['a'].peer_url}/admin/snapshot")).raise_for_status()
@@ -210,5 +210,5 @@ async def test_a_held_upgrade_can_be_undone_and_then_made_final(tmp_path: pathli
         await write_and_read_all("back")
         for name in running.members:
             await change(running, name, [sys.executable])
-        await eventually(lambda: versions_are(KvMachine.version, 0))
+        await async_wait_until(lambda: versions_are(KvMachine.version, 0))
         await write_and_read_all("final")
