@@ -37,8 +37,10 @@ pytestmark = pytest.mark.timeout(1200)
 
 @pytest.fixture(scope="module")
 def kube(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Kubernetes]:
-    with three_nodes("oarlock", Path(tmp_path_factory.mktemp("faults"), "logs")) as running:
-        yield running
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("OARLOCK_HOLD_CLUSTER_VERSION", "true")  # The members inherit it, so that they can be downgraded.
+        with three_nodes("oarlock", Path(tmp_path_factory.mktemp("faults"), "logs")) as running:
+            yield running
 
 
 async def test_kills_and_a_rolling_upgrade_lose_no_object_and_no_leader_lease(kube: Kubernetes) -> None:
