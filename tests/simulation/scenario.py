@@ -20,7 +20,7 @@ from tests.simulation.checks.oracles import Oracles, violated
 from tests.simulation.clients import Clients
 from tests.simulation.faults import Faults
 from tests.simulation.infrastructure.network import Network
-from tests.simulation.infrastructure.process import Process
+from tests.simulation.infrastructure.process import Process, tracking_lmdb
 from tests.simulation.infrastructure.scheduler import Loop, World
 from tests.support.disk.fake_filesystem import healthy
 
@@ -209,7 +209,7 @@ def opened(
     try:
         with patch.object(idempotency, "LIFETIME_MS", LIFETIME_MS), patch.object(query, "PAGE_STEPS", PAGE_STEPS):
             scenario = kind(seed, root, without)
-            with coverage.LogTap(scenario.world):
+            with coverage.LogTap(scenario.world), tracking_lmdb():
                 try:
                     yield scenario
                 finally:

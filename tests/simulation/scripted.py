@@ -190,8 +190,13 @@ class ScriptedCluster:
 
 
 @contextmanager
-def running_cluster(seed: int, size: int = 3, machine: MachineFactory | None = None) -> Iterator[ScriptedCluster]:
-    """Yields a bootstrapped cluster. Without `machine`, the members run the key-value store."""
+def running_cluster(
+    seed: int, size: int = 3, machine: MachineFactory | None = None, **settings: Any
+) -> Iterator[ScriptedCluster]:
+    """Yields a bootstrapped cluster. Without `machine`, the members run the key-value store.
+
+    `settings` overrides fields of each member's NodeSettings.
+    """
     with (
         tempfile.TemporaryDirectory(prefix="oarlock-simulation-", dir=MEMORY) as root,
         patch.object(process, "RATES", (1.0,)),
@@ -199,8 +204,10 @@ def running_cluster(seed: int, size: int = 3, machine: MachineFactory | None = N
         gc.collect()
         gc.disable()  # the `finally` of a discarded coroutine must not run during an event of another cluster
         cluster = ScriptedCluster(seed, Path(root), size, machine)
+        for member in cluster.members:
+            member.settings.update(settings)
         try:
-            with coverage.LogTap(cluster.world):
+            with coverage.LogTap(cluster.world), process.tracking_lmdb():
                 try:
                     cluster.bootstrap()
                     yield cluster

@@ -1,23 +1,21 @@
-"""A member's disk: the forgetful one of tests/simdisk, with LMDB's files beside it in real memory.
+"""A member's simulated disk, with the files that LMDB opens by name in a real directory beside it.
 
-Rules of this module: LMDB opens files by name, so states and snapshots lie in a real directory too; a snapshot's file
-obeys the simulated disk (what was not synced may be torn or gone after a power loss). A working state is synced by a
-clean stop alone, and written back by the kernel now and then: after a power loss, each of its pages is as the last of
-these found it, or as it was written since (rule 21), and each name that came or went since is there or not.
+A snapshot's file exists in both places, and obeys the simulated disk: unless it was synced, it may be torn or gone
+after a power loss. The files in `state/` are only real, and state_files.py models their durability.
 """
 
 from __future__ import annotations
 
-import errno
 import os
 import random
 import shutil
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
 from tests.simulation.infrastructure.scheduler import THREAD_SECONDS, Loop
+from tests.simulation.infrastructure.state_files import StateFile, StateFiles
 from tests.support.disk.fake_filesystem import Crash, SimulatedFiles, _File, healthy
 
 from oarlock.runtime.wal_thread import Durable, Item, Submission, WalThread
@@ -25,8 +23,6 @@ from oarlock.storage.compressed import compressed_path, decompress
 from oarlock.storage.snapshots import STATE_FILE
 from oarlock.storage.wal import Wal
 
-PAGE_BYTES = 4096
-WRITEBACK = 50  # syncs of other files
 FAST, SLOW = (0.0001, 0.0015), (0.02, 0.3)  # seconds of a write
 
 
@@ -41,12 +37,10 @@ class Disk(SimulatedFiles):
         self.hung = False
         self.waiting: list[Callable[[], None]] = []  # threads in a hung system call
         self._rotten: dict[Path, bytes] = {}  # the content of each published snapshot that was silently damaged
-        self._states: dict[str, bytes] = {}  # working states, as much of them as is durable
-        self._names: frozenset[str] = frozenset()  # of those, what is durable
-        self._unwritten: set[int] = set()  # by a sync that failed; inodes, as names come again
-        self._syncs = 0
-        self._opened: dict[int, Path] = {}  # of those, by handle
+        self._opened: dict[int, tuple[StateFile, Path]] = {}  # the open files of `state/`, by handle
         root.mkdir(parents=True)
+        self.state = StateFiles(root / "state")
+        self.page_outcomes: Sequence[str] | None = None  # what a power loss does to unsynced pages; None draws it
 
     def write_seconds(self) -> float:
         return self.rng.uniform(*(SLOW if self.slow else FAST))
@@ -67,82 +61,150 @@ class Disk(SimulatedFiles):
         for go_on in waiting:
             go_on()
 
-    @property
-    def _working(self) -> Path:
-        return self.root / "state"
+    def _is_real(self, path: Path) -> bool:
+        return self.state.path in (path, path.parent)
 
-    # -- the mirror
+    def _begin_real(self, operation: str, path: Path) -> None:
+        self.operations.append((operation, path.name))
+        self.fail(operation, path)
+
+    def _real(self, operation: str, handle: int) -> StateFile:
+        file, path = self._opened[handle]
+        self._begin_real(operation, path)
+        return file
+
+    def _open_real(self, path: Path) -> int:
+        self._next_handle += 1
+        self._opened[self._next_handle] = self.state.file(path), path
+        return self._next_handle
+
+    # -- the FileSystem
 
     def mkdir(self, path: Path) -> None:
-        super().mkdir(path)
+        if self._is_real(path):
+            self._begin_real("mkdir", path)
+        else:
+            super().mkdir(path)
         if self.root in (path, *path.parents):
             path.mkdir(exist_ok=True)
 
+    def create(self, path: Path) -> int:
+        if not self._is_real(path):
+            return super().create(path)
+        self._begin_real("create", path)
+        path.touch(exist_ok=False)
+        return self._open_real(path)
+
     def open(self, path: Path) -> int:
-        self._pull(path)
-        if path.parent != self._working:
+        if not self._is_real(path):
+            self._pull(path)
             return super().open(path)
-        self.fail("open", path)
-        if not path.exists():
-            raise FileNotFoundError(errno.ENOENT, "absent", str(path))
-        self._next_handle += 1
-        self._opened[self._next_handle] = path
-        return self._next_handle
+        self._begin_real("open", path)
+        return self._open_real(path)
 
     def close(self, handle: int) -> None:
         if self._opened.pop(handle, None) is None:
             super().close(handle)
 
-    def sync(self, handle: int) -> None:
-        path = self._opened.get(handle)
-        if path is None:
-            super().sync(handle)
-            self._syncs += 1
-            if self._syncs % WRITEBACK == 0:
-                self._write_back()
+    def read(self, handle: int, length: int, offset: int) -> bytes:
+        if handle not in self._opened:
+            return super().read(handle, length, offset)
+        with self._real("read", handle).link.open("rb") as file:
+            return os.pread(file.fileno(), length, offset)
+
+    def write(self, handle: int, buffers: Sequence[bytes], offset: int) -> None:
+        if handle not in self._opened:
+            super().write(handle, buffers, offset)
             return
-        written = path.read_bytes()
+        (file, path), data = self._opened[handle], b"".join(buffers)
         try:
-            self.fail("sync", path)
-        except OSError:
-            self._unwritten.add(path.stat().st_ino)
+            self._begin_real("write", path)
+        except (OSError, Crash):
+            file.write(data[: int(self.rng.random() * (len(data) + 1))], offset)
             raise
-        if path.stat().st_ino in self._unwritten:  # its pages are marked clean all the same, as in tests/simdisk
-            written = self._torn(self._states.get(path.name, b""), written)
-        self._states[path.name] = written
+        file.write(data, offset)
+
+    def allocate(self, handle: int, length: int) -> None:
+        if handle in self._opened:
+            os.truncate(self._real("allocate", handle).link, max(length, self.size(handle)))
+        else:
+            super().allocate(handle, length)
+
+    def truncate(self, handle: int, length: int) -> None:
+        if handle in self._opened:
+            os.truncate(self._real("truncate", handle).link, length)
+        else:
+            super().truncate(handle, length)
+
+    def size(self, handle: int) -> int:
+        return self._opened[handle][0].link.stat().st_size if handle in self._opened else super().size(handle)
+
+    def sync(self, handle: int) -> None:
+        if handle not in self._opened:
+            super().sync(handle)
+            return
+        file, path = self._opened[handle]
+        try:
+            self._begin_real("sync", path)
+        except OSError:
+            file.fail_sync(random.Random(self.rng.random()))
+            raise
+        if not self.lying:
+            file.sync()
 
     def sync_directory(self, path: Path) -> None:
-        if path != self._working:
-            super().sync_directory(path)
+        if self._is_real(path):
+            self._begin_real("sync_directory", path)
+            path.stat()  # Raises FileNotFoundError.
+            self.state.sync_directory()
             return
-        self.fail("sync_directory", path)
-        self._names = frozenset(state.name for state in self._working_states())
+        super().sync_directory(path)
+        if path == self.root:
+            self.state.sync_parent()
 
     def exists(self, path: Path) -> bool:
+        if self._is_real(path):
+            return path.exists()
         self._pull(path)
-        return super().exists(path) or (path == self._working and path.exists())
+        return super().exists(path)
 
     def listdir(self, path: Path) -> list[str]:
+        if self._is_real(path):
+            return sorted(os.listdir(path))
         self._pull(path / STATE_FILE)
         return super().listdir(path)
 
     def rename(self, old: Path, new: Path) -> None:
-        if old.name == "state":  # of a quarantine; LMDB's alone
+        if old == self.state.path:
+            self.state.move_to(new)
+        elif self._is_real(old) or self._is_real(new):
+            assert old.parent == new.parent, "the simulated disk cannot move a file into or out of state/"
+            self._begin_real("rename", old)
             old.rename(new)
-            self._settle()
-            return
-        super().rename(old, new)
-        if old.is_dir():
-            old.rename(new)
+        else:
+            super().rename(old, new)
+            if old.is_dir():
+                old.rename(new)
 
     def unlink(self, path: Path) -> None:
-        super().unlink(path)
-        path.unlink(missing_ok=True)
+        if self._is_real(path):
+            self._begin_real("unlink", path)
+            path.unlink()
+        else:
+            super().unlink(path)
+            path.unlink(missing_ok=True)
 
     def rmdir(self, path: Path) -> None:
         super().rmdir(path)
         if path.is_dir():
             shutil.rmtree(path)  # with the state of a quarantine, which is LMDB's alone
+
+    # -- faults
+
+    def kill(self) -> None:
+        super().kill()
+        self._opened.clear()
+        self.state.kill()
 
     def power_loss(self, survives: float | None = None) -> None:
         for path in sorted(self.root.rglob(STATE_FILE)):
@@ -151,39 +213,17 @@ class Disk(SimulatedFiles):
         for part in self.root.iterdir():
             if part.is_dir() and part.name != "state":
                 self._push(part)
-        for state in self._working_states():
-            state.write_bytes(self._torn(self._states.get(state.name, b""), state.read_bytes()))
-            if state.name not in self._names and self.rng.random() < 0.5:
-                state.unlink()
-        for name in sorted(self._names):
-            if not (self._working / name).exists() and self.rng.random() < 0.5:
-                (self._working / name).write_bytes(self._states.get(name, b""))
-        self._settle()
+        # The state has its own random numbers, so that LMDB's page layout cannot change the rest of the run.
+        outcomes = {0.0: ("old",), 1.0: ("new",), None: self.page_outcomes}.get(survives)
+        self.state.power_loss(random.Random(self.rng.random()), outcomes)
 
-    def _settle(self) -> None:
-        """What there is, is all there is."""
-        self._unwritten.clear()
-        self._states = {}
-        self._write_back()
-
-    def _write_back(self) -> None:
-        for path in self._working_states():
-            if path.stat().st_ino not in self._unwritten:
-                self._states[path.name] = path.read_bytes()
-        self._names = frozenset(path.name for path in self._working_states())
-
-    def _working_states(self) -> list[Path]:
-        """And copies that were begun; not LMDB's lock files, which each process makes anew."""
-        return sorted(path for path in self._working.glob("*") if not path.name.endswith("-lock"))
-
-    def _torn(self, old: bytes, new: bytes) -> bytes:
-        pages = []
-        for at in range(0, max(len(old), len(new)), PAGE_BYTES):
-            page = self.rng.choice((old, new))[at : at + PAGE_BYTES]
-            pages.append(page.ljust(PAGE_BYTES, b"\0"))
-        return b"".join(pages)
+    def contents(self, path: Path) -> bytes:
+        return path.read_bytes() if self._is_real(path) else super().contents(path)
 
     def flip(self, path: Path, offset: int, bit: int) -> None:
+        if self._is_real(path):
+            self.state.file(path).flip(offset, bit)
+            return
         self._pull(path)
         super().flip(path, offset, bit)
         if path.exists():
@@ -251,6 +291,8 @@ class Disk(SimulatedFiles):
                 path.write_bytes(self.contents(path))
 
     def is_directory(self, path: Path) -> bool:
+        if self._is_real(path):
+            return path.is_dir()
         return SimulatedFiles.exists(self, path) and SimulatedFiles.is_directory(self, path)
 
 

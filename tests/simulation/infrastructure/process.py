@@ -5,12 +5,15 @@ Rule of this module: nothing of a member is made here; what differs from product
 
 from __future__ import annotations
 
+import asyncio
 import errno
 import itertools
 from collections.abc import Callable
+from contextlib import AbstractContextManager
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import lmdb
 from tests.simulation.checks import coverage
@@ -104,6 +107,19 @@ def store(process: Process) -> StateMachine:
     return (NewerKv if process.newer else ForgetfulKv)(process.no_room_to_apply)
 
 
+def tracking_lmdb() -> AbstractContextManager[object]:
+    """Records the LMDB files that each process opens, so that its death closes all of them, as the kernel would."""
+    open_file = lmdb.open
+
+    def open_and_track(*arguments: Any, **options: Any) -> lmdb.Environment:
+        opened = open_file(*arguments, **options)
+        if isinstance(loop := asyncio._get_running_loop(), Loop):
+            loop.open_files.append(opened)
+        return opened
+
+    return patch.object(lmdb, "open", open_and_track)
+
+
 class Process:
     def __init__(self, world: World, network: Network, name: str, root: Path) -> None:
         self.world, self.network, self.name = world, network, name
@@ -120,6 +136,7 @@ class Process:
         self.newer = False
         self.election_timeout_seconds = 1.0
         self.machine: Callable[[Process], StateMachine] = store
+        self.settings: dict[str, Any] = {}  # overrides fields of NodeSettings at the next start
         self.port = PORT  # of its peer URL
         self.refused_start: Exception | None = None
         self.died_of: str | None = None
@@ -224,7 +241,7 @@ class Process:
             command_timeout_seconds=COMMAND_TIMEOUT_SECONDS,
         )
         try:
-            node = await Node.start(settings, self.machine(self), self._fatal, host)
+            node = await Node.start(replace(settings, **self.settings), self.machine(self), self._fatal, host)
         except (Corrupt, StorageError) as error:
             self.refused_start = error
             self.world.note(self.name, f"does not start: {error}")
@@ -293,6 +310,8 @@ class Process:
                 node.driver.environment.close()
         if self.commands is not None:
             self.commands.end()
+        while self.loop.open_files:
+            self.loop.open_files.pop().close()
 
     def _fatal(self, why: str) -> None:
         """The process ends itself (rule 5)."""

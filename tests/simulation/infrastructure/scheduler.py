@@ -126,6 +126,7 @@ class Loop(asyncio.AbstractEventLoop):
         self.on_error: Callable[[dict[str, Any]], None] = self._unexpected
         self.handover: Callable[[str], None] = lambda _: None  # told of moments between the loop and its threads
         self.finished: dict[int, Any] = {}  # results of threads that nobody has taken yet
+        self.open_files: list[Any] = []  # the LMDB environments that this loop's process has opened
         self._base = 1000.0 - world.now * rate
         self._offset = 0.0
         self._tasks: list[asyncio.Task[Any]] = []

@@ -35,6 +35,7 @@ def copy_of(original: Process, name: str, scope: str) -> Process:
     home = target._directory(target.root.parent)
     home.live[name] = home.durable[name] = copy.deepcopy(source._directory(source.root))
     shutil.copytree(source.root, target.root, dirs_exist_ok=True, ignore=shutil.ignore_patterns("*-lock"))
+    target.state.inherit(source.state)
     target.power_loss()
     return made
 
