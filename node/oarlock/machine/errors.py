@@ -71,6 +71,28 @@ class StateOutOfSpace(Exception):
     """
 
 
+DAMAGE_ERRORS = (
+    StateDamaged,
+    lmdb.CorruptedError,
+    lmdb.PageNotFoundError,
+    lmdb.CursorFullError,
+    lmdb.PageFullError,
+    lmdb.IncompatibleError,
+    lmdb.InvalidError,
+    lmdb.ProblemError,
+)
+"""The errors that show that the state is damaged. See safety rule 51 (damage never spreads)."""
+
+
+def is_damage(error: BaseException) -> bool:
+    return isinstance(error, DAMAGE_ERRORS)
+
+
+def damage_reason(error: BaseException) -> str:
+    """Describes damage without a remedy. The text may name a key, so it is not meant for clients."""
+    return error.reason if isinstance(error, StateDamaged) else str(error)
+
+
 _MDB_SHORT_WRITE = -30772
 _MDB_MAP_FULL = -30792
 _EXHAUSTION_CODES = frozenset(

@@ -2,12 +2,16 @@
 
 If a large value shrinks in the transaction that wrote it, LMDB keeps all of its overflow pages, even in a compact copy.
 The verifier reports that as damage. Its findings cannot simply be filtered, because it then also miscounts the pages,
-and stops after 200 findings. This module therefore overrides a private method.
+and stops after 200 findings. This module therefore overrides private methods.
+
+The verifier needs two bytes of memory for each page, and eight more for each free page.
 """
 
 from __future__ import annotations
 
+import os
 import struct
+import sys
 from pathlib import Path
 from typing import Any
 
@@ -27,8 +31,33 @@ class _PageVerifier(_Verifier):
         return None if value is None else value[:dsize]
 
 
-def page_problems(path: Path) -> list[str]:
-    """Returns the structural problems of the file. Raises OSError, or VerifyError if it is not an LMDB file."""
+class _WorkingFileVerifier(_PageVerifier):
+    """Checks a member's state file, which, unlike a compact copy, has a free list and may have restored meta pages."""
+
+    meta_pages = b""
+
+    def _read_at(self, off: int, n: int) -> bytes:
+        return self.meta_pages[off : off + n] if off < len(self.meta_pages) else os.pread(self.f.fileno(), n, off)
+
+    def load_metas(self) -> None:
+        super().load_metas()  # type: ignore[no-untyped-call]
+        self.errors.clear()  # These findings concern the numbering of the meta pages, which every start rewrites.
+
+    def _decode_idl(self, txnid: int, data: bytes) -> None:
+        """Checks a record of the free list. LMDB may reserve more space for a record than it then fills."""
+        used = 8 * (1 + int.from_bytes(data[:8], sys.byteorder))
+        super()._decode_idl(txnid, data[:used])  # type: ignore[no-untyped-call]
+
+
+def page_problems(path: Path, meta_pages: bytes | None = None) -> list[str]:
+    """Returns the structural problems of the file. Raises OSError, or VerifyError if it is not an LMDB file.
+
+    Pass `meta_pages` for a member's state file. If the file is closed, they may be empty. Otherwise, they are the first
+    two pages as they were at the start of a read transaction, which must stay open during the check.
+    """
     with path.open("rb") as file:
-        problems: list[str] = _PageVerifier(file, path.stat().st_size).verify()  # type: ignore[no-untyped-call]
+        verifier = (_PageVerifier if meta_pages is None else _WorkingFileVerifier)(file, path.stat().st_size)
+        if isinstance(verifier, _WorkingFileVerifier) and meta_pages:
+            verifier.meta_pages = meta_pages
+        problems: list[str] = verifier.verify()  # type: ignore[no-untyped-call]
     return problems

@@ -15,7 +15,7 @@ import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import NamedTuple
+from typing import Literal, NamedTuple
 
 import lmdb
 import msgspec
@@ -24,7 +24,15 @@ from lmdb.verify import VerifyError
 from oarlock.machine import applied_metadata
 from oarlock.machine.applied_metadata import EXPIRY, RECORDS, STATE
 from oarlock.machine.auth import AuthState, read_auth_state
-from oarlock.machine.errors import NewerState, StateDamaged, WrongState, convert_space_errors
+from oarlock.machine.errors import (
+    CannotApply,
+    NewerState,
+    StateDamaged,
+    StateOutOfSpace,
+    WrongState,
+    convert_space_errors,
+    damage_reason,
+)
 from oarlock.machine.idempotency import scan_records
 from oarlock.machine.interface import ContentSummary, Inspector, StateSummary, Tree, Trees
 from oarlock.machine.page_check import page_problems
@@ -46,6 +54,52 @@ class StateReport(NamedTuple):
     head: StateSummary
     access: AuthState
     content: ContentSummary
+
+
+class Check(msgspec.Struct, frozen=True):
+    """A request to verify one of a member's files. For `meta_pages`, see `page_problems`.
+
+    `records` must be False while the file can change, because they are read without a lock.
+    """
+
+    path: bytes
+    meta_pages: bytes | None = None
+    records: bool = True
+
+
+class Verdict(msgspec.Struct, frozen=True):
+    """The result of a `Check`. `index` and `state_hash` are set if the records are intact.
+
+    A file is `foreign` if a newer version or a different state machine wrote it. It is `unchecked` if the host lacked
+    the resources for the check.
+    """
+
+    kind: Literal["intact", "damaged", "foreign", "unchecked"]
+    why: str = ""
+    index: int = 0
+    state_hash: str = ""
+
+
+def run_check(check: Check, machine: Inspector) -> Verdict:
+    """Verifies a file. Unlike `inspect`, this accepts an empty state and runs no code of a custom state machine."""
+    path = Path(os.fsdecode(check.path))
+    try:
+        _check_pages(path, check.meta_pages)
+        if not check.records:
+            return Verdict("intact")
+        with _open_lock, _open_read_only(path) as env:
+            own, named = _open_trees(env, (STATE, RECORDS, EXPIRY)), _open_trees(env, machine.trees)
+            with env.begin() as txn:
+                report = _verify_records(Trees(txn, named), own, machine, b"")
+    except (NewerState, CannotApply) as e:
+        return Verdict("foreign", str(e))
+    except WrongState as e:
+        return Verdict("damaged", damage_reason(e))
+    except (StateOutOfSpace, OSError, MemoryError) as e:
+        return Verdict("unchecked", str(e) or type(e).__name__)
+    placed = applied_metadata.configuration_digest(report.placed)
+    state_hash = applied_metadata.state_hash(report.position, placed, report.head, report.access.hash_input)
+    return Verdict("intact", index=report.position.index, state_hash=state_hash)
 
 
 def inspect(path: Path, machine: Inspector, prefix: bytes = b"") -> StateReport:
@@ -95,24 +149,40 @@ def opened_state(path: Path, machine: Inspector) -> Iterator[tuple[Trees, AuthSt
 
 
 def _inspect(trees: Trees, own: Mapping[str, Tree], machine: Inspector, prefix: bytes) -> StateReport:
+    report = _verify_records(trees, own, machine, prefix)
+    if not report.position.index:
+        raise WrongState("the state is empty because no log entry was ever applied to it")
+    machine.check(trees)
+    return report
+
+
+def _verify_records(trees: Trees, own: Mapping[str, Tree], machine: Inspector, prefix: bytes) -> StateReport:
     txn, tree = trees.txn, own[STATE]
-    applied_metadata.check(txn, tree, machine.name)
+    if not applied_metadata.check(txn, tree, machine.name):
+        raise StateDamaged("the record of the state's format is missing")
     position = applied_metadata.read_position(txn, tree)
     if position.cluster_version > machine.version:
         raise NewerState(
             f"the state has cluster version {position.cluster_version}, but this program supports versions up to"
             f" {machine.version}; upgrade oarlock first"
         )
-    if not position.index:
-        raise WrongState("the state is empty because no log entry was ever applied to it")
+    _check_lookups(txn, {**own, **trees.named})
     if scan_records(txn, own[RECORDS], own[EXPIRY]) != (position.records, position.records_digest):
         raise StateDamaged("the idempotency records do not match their digest")
-    machine.check(trees)
     content = machine.verify_content(trees, prefix)
     written_ms, placed = applied_metadata.read_last_write_ms(txn, tree), applied_metadata.read_configuration(txn, tree)
     return StateReport(
         machine.name, written_ms, position, placed, machine.head(trees), read_auth_state(txn, tree), content
     )
+
+
+def _check_lookups(txn: lmdb.Transaction[bytes], named: Mapping[str, Tree]) -> None:
+    """Checks that a search finds every key. Neither a scan nor the page check notices a wrong key in a branch page."""
+    for name, tree in named.items():
+        with txn.cursor(tree) as scan:
+            for key in scan.iternext(values=False):
+                if txn.get(key, db=tree) is None:
+                    raise StateDamaged(f"a branch page of the tree {name!r} hides a record")
 
 
 @contextmanager
@@ -144,13 +214,13 @@ def _open_read_only(path: Path) -> Iterator[lmdb.Environment]:
         raise StateDamaged(f"{type(error).__name__}: {error}") from error
 
 
-def _check_pages(path: Path) -> None:
+def _check_pages(path: Path, meta_pages: bytes | None = None) -> None:
     with path.open("rb") as file:
         unpack = _COMPRESSED.get(file.read(2))
     if unpack is not None:
         raise WrongState(f"the file is compressed; decompress it with `{unpack}` first")
     try:
-        problems = page_problems(path)
+        problems = page_problems(path, meta_pages)
     except VerifyError:
         raise WrongState(FOREIGN) from None
     if problems:

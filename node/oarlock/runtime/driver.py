@@ -38,6 +38,7 @@ from oarlock.runtime.errors import OUTDATED, RequestError, StateDiverged, disabl
 from oarlock.runtime.event_history import EventHistory
 from oarlock.runtime.execution.coordinator import ExecutionCoordinator
 from oarlock.runtime.injected_dependencies import Host
+from oarlock.runtime.integrity.monitor import Integrity
 from oarlock.runtime.leader_state_requests import LeaderRequests
 from oarlock.runtime.metrics import Counters
 from oarlock.runtime.replica.forwarding import ForwardSlot, PendingWrite, leader_requests_of
@@ -95,6 +96,7 @@ class Driver:
         self.replay_target = recovered.hard_state.commit
         self.cut_bytes = recovered.cut_bytes
         self.snapshots: Snapshotter = Snapshotter(self, recovered.store, recovered.snapshot)
+        self.integrity: Integrity = Integrity(self)
         self.state_repair = StateRepair(self)
         self._leader_requests = LeaderRequests(self, machine.leader_state())
         self._transport, self._callbacks = transport, callbacks

@@ -11,12 +11,15 @@ import gc
 import random
 import secrets
 import time
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 
+from oarlock.machine.interface import Inspector
+from oarlock.machine.verify import Check, Verdict
 from oarlock.peers.client import PeerClient
 from oarlock.peers.tokens import ClusterTokens
 from oarlock.runtime.command_thread import CommandThread
+from oarlock.runtime.verifier import verify_file
 from oarlock.runtime.wal_thread import WalThread
 from oarlock.storage.filesystem import FileSystem, RealFiles
 from oarlock.storage.frame import NONCE_BYTES
@@ -47,6 +50,7 @@ class Host:
     log_thread: type[WalThread] = WalThread
     command_thread: Callable[[asyncio.AbstractEventLoop, Callable[[], None]], CommandThread] = CommandThread
     peer_client: Callable[[ClusterTokens], PeerClient] = PeerClient
+    verify: Callable[[Check, Inspector, bool], Awaitable[Verdict]] = verify_file
     after_startup: Callable[[], None] = tune_gc  # called once startup has finished
     process_id: Callable[[], str] = lambda: secrets.token_hex(8)  # new for each start; rule 39 (duplicate processes)
 

@@ -30,13 +30,13 @@ from oarlock.api.kv.app import KvApp
 from oarlock.api.machine_app import MachineApp
 from oarlock.api.routing.base_app import RawApp
 from oarlock.kv import retention
-from oarlock.kv.encoding import DIGEST_MODULUS
 from oarlock.kv.machine import KvMachine, KvSession
-from oarlock.machine import ApplyContext, Result, StateMachine, Trees
+from oarlock.machine import ApplyContext, Result, StateMachine, StateSummary, Trees
 from oarlock.machine.environment import Environment
 from oarlock.runtime.injected_dependencies import Host
 from oarlock.runtime.node import Node
 from oarlock.runtime.settings import NodeSettings
+from oarlock.runtime.verifier import verify_in_thread
 from oarlock.storage.errors import Corrupt, StorageError
 from oarlock.typed import TypedMachine
 
@@ -70,9 +70,15 @@ class ForgetfulKv(KvMachine):
 
 class NewerKv(ForgetfulKv):
     """The next version of the machine. What it does differently waits until the whole cluster can (rule 34): each
-    change counts one more in the digest, so that states differ as soon as one member begins earlier than another."""
+    change is counted in the state hash, so that states differ as soon as one member begins earlier than another."""
 
     version = KvMachine.version + 1
+    trees = (*KvMachine.trees, "newer")
+
+    def head(self, trees: Trees) -> StateSummary:
+        summary = super().head(trees)
+        changes = trees.txn.get(b"changes", b"", trees.named["newer"]) if "newer" in trees.named else b""
+        return summary._replace(digest=summary.digest + changes)
 
     def begin(self, trees: Trees) -> KvSession:
         return NewerSession(trees, self.is_full)
@@ -92,13 +98,18 @@ class ForgetfulSession(KvSession):
 
 
 class NewerSession(ForgetfulSession):
-    __slots__ = ()
+    __slots__ = ("_newer",)
+
+    def __init__(self, trees: Trees, is_full: Callable[[], bool]) -> None:
+        super().__init__(trees, is_full)
+        self._newer = trees.txn, trees.named["newer"]
 
     def apply(self, payload: bytes, context: ApplyContext) -> Result:
         before = self.revision
         result = super().apply(payload, context)
         if context.cluster_version >= NewerKv.version and self.revision > before:
-            self._digest = (self._digest + 1) % DIGEST_MODULUS
+            txn, tree = self._newer
+            txn.put(b"changes", b"%d" % (int(txn.get(b"changes", b"0", tree)) + 1), db=tree)
         return result
 
 
@@ -218,6 +229,7 @@ class Process:
             log_thread=log_thread_of(self.disk),
             command_thread=command_thread,  # type: ignore[arg-type]
             peer_client=lambda tokens: Client(self.network, self, tokens),
+            verify=verify_in_thread,
             after_startup=lambda: None,
             process_id=lambda: f"{self.name}.{next(self._starts)}",
         )
