@@ -1206,6 +1206,17 @@ spec:
                     maxProperties: 16
                     type: object
                 type: object
+              retainSnapshots:
+                description: Whether each member keeps two snapshots, from which it
+                  can repair its state without a peer. They need a larger volume.
+                  If unset or `auto`, a member keeps them if it is the only voter
+                  or its state is small (up to 256 to 384 MiB). Images up to 0.3.0
+                  always keep them. A change starts a rolling update.
+                enum:
+                - always
+                - auto
+                - never
+                type: string
               service:
                 description: Settings for the Service that clients connect to. A change
                   does not restart any member.

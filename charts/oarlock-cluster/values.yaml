@@ -58,6 +58,11 @@ commandTimeoutSeconds: null
 # If unset, the members keep 10,000 revisions. Older images ignore this field. A change starts a rolling update.
 keepRevisions: null
 
+# Whether each member keeps two snapshots, from which it can repair its state without a peer. They need a larger volume.
+# If unset or `auto`, a member keeps them if it is the only voter or its state is small (up to 256 to 384 MiB). Images
+# up to 0.3.0 always keep them. A change starts a rolling update.
+retainSnapshots: null
+
 # If true, the cluster keeps its active cluster version after an upgrade, so that the members can return to the previous
 # image. Set this field before or together with the new image, and remove it to make the upgrade final. Images up to
 # 0.3.0 ignore this field. A change starts a rolling update.

@@ -207,6 +207,15 @@ spec:
                   are kept regardless of this number. Set this field to `all` if the clients compact the history themselves,
                   as the Kubernetes API server does. If unset, the members keep 10,000 revisions. Older images ignore this
                   field. A change starts a rolling update.
+              retainSnapshots:
+                enum:
+                - always
+                - auto
+                - never
+                type: string
+                description: Whether each member keeps two snapshots, from which it can repair its state without a peer. They
+                  need a larger volume. If unset or `auto`, a member keeps them if it is the only voter or its state is small
+                  (up to 256 to 384 MiB). Images up to 0.3.0 always keep them. A change starts a rolling update.
               holdClusterVersion:
                 type: boolean
                 description: If true, the cluster keeps its active cluster version after an upgrade, so that the members can

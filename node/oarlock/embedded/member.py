@@ -12,7 +12,7 @@ import ipaddress
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from pathlib import Path
-from typing import Any, Concatenate, Generic, ParamSpec, TypeVar
+from typing import Any, Concatenate, Generic, Literal, ParamSpec, TypeVar
 from urllib.parse import urlsplit
 
 from oarlock.api.http.asgi import Receive, Scope, Send
@@ -25,7 +25,7 @@ from oarlock.embedded.host_server import HostServer
 from oarlock.embedded.lifecycle import POLL_SECONDS, Lifecycle
 from oarlock.embedded.live_queries import LiveQueries
 from oarlock.embedded.threaded import ThreadedMember
-from oarlock.runtime.settings import NodeSettings
+from oarlock.runtime.settings import NodeSettings, RetainSnapshots
 from oarlock.typed import Machine, TypedMachine
 from oarlock.typed.calls import accepts_command_keyword
 from oarlock.wire.token import decode_token
@@ -73,9 +73,10 @@ class Member(Generic[M]):
       to log entries from before cluster version 3. Pass the same indexes to all members.
     * `command_timeout`: the time in seconds, from 1 to 86,400, after which the leader aborts a command.
     * `hold_cluster_version`: if True, the cluster keeps its version, so that you can undo an upgrade of Oarlock.
+    * `retain_snapshots`: whether the member keeps snapshots beside its state, like `oarlock serve --retain-snapshots`.
 
-    The constructor raises `ValueError` for an invalid scope, index or `command_timeout`, or for a missing or invalid
-    token. It raises `OSError` if `token_file` cannot be read.
+    The constructor raises `ValueError` for an invalid scope, index, `command_timeout` or `retain_snapshots`, or for a
+    missing or invalid token. It raises `OSError` if `token_file` cannot be read.
     """
 
     def __init__(
@@ -94,11 +95,14 @@ class Member(Generic[M]):
         skip: Iterable[int] = (),
         command_timeout: float = 30.0,
         hold_cluster_version: bool = False,
+        retain_snapshots: Literal["auto", "always", "never"] = "auto",
     ) -> None:
         """Configures the member. The data directory is not opened before `start`."""
         check_scope(scope)
         if not isinstance(command_timeout, (int, float)) or not 1 <= command_timeout <= 86400:
             raise ValueError(f"command_timeout must be a number of seconds from 1 to 86400, not {command_timeout!r}")
+        if retain_snapshots not in list(RetainSnapshots):
+            raise ValueError(f"retain_snapshots must be 'auto', 'always' or 'never', not {retain_snapshots!r}")
         url, join = url.rstrip("/"), [join_url.rstrip("/") for join_url in join]
         settings = NodeSettings(
             name,
@@ -109,6 +113,7 @@ class Member(Generic[M]):
             scope=scope,
             command_timeout_seconds=command_timeout,
             hold_cluster_version=hold_cluster_version,
+            retain_snapshots=RetainSnapshots(retain_snapshots),
         )
         typed = TypedMachine(machine, _parse_skip(skip))
         self._lifecycle = Lifecycle(typed, settings, join, bootstrap=bootstrap, timeout=timeout)

@@ -6,11 +6,20 @@ Durations are in seconds and sizes are in bytes. No setting changes while the me
 from __future__ import annotations
 
 from dataclasses import dataclass, field
+from enum import StrEnum
 from pathlib import Path
 
 from oarlock.cluster_scope import scope_of
 
 DEFAULT_KEEP_REVISIONS = 10_000
+
+
+class RetainSnapshots(StrEnum):
+    """Whether a member keeps snapshots beside its state file. See safety rule 47 (snapshot policy)."""
+
+    AUTO = "auto"
+    ALWAYS = "always"
+    NEVER = "never"
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,6 +36,10 @@ class NodeSettings:
     # both `snapshot_wal_bytes` and a quarter of that snapshot's size. See safety rule 20 (snapshot scheduling).
     snapshot_entries: int = 100_000
     snapshot_wal_bytes: int = 64 << 20
+    retain_snapshots: RetainSnapshots = RetainSnapshots.AUTO
+    retain_below_bytes: int = 256 << 20  # AUTO retains snapshots below this state size, and stops at 1.5 times the size
+    temporary_snapshot_seconds: float = 120.0  # how long an unused temporary snapshot or partial download is kept
+    paced_copy_bytes: int = 128 << 20  # A larger copy or download is synced in steps while it is written.
     segment_bytes: int = 16 << 20
     trailing_bytes: int = 16 << 20  # how much of the log before a snapshot stays in memory for lagging peers
     # The next two settings implement safety rule 5 (disk failures and full disks).

@@ -458,6 +458,15 @@ class Spec(Model):
             "ignore this field. A change starts a rolling update."
         ),
     ] = None
+    retain_snapshots: Annotated[
+        Literal["always", "auto", "never"] | None,
+        Usage(variable="OARLOCK_RETAIN_SNAPSHOTS"),
+        Field(
+            description="Whether each member keeps two snapshots, from which it can repair its state without a peer. "
+            "They need a larger volume. If unset or `auto`, a member keeps them if it is the only voter or its state "
+            "is small (up to 256 to 384 MiB). Images up to 0.3.0 always keep them. A change starts a rolling update."
+        ),
+    ] = None
     hold_cluster_version: Annotated[
         bool | None,
         Usage(variable="OARLOCK_HOLD_CLUSTER_VERSION", omit=False),

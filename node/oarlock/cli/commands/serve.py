@@ -33,7 +33,7 @@ from oarlock.cli.process.machine_loader import load_machine, suspend_frozen, wat
 from oarlock.cli.process.preflight import check_addresses, check_directory, share_files, start_threads
 from oarlock.cli.process.token_reload import read_tokens, reload_tokens
 from oarlock.cluster_scope import check_scope
-from oarlock.runtime.settings import NodeSettings
+from oarlock.runtime.settings import NodeSettings, RetainSnapshots
 from oarlock.tls import Credentials, Mode, TlsError, TlsFiles
 from oarlock.wire.admin_models import NODE_ID
 
@@ -232,6 +232,15 @@ def serve(
             " last snapshot's size if that is larger.",
         ),
     ] = SETTINGS.snapshot_wal_bytes >> 20,
+    retain_snapshots: Annotated[
+        RetainSnapshots,
+        typer.Option(
+            envvar="OARLOCK_RETAIN_SNAPSHOTS",
+            help="Whether to keep two snapshots, from which the member can repair its state without a peer. With"
+            " 'auto', it keeps them if it is the only voter or its state is small (up to 256 to 384 MiB). Otherwise, it"
+            " takes a snapshot only when a peer or a client needs one. Below cluster version 5, it always keeps them.",
+        ),
+    ] = SETTINGS.retain_snapshots,
     keep_revisions: KeepRevisions = str(SETTINGS.keep_revisions),
     watch_progress_ms: Annotated[
         int,
@@ -399,6 +408,7 @@ def serve(
             advertise_ip=ip_argument(advertise_ip, "--advertise-ip"),
             election_timeout_seconds=election_timeout_ms / 1000,
             heartbeat_seconds=heartbeat_ms / 1000,
+            retain_snapshots=retain_snapshots,
             snapshot_entries=snapshot_entries,
             snapshot_wal_bytes=snapshot_wal_mib << 20,
             command_timeout_seconds=command_timeout,
