@@ -423,6 +423,7 @@ class Faults:
         if driver.participant(process.node.node_id) is None:
             return  # it would join as one more that is astray, when another is already
         environment = driver.environment
+        environment.flush()
         with environment._env.begin(write=True) as txn:
             trees = Trees(txn, environment._named)
             head = read_metadata(trees)

@@ -104,6 +104,7 @@ def install(node: Node, path: Path, *payloads: bytes) -> None:
     `payloads` were applied as well, in another term. Its log knows nothing of that: from now on it is for reading."""
     assert node.driver is not None
     before = node.driver.environment
+    before.flush()
     before.copy_to(path)
     after = Environment.open(path, node.machine)
     applied = after.applied

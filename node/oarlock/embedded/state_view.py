@@ -13,8 +13,9 @@ from collections.abc import Awaitable, Callable
 from types import TracebackType
 from typing import Generic, TypeVar
 
-from oarlock.machine.environment import Environment, Reader
+from oarlock.machine.environment import Environment
 from oarlock.machine.interface import Trees
+from oarlock.machine.shared_transaction import Reader
 from oarlock.typed import Machine
 
 M = TypeVar("M", bound=Machine)

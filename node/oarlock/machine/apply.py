@@ -12,6 +12,7 @@ Invariants:
 
 from __future__ import annotations
 
+import weakref
 from collections.abc import Callable, Generator, Mapping, Sequence
 from typing import NamedTuple
 
@@ -25,6 +26,7 @@ from oarlock.machine.command import Command, Result, Status, decode_batch
 from oarlock.machine.errors import CannotApply, UnknownEntry, convert_space_errors
 from oarlock.machine.idempotency import MAX_BODY_BYTES, SWEEP_AFTER_COMMAND, SWEEP_AFTER_ENTRY, IdempotencyTable
 from oarlock.machine.interface import ApplyContext, StateMachine, StateSummary, Tree, Trees
+from oarlock.machine.shared_transaction import SharedTransaction, abort_if_alive
 from oarlock.raft.types import Configuration, Entry, EntryKind, PlacedConfiguration
 
 TRANSIENT = (Status.UNKNOWN_COMMAND, Status.NO_VERSION, Status.CONFLICT)
@@ -33,6 +35,10 @@ idempotency record, so a retry with the same idempotency key can succeed."""
 
 _configuration_decoder = msgspec.msgpack.Decoder(Configuration)
 _version_decoder = msgspec.msgpack.Decoder(int)
+
+
+class SliceExceeded(Exception):
+    """A job in the shared transaction needed a second slice, and was aborted. A retry gets its own transaction."""
 
 
 class OwnTrees(NamedTuple):
@@ -65,6 +71,9 @@ class ApplyJob:
     member must record the state hash at exactly that point (see `ClassOrigin`).
 
     The callback `on_end` is called once, with the committed state, or with None if the job was aborted.
+
+    If `shared` is given and the job finishes in its first slice, `commit` leaves the LMDB transaction open and passes
+    it to `shared` (safety rule 49, shared transactions).
     """
 
     def __init__(
@@ -76,8 +85,12 @@ class ApplyJob:
         before: AppliedState,
         entries: Sequence[Entry],
         on_end: Callable[[AppliedState | None], None],
+        shared: SharedTransaction | None = None,
     ) -> None:
         position = before.position
+        self._shared = shared
+        self._commands = self._bytes = 0
+        self._seconds = 0.0
         for expected, entry in enumerate(entries, position.index + 1):
             if entry.index != expected:
                 raise ValueError(f"entry {expected} is next to be applied, but the job was given entry {entry.index}")
@@ -115,22 +128,26 @@ class ApplyJob:
         """Applies at least one command. Returns True if the job is done, or False if the time budget is used up.
 
         Raises UnknownEntry if this member cannot apply the first entry, and StateOutOfSpace if the disk is full. In
-        both cases the job is aborted, and the state is unchanged.
+        both cases the job is aborted, and the state is unchanged. The same is true of SliceExceeded.
         """
         if self._state != "running":
             raise RuntimeError(f"cannot run an apply job that is {self._state}")
-        deadline = clock() + budget_seconds
+        started_at = now = clock()
+        deadline = started_at + budget_seconds
         try:
             with convert_space_errors:
                 for _ in self._work:
-                    if clock() >= deadline:
+                    if (now := clock()) >= deadline:
+                        if self._shared is not None and self._shared.entries:
+                            raise SliceExceeded  # Readers need the earlier jobs of this transaction, without this job.
+                        self._shared = None
                         return False
             if self._unknown_entry is not None and not self._results:
                 raise self._unknown_entry
         except BaseException:
             self.abort()
             raise
-        self._state = "done"
+        self._state, self._seconds = "done", now - started_at
         return True
 
     def commit(self) -> list[list[Result]]:
@@ -162,7 +179,11 @@ class ApplyJob:
                 if self._activation_index and head.class_version:
                     legacy_calls_end = self._activation_index
                     applied_metadata.write_legacy_calls_end(self._txn, self._own.state, legacy_calls_end)
-                self._txn.commit()
+                if self._shared is None:
+                    self._txn.commit()
+                else:
+                    applied = self._entries[: self._position.index - self._before.position.index]
+                    self._shared.keep(self._txn, applied, self._commands, self._bytes, self._seconds)
         except BaseException:
             self.abort()
             raise
@@ -175,7 +196,9 @@ class ApplyJob:
         if self._state in ("running", "done"):
             self._state = "aborted"
             self._work.close()
-            self._txn.abort()
+            remaining = weakref.ref(self._txn)
+            del self._txn, self._trees, self._session, self._records, self._access
+            abort_if_alive(remaining)
             self._on_end(None)
 
     def _apply_entries(self) -> Generator[None, None, None]:
@@ -189,6 +212,7 @@ class ApplyJob:
                     batch = decode_batch(entry.data)
                     unrestricted = ApplyContext(entry.index, entry.term, time_ms, batch.wall_ms, version)
                     self._written_ms = batch.wall_ms
+                    self._bytes += len(entry.data)
                     token_contexts: dict[int, ApplyContext | None] = {}  # by token number
                     for command in batch.commands:
                         context, result = unrestricted, None
@@ -213,6 +237,7 @@ class ApplyJob:
                             if command.key:
                                 self._store_result(command, result, context)
                         results.append(result)
+                        self._commands += 1
                         yield
                 elif entry.kind == EntryKind.CONFIGURATION:
                     placed = PlacedConfiguration(entry.index, entry.term, _configuration_decoder.decode(entry.data))

@@ -1,12 +1,12 @@
 """Manages the LMDB environment, a single file that holds the entire replicated state of a member.
 
 Invariants:
-* Only one write transaction is open at a time, either for an ApplyJob or for a call to `maintain`. The transaction
-  starts and ends on the same thread.
+* Only one write transaction is open at a time. It belongs to an ApplyJob, to a call to `maintain`, or to several
+  finished jobs (safety rule 49, shared transactions). The transaction starts and ends on the same thread.
 * No read transaction outlives an event loop iteration, except to copy a snapshot or to execute a slow command (safety
   rule 25, short read transactions). A `with` block that uses `reader()` must therefore not contain an `await`.
-* The properties of `Environment` report the last committed state, never the changes of a job in progress (safety rule
-  24, non-blocking apply).
+* The properties of `Environment` report the state after the last finished job, never the changes of a job in progress
+  (safety rule 24, non-blocking apply).
 * This module never syncs the file. The file is a cache, and the snapshot and the log are the source of truth (safety
   rule 21, state file reuse).
 
@@ -19,12 +19,12 @@ puts before the map is full, so that every committed entry fits (safety rule 5, 
 
 from __future__ import annotations
 
+import math
 import os
 import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
-from types import TracebackType
 from typing import NamedTuple
 
 import lmdb
@@ -34,9 +34,17 @@ from oarlock.machine import applied_metadata
 from oarlock.machine.applied_metadata import EXPIRY, RECORDS, STATE, Applied
 from oarlock.machine.apply import AppliedState, ApplyJob, OwnTrees
 from oarlock.machine.auth import AuthState, read_auth_state
-from oarlock.machine.errors import EnvironmentClosed, NewerState, StateOutOfSpace, WrongState, convert_space_errors
+from oarlock.machine.errors import (
+    EnvironmentClosed,
+    NewerState,
+    StateDamaged,
+    StateOutOfSpace,
+    WrongState,
+    convert_space_errors,
+)
 from oarlock.machine.interface import UNCONSTRAINED, MaintenanceLimits, StateMachine, Tree, Trees
 from oarlock.machine.map_size import map_bytes
+from oarlock.machine.shared_transaction import Reader, SharedTransaction, Transaction
 from oarlock.machine.thread_reader import ThreadReader
 from oarlock.raft.types import Entry, PlacedConfiguration
 
@@ -69,26 +77,6 @@ class PageUsage(NamedTuple):
     sweeping: bool  # True if maintenance is due, which will free more pages.
 
 
-class Reader:
-    """`with environment.reader() as trees:` gives one consistent view of the last committed state."""
-
-    __slots__ = ("_env", "_named", "_txn", "_view_type")
-
-    def __init__(self, env: lmdb.Environment, named: Mapping[str, Tree], view_type: type[Trees]) -> None:
-        self._env = env
-        self._named = named
-        self._view_type = view_type
-
-    def __enter__(self) -> Trees:
-        self._txn = self._env.begin()
-        return self._view_type(self._txn, self._named)
-
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        self._txn.abort()
-
-
 class Environment:
     """The open state file of a member. Create an instance with `Environment.open`."""
 
@@ -117,6 +105,8 @@ class Environment:
                 f" {machine.version}"
             )
         self._job: ApplyJob | None = None
+        self.pending = SharedTransaction(env, self._replay)
+        self._before_pending = self._committed
         self.shared: Trees | None = None  # see `share_reader`
         self._thread_readers: set[ThreadReader] = set()
         self._lock = threading.Lock()  # Guards the next two fields, because copies run in the snapshot thread.
@@ -241,17 +231,30 @@ class Environment:
             state.position, self._configuration_digest, state.head, state.access.hash_input
         )
 
-    def begin(self, entries: Sequence[Entry]) -> ApplyJob:
+    def begin(self, entries: Sequence[Entry], *, share: bool = False) -> ApplyJob:
         """Starts a job that applies committed entries. Only one job can be open at a time.
+
+        With `share`, the job may use the transaction of earlier jobs, and leave it open until `flush` is called. No
+        reader may be open, and the caller must run the first slice (and commit a finished job) before the next read.
 
         Raises ValueError unless the entries follow the applied index without a gap. Can also raise StateOutOfSpace.
         """
         if self._job is not None:
             raise RuntimeError("the previous apply job has been neither committed nor aborted")
-        with convert_space_errors:
-            txn = self._env.begin(write=True)
+        pending = self.pending
+        if pending.must_commit or not share:
+            self.flush()
+        if pending.entries:
+            txn = pending.take()
+        else:
+            self._before_pending = self._committed
+            with convert_space_errors:
+                txn = self._env.begin(write=True)
+        shared = pending if share else None
         try:
-            self._job = ApplyJob(self.machine, txn, self._own, self._named, self._committed, entries, self._on_job_end)
+            self._job = ApplyJob(
+                self.machine, txn, self._own, self._named, self._committed, entries, self._on_job_end, shared
+            )
         except BaseException:
             txn.abort()
             raise
@@ -263,16 +266,20 @@ class Environment:
         Call this method on the event loop. It may be called between the slices of a job, whose changes stay invisible.
         Raises StateOutOfSpace. See safety rule 49 (shared transactions).
         """
+        if self.pending.entries:
+            self.shared = None
+            self.pending.commit()
 
     def reader(self, view_type: type[Trees] = Trees) -> Reader:
-        """Returns a view of the last committed state, for one loop iteration (rule 25, short read transactions)."""
-        return Reader(self._env, self._named, view_type)
+        """Returns a view of the applied state, for one loop iteration (rule 25, short read transactions)."""
+        return Reader(self._env, self.pending, self._named, view_type)
 
     def thread_reader(self) -> ThreadReader:
         """Returns a view of the last committed state, for use in a thread other than the event loop's.
 
-        Closing the environment also closes the view.
+        Closing the environment also closes the view. Raises StateOutOfSpace, like `flush`.
         """
+        self.flush()
         reader = ThreadReader(
             Trees(self._env.begin(), self._named), self._own, self._committed, self._thread_readers.discard
         )
@@ -303,6 +310,7 @@ class Environment:
         with self.reader() as trees:
             if not self.machine.maintenance_due(trees, limits):
                 return False
+        self.flush()
         deadline = clock() + budget_seconds
         with convert_space_errors, self._env.begin(write=True) as txn:
             trees = Trees(txn, self._named)
@@ -311,7 +319,7 @@ class Environment:
 
     def page_usage(self) -> PageUsage:
         """Returns the space usage from LMDB's statistics. The few pages of LMDB's free list are counted as free."""
-        with self._env.begin() as txn:
+        with self.reader() as (txn, _):
             trees = [self._env.stat(), *(txn.stat(tree) for tree in (*self._own, *self._named.values()))]
             sweeping = self.machine.maintenance_due(Trees(txn, self._named), UNCONSTRAINED)
         used = _META_PAGES + sum(t["branch_pages"] + t["leaf_pages"] + t["overflow_pages"] for t in trees)
@@ -332,7 +340,7 @@ class Environment:
 
         The snapshot thread calls this method. LMDB releases the GIL and copies from its own read transaction, so writes
         continue in the meantime. The returned `StateContent` is read from the new file, so it describes exactly what
-        was copied.
+        was copied. Call `flush` first, on the event loop.
 
         Raises EnvironmentClosed or StateOutOfSpace. Before raising StateOutOfSpace, it deletes the partial copy.
         """
@@ -361,9 +369,10 @@ class Environment:
                 self._env.close()
 
     def close(self) -> None:
-        """Aborts any uncommitted job and closes the file. If a copy is in progress, the file closes after the copy."""
+        """Discards uncommitted changes and closes the file. If a copy is in progress, the file closes after it."""
         if self._job is not None:
             self._job.abort()
+        self.pending.discard()
         for reader in list(self._thread_readers):
             reader.close()
         with self._lock:
@@ -373,6 +382,26 @@ class Environment:
             should_close = not self._copies
         if should_close:
             self._env.close()
+
+    def _replay(self, entries: Sequence[Entry]) -> Transaction:
+        """Applies the entries of a lost shared transaction again. Their results have already been delivered."""
+        states: list[AppliedState | None] = []
+        replayed = SharedTransaction(self._env, self._replay)
+        with convert_space_errors:
+            txn = self._env.begin(write=True)
+        try:
+            job = ApplyJob(
+                self.machine, txn, self._own, self._named, self._before_pending, entries, states.append, replayed
+            )
+            job.run(math.inf, lambda: 0.0)
+            job.commit()
+            (state,), expected = states, self._committed
+            if state is None or (state.position, state.head) != (expected.position, expected.head):
+                raise StateDamaged(f"applying the entries up to {entries[-1].index} again gave a different state")
+        except BaseException:
+            txn.abort()
+            raise
+        return replayed.take()
 
     def _on_job_end(self, committed: AppliedState | None) -> None:
         self._job = self.shared = None

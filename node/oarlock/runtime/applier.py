@@ -1,8 +1,8 @@
 """Applies committed entries to the state machine in short time slices, so that the event loop is never blocked.
 
 A job applies a batch of entries in one write transaction, and may take several slices. A swap replaces the state with a
-snapshot. The environment is the open LMDB database that holds the state. See safety rules 24 (non-blocking apply) and
-27 (follower apply batching).
+snapshot. The environment is the open LMDB database that holds the state. See safety rules 24 (non-blocking apply),
+27 (follower apply batching) and 49 (shared transactions).
 
 Invariants:
 * Each entry is applied once, in log order. A swap waits for all earlier entries, and later entries wait for the swap.
@@ -18,12 +18,15 @@ import asyncio
 import time
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from typing import NamedTuple
 
-from oarlock.machine.apply import ApplyJob
+import lmdb
+
+from oarlock.machine.apply import ApplyJob, SliceExceeded
 from oarlock.machine.command import Result
 from oarlock.machine.environment import Environment
-from oarlock.machine.errors import StateOutOfSpace, convert_space_errors
+from oarlock.machine.errors import StateDamaged, StateOutOfSpace, convert_space_errors
 from oarlock.machine.interface import MaintenanceLimits
 from oarlock.raft.types import Entry, SnapshotMeta
 from oarlock.runtime.replica.state_hash_comparison import job_length
@@ -41,6 +44,7 @@ LMDB copies each page that a transaction changes. If the writes are scattered ac
 whole backlog would copy most pages. The state file never shrinks, so it would permanently grow by twice the size of the
 B-tree that holds the keys.
 """
+FLUSH_SECONDS = 0.1  # the longest time for which jobs share a transaction
 MAINTAIN_SECONDS = 0.003
 NO_SPACE_SECONDS = 0.5  # the interval between retries while out of space; see rule 5 (disk failures and full disks)
 
@@ -55,7 +59,7 @@ class StateSwap(NamedTuple):
 class Applier:
     """Applies queued entries and snapshots in order.
 
-    `on_applied(entries, results, seconds)` is called after each transaction commits. `swap(meta)` opens a snapshot as
+    `on_applied(entries, results, seconds)` is called after each finished job. `swap(meta)` opens a snapshot as
     the new state (an LMDB environment), and `delete_old_states` deletes the files of the previous states.
     """
 
@@ -85,6 +89,8 @@ class Applier:
         self._is_delayed = False  # whether `_next_run` is a delayed call, which `run` may bring forward
         self._slice_seconds = SLICE_SECONDS
         self._closed = False
+        self._flush_timer: asyncio.Handle | None = None
+        self.may_share: Callable[[], bool] = lambda: False  # whether a job may be acknowledged before LMDB commits it
         self.out_of_space = ""  # why a committed entry is waiting for space; the member is not ready while this is set
         self.no_space_to_maintain = False  # Maintenance frees pages, but it needs a few free pages to do so.
 
@@ -143,7 +149,11 @@ class Applier:
         if self._closed or self._must_wait:
             return
         try:
-            self._apply_slice()
+            if not self.environment.pending.readers:  # A reader's callback can start an iteration of the driver.
+                self._apply_slice()
+        except SliceExceeded:
+            self._job = None
+            self._queue.appendleft(self._entries)
         except StateOutOfSpace as e:
             self.out_of_space = str(e)
             self._job = None
@@ -154,8 +164,29 @@ class Applier:
             self.halt()
             self._on_failure(e)
             return
-        if not self._closed and not self._must_wait:
+        if not self._closed and (self._queue or self._job) and not self._must_wait:
             self._next_run = self._loop.call_soon(self._run)
+
+    def _flush_after(self, seconds: float) -> None:
+        if self._flush_timer is not None:
+            self._flush_timer.cancel()
+        self._flush_timer = self._loop.call_later(seconds, self._flush)
+
+    def _flush(self) -> None:
+        self._flush_timer = None
+        if self._closed:
+            return
+        try:
+            self.environment.flush()
+        except StateOutOfSpace as e:
+            self.out_of_space = str(e)
+            self._flush_after(NO_SPACE_SECONDS)
+        except Exception as e:
+            self.halt()
+            self._on_failure(e)
+        else:
+            if self.idle:  # Otherwise, the next job shows whether there is space again.
+                self.out_of_space = ""
 
     @property
     def _must_wait(self) -> bool:
@@ -193,13 +224,17 @@ class Applier:
             self._next_run = None
 
     async def close(self) -> None:
-        """Stops applying, waits for any snapshot installation in progress, and aborts the current transaction."""
+        """Stops applying, waits for any snapshot installation in progress, and aborts an unfinished job."""
         self.halt()
         if self._swap_task is not None:
             await asyncio.gather(self._swap_task, return_exceptions=True)
         if self._job is not None:
             self._job.abort()
             self._job = None
+        if self._flush_timer is not None:
+            self._flush_timer.cancel()
+        with suppress(StateOutOfSpace, StateDamaged, lmdb.Error):  # The next start applies the entries again.
+            self.environment.flush()
 
     def _apply_slice(self) -> None:
         if self._job is None:
@@ -212,9 +247,13 @@ class Applier:
                 head = self._take_job_entries(head)
             self._entries = head
             self._job_started_at = self._work_clock()
-            self._job = self.environment.begin(head)
-        if self._job.run(self._slice_seconds, self._work_clock):
+            self._job = self.environment.begin(head, share=not self.out_of_space and self.may_share())
+        pending = self.environment.pending
+        has_joined = bool(pending.entries)  # Such a job gets a full slice, because it must start over if it needs more.
+        if self._job.run(SLICE_SECONDS if has_joined else self._slice_seconds, self._work_clock):
             results = self._job.commit()
+            if pending.must_commit or (pending.entries and not has_joined):
+                self._flush_after(0 if pending.must_commit else FLUSH_SECONDS)
             self.out_of_space = ""
             entries, self._entries, self._job = self._entries, [], None
             applied_count = len(results)

@@ -111,6 +111,8 @@ class Driver:
             self._apply_failed,
             host.work_clock,
         )
+        if not machine.class_version:  # Other threads read the state of a custom state machine.
+            self._applier.may_share = lambda: not self.replica.reports.low_on_space
         self._wal = host.log_thread(
             recovered.wal, self.loop, self._on_durable, self._wal_failed, self._space_changed, host.work_clock
         )

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import errno
 from collections.abc import Callable, Sequence
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -101,9 +102,13 @@ class Fake:
         self.slices = 1
         self.full = self.closed = False
         self.ran = 0
+        self.pending = SimpleNamespace(entries=[], readers=0, must_commit=False)
         self.budgets: list[float] = []
 
-    def begin(self, entries: Sequence[Entry]) -> Job:
+    def flush(self) -> None:
+        assert self.job is None
+
+    def begin(self, entries: Sequence[Entry], *, share: bool) -> Job:
         assert not self.closed
         assert entries[0].index == self.index + 1, f"{entries[0].index} after {self.index}"
         self.jobs.append([e.index for e in entries])

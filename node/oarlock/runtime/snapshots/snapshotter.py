@@ -329,6 +329,7 @@ class Snapshotter:
         """Copies the current state. Retries if an installed snapshot replaces the state before the copy has started."""
         while True:
             environment = self._owner.environment
+            environment.flush()
             try:
                 return await self._in_thread(environment.copy_to, path)
             except EnvironmentClosed:

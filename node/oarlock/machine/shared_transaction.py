@@ -1,0 +1,140 @@
+"""Keeps one write transaction open for many short apply jobs (safety rule 49, shared transactions).
+
+An LMDB commit writes every page on the paths to the changed records, which is about 47 KB for one small put. Jobs that
+share a transaction write most of those pages only once.
+
+Invariants:
+* While this module holds the transaction, the transaction contains complete jobs only. A job takes the transaction,
+  and returns it when the job has finished.
+* The entries are kept until their transaction has committed. If the transaction is lost, they are applied again before
+  the next read or write. That needs no disk space, because LMDB keeps changed pages in memory until the commit.
+
+Jobs are not nested write transactions, because LMDB would copy its list of free pages for each of them.
+"""
+
+from __future__ import annotations
+
+import weakref
+from collections.abc import Callable, Mapping, Sequence
+from typing import TypeAlias
+
+import lmdb
+
+from oarlock.machine.errors import convert_space_errors
+from oarlock.machine.interface import Tree, Trees
+from oarlock.raft.types import Entry
+
+Transaction: TypeAlias = "lmdb.Transaction[bytes]"
+
+# The transaction is full when it reaches one of these limits. They keep both a commit and a replay short. LMDB does not
+# report the number of changed pages, so the time limit covers small commands that change many keys.
+MAX_COMMANDS = 256
+MAX_BYTES = 2 << 20
+MAX_WORK_SECONDS = 0.01
+
+
+class SharedTransaction:
+    """The entries that are applied, but not yet committed to the state file.
+
+    `replay(entries)` applies the entries in a new write transaction, and returns that transaction.
+    """
+
+    def __init__(self, env: lmdb.Environment, replay: Callable[[Sequence[Entry]], Transaction]) -> None:
+        self.entries: list[Entry] = []
+        self.must_commit = False  # whether the transaction must commit before the next job starts
+        self.readers = 0
+        self._env, self._replay = env, replay
+        self._txn: Transaction | None = None
+        self._view: Transaction | None = None
+        self._commands = self._bytes = 0
+        self._seconds = 0.0
+
+    def take(self) -> Transaction:
+        """Hands the transaction over. If it does not come back through `keep`, it counts as lost."""
+        txn = self._txn or self._replay(self.entries)
+        self._txn, self.must_commit = None, True
+        return txn
+
+    def keep(self, txn: Transaction, entries: Sequence[Entry], commands: int, size: int, seconds: float) -> None:
+        """Receives the transaction from a job that has applied `entries` completely."""
+        self._txn = txn
+        self.entries += entries
+        self._commands += commands
+        self._bytes += size
+        self._seconds += seconds
+        self.must_commit = (
+            self._commands >= MAX_COMMANDS or self._bytes >= MAX_BYTES or self._seconds >= MAX_WORK_SECONDS
+        )
+
+    def commit(self) -> None:
+        """Raises StateOutOfSpace, in which case the entries remain readable, and the caller can retry later."""
+        with convert_space_errors:
+            self.take().commit()
+        self._reset()
+
+    def discard(self) -> None:
+        if self._txn is not None:
+            remaining, self._txn = weakref.ref(self._txn), None
+            abort_if_alive(remaining)
+        self._reset()
+
+    def open_view(self) -> Transaction:
+        """Returns a read-only child transaction, so that a read that finds damage does not invalidate the parent.
+
+        Nested readers use the same child, because LMDB 1.0 keeps a dangling pointer if one of several children ends.
+        The result is a weak proxy, so that a variable that outlives its `with` block does not keep the parent alive.
+        """
+        if self._view is None:
+            if self._txn is None:
+                self._txn = self._replay(self.entries)
+            self._view = self._env.begin(None, self._txn)
+        self.readers += 1
+        view: Transaction = weakref.proxy(self._view)
+        return view
+
+    def close_view(self) -> None:
+        self.readers -= 1
+        if not self.readers and self._view is not None:
+            self._view.abort()
+            self._view = None
+
+    def _reset(self) -> None:
+        self.entries, self.must_commit = [], False
+        self._commands = self._bytes = 0
+        self._seconds = 0.0
+
+
+class Reader:
+    """`with environment.reader() as trees:` gives one consistent view of the state after the last finished job."""
+
+    __slots__ = ("_end", "_env", "_named", "_pending", "_view_type")
+
+    def __init__(
+        self, env: lmdb.Environment, pending: SharedTransaction, named: Mapping[str, Tree], view_type: type[Trees]
+    ) -> None:
+        self._env = env
+        self._pending = pending
+        self._named = named
+        self._view_type = view_type
+
+    def __enter__(self) -> Trees:
+        if self._pending.entries:
+            txn, self._end = self._pending.open_view(), self._pending.close_view
+        else:
+            txn = self._env.begin()
+            self._end = txn.abort
+        return self._view_type(txn, self._named)
+
+    def __exit__(self, *_: object) -> None:
+        self._end()
+
+
+def abort_if_alive(reference: weakref.ref[Transaction]) -> None:
+    """Ensures that a write transaction has ended, after its owner has dropped all references to it.
+
+    py-lmdb aborts a transaction immediately when the last reference disappears. Its `abort` method, in contrast, first
+    waits for the LMDB calls of all other threads, and a copy of the state can take minutes. That method is therefore
+    only the fallback, for example if a traceback still refers to the transaction.
+    """
+    if (txn := reference()) is not None:
+        txn.abort()
