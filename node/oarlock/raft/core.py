@@ -22,13 +22,13 @@ from typing import Any
 
 import msgspec
 
-from oarlock.raft import election, following, membership, reads, replication, snapshots, terms, transfer
-from oarlock.raft.configurations import NOTHING_PLACED, Configurations, placed_in
+from oarlock.raft import election, following, membership, reads, replication, snapshots, stored_log, terms, transfer
+from oarlock.raft.configurations import Configurations, placed_in
 from oarlock.raft.core_properties import Views
 from oarlock.raft.durability import Durability
-from oarlock.raft.effects import PersistToken, Ready
+from oarlock.raft.effects import LogRead, PersistToken, Ready
 from oarlock.raft.errors import Busy, LocalError, NotLeader, RemoteError
-from oarlock.raft.log import Log, size_of
+from oarlock.raft.log import Log, base_of, size_of
 from oarlock.raft.messages import (
     Append,
     AppendReply,
@@ -48,7 +48,7 @@ from oarlock.raft.messages import (
 from oarlock.raft.options import Options
 from oarlock.raft.roles import become_follower
 from oarlock.raft.state import RaftState, Role
-from oarlock.raft.types import NOBODY, Entry, EntryKind, HardState, Member, NodeId, SnapshotMeta
+from oarlock.raft.types import NOBODY, Entry, EntryKind, HardState, LogBase, Member, NodeId, SnapshotMeta
 
 MAX_NUMBER = 2**62
 """The upper limit for an index, a term or a heartbeat round number in a message.
@@ -82,9 +82,12 @@ _NUMBERS: dict[type, Callable[[RaftMessage], tuple[int, ...]]] = {
 class Core(Views):
     """The consensus state of one member. `now` is in seconds, and all calls must use the same monotonic clock.
 
-    The recovered state must already be durable. It consists of `hard_state`, the newest `snapshot`, and the `entries`
-    after that snapshot. `applied` is the last index that the state machine has applied, and defaults to the snapshot
-    index. A member without recovered state does not participate until it receives entries from a leader. The first
+    The recovered state must already be durable. It consists of `hard_state` and the `entries` after `base`.
+    `snapshot` is the snapshot that can be offered to peers, and is also the default for `base`. If the log on disk
+    starts before `entries`, `stored_from` is its first index. `applied` is the last index that the state machine has
+    applied, and defaults to the index of `base`. If it is lower, the missing entries are read from disk.
+
+    A member without recovered state does not participate until it receives entries from a leader. The first
     member of a cluster starts with HardState(term=1, commit=1) and one CONFIGURATION entry with index 1 and term 1.
 
     Raises LocalError if the recovered state is inconsistent.
@@ -103,13 +106,17 @@ class Core(Views):
         snapshot: SnapshotMeta | None = None,
         entries: Sequence[Entry] = (),
         applied: int | None = None,
+        base: LogBase | None = None,
+        stored_from: int | None = None,
     ) -> None:
         hard_state = hard_state or HardState()
-        start = (snapshot.index, snapshot.term, snapshot.time_ms) if snapshot else (0, 0, 0)
-        log = Log(*start, entries)
-        applied = start[0] if applied is None else applied
-        if not start[0] <= applied <= log.last_index:
-            raise LocalError(f"the applied index {applied} is outside the log range {start[0]}..{log.last_index}")
+        base = base or base_of(snapshot)
+        log = Log(base.index, base.term, base.time_ms, entries)
+        if stored_from is not None:
+            log.stored_from = min(stored_from, log.first_index)
+        applied = base.index if applied is None else applied
+        if not (start := log.stored_from - 1) <= applied <= log.last_index:
+            raise LocalError(f"the applied index {applied} is outside the log range {start}..{log.last_index}")
         if hard_state.term < log.last_term:
             raise LocalError(f"the last log term {log.last_term} is higher than the stored term {hard_state.term}")
         state = RaftState(
@@ -118,13 +125,13 @@ class Core(Views):
             options=options or Options(),
             now=now,
             log=log,
-            configurations=Configurations(snapshot.placed if snapshot else NOTHING_PLACED, placed_in(entries)),
+            configurations=Configurations(base.placed, placed_in(entries)),
             durability=Durability(hard_state.term, hard_state.vote, log.last_index),
             term=hard_state.term,
             vote=hard_state.vote,
             # Applied entries are always committed. After a torn tail is truncated, the stored commit index can be ahead
             # of the log, so it is capped at the last index.
-            commit=max(min(hard_state.commit, log.last_index), applied),
+            commit=max(min(hard_state.commit, log.last_index), applied, base.index),
             handed_out=applied,
             applied=applied,
             snapshot=snapshot,
@@ -256,13 +263,18 @@ class Core(Views):
         self._settle()
 
     def applied(self, index: int) -> None:
-        """Records that the state machine has applied the log up to `index`, including any snapshot installation."""
+        """Records that the state machine has applied the log up to `index`, including any snapshot installation.
+
+        A replaced state can be ahead of the delivered entries. The delivery then continues after `index`.
+        """
         state = self._state
         if index > state.handed_out:
-            raise LocalError(
-                f"index {index} was reported as applied, but entries were delivered only up to {state.handed_out}"
-            )
+            if index > state.commit:
+                raise LocalError(f"index {index} was reported as applied, but the commit index is {state.commit}")
+            stored_log.skip_to(state, index)
         state.applied = max(state.applied, index)
+        while state.delivered and state.delivered[0][0] <= index:
+            state.delivered_bytes -= state.delivered.popleft()[1]
         if state.installing is not None and index >= state.installing.index:
             state.installing = None
 
@@ -279,16 +291,68 @@ class Core(Views):
         if state.snapshot is None or meta.index >= state.snapshot.index:
             state.snapshot = meta
 
+    def snapshot_deleted(self, meta: SnapshotMeta) -> None:
+        """Stops offering a snapshot to further peers. A peer that can no longer fetch it rejects its offer."""
+        if self._state.snapshot == meta:
+            self._state.snapshot = None
+
+    def trim_memory(self, trailing_bytes: int, backlog_bytes: int) -> None:
+        """Drops the oldest committed and durable entries from memory. They can still be read from disk.
+
+        Applied entries are dropped while the log takes more than `trailing_bytes`. Entries that are not applied yet are
+        dropped while it also takes more than `backlog_bytes`. See safety rule 48 (log tail).
+        """
+        state, log = self._state, self._state.log
+        wanted = min(log.start_within(trailing_bytes), max(state.applied, log.start_within(backlog_bytes)))
+        log.compact(min(wanted, state.commit, state.durability.durable_index))
+        if not any(peer.leaving for peer in state.peers.values()):  # Only an old configuration has its address.
+            state.configurations.compact(log.start_index)
+
+    def limit_stored_log(self, first: int, *, prefer_snapshots: bool = False) -> None:
+        """Records that no entry before `first` can be read from disk for a peer.
+
+        With `prefer_snapshots`, a peer receives an existing snapshot rather than the entries on disk that it covers.
+        """
+        state = self._state
+        state.log.stored_from = max(state.log.stored_from, first)
+        state.prefers_snapshots = prefer_snapshots
+
+    def log_read(self, request: LogRead, entries: Sequence[Entry], now: float) -> None:
+        """Takes the result of a read from `Ready.log_reads`. Raises LocalError if it does not match the request."""
+        state = self._state
+        state.now = now
+        last = request.first + len(entries) - 1
+        if not entries or (entries[0].index, entries[-1].index) != (request.first, last) or last > request.last:
+            raise LocalError(f"the entries that were read do not match the range {request.first}..{request.last}")
+        if request.peer == NOBODY:
+            stored_log.on_reloaded(state, request, entries)
+        else:
+            replication.on_log_read(state, request, entries)
+        self._settle()
+
+    def log_read_failed(self, request: LogRead, resumes_at: int, now: float) -> bool:
+        """Records that entries before `resumes_at` are missing or damaged. A peer that needs them gets a snapshot.
+
+        Returns False if the state machine needs the entries, in which case this member cannot continue.
+        """
+        state = self._state
+        state.now = now
+        state.log.stored_from = max(state.log.stored_from, request.first + 1, min(resumes_at, request.last + 1))
+        replication.on_log_read(state, request, ())
+        self._settle()
+        return request != state.reloading
+
     def compact(self, index: int) -> None:
-        """Drops the in-memory log up to `index`. Raises LocalError unless that entry is applied and in a snapshot.
+        """Stops sending the log up to `index`, from memory or disk. Raises LocalError unless it is applied and durable.
 
         While a peer is fetching a snapshot (`peers[id].snapshot`), the caller should keep the log after that snapshot,
         up to a size limit. Otherwise the peer cannot continue from the log once it has installed the snapshot, and must
         fetch another snapshot (safety rule 19, snapshot retention). The core does not enforce this.
         """
         state = self._state
-        if state.snapshot is None or index > min(state.snapshot.index, state.applied):
-            raise LocalError(f"cannot compact the log up to index {index}: no applied snapshot covers it")
+        if index > min(state.applied, max(state.durability.durable_index, state.log.start_index)):
+            raise LocalError(f"cannot compact the log up to index {index}, which is not both applied and durable")
+        state.log.stored_from = max(state.log.stored_from, index + 1)
         state.log.compact(index)
         state.configurations.compact(index)
 
@@ -367,7 +431,8 @@ class Core(Views):
             state.messages
             or state.promises
             or state.reads
-            or state.commit > state.handed_out
+            or (state.commit > state.handed_out and stored_log.can_deliver(state))
+            or state.log_reads
             or state.log.next_to_persist <= state.log.last_index
             or state.install is not None
             or state.fetch is not None
@@ -402,9 +467,10 @@ class Core(Views):
                 ready.messages_after_persist.append(message)
             else:  # The message depends on the data of an earlier Ready, which is still being written.
                 state.held.append((durability.last_sequence, message))
-        if state.commit > state.handed_out:
-            ready.committed = state.log.entries(state.handed_out + 1, state.commit)
-            state.handed_out = state.commit
+        if state.commit > state.handed_out and stored_log.can_deliver(state):
+            ready.committed = stored_log.deliver(state)
+        if state.log_reads:
+            ready.log_reads, state.log_reads = state.log_reads, []
         state.messages, state.promises, state.reads = [], [], []
         state.install = state.fetch = state.suspect_snapshot = None
         return ready

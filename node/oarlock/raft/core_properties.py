@@ -8,7 +8,8 @@ from __future__ import annotations
 from collections import Counter
 from typing import TypeAlias
 
-from oarlock.raft import membership, quorum, replication
+from oarlock.raft import membership, quorum, replication, stored_log
+from oarlock.raft.errors import LocalError
 from oarlock.raft.options import Options
 from oarlock.raft.progress import PeerProgress
 from oarlock.raft.state import RaftState, Role
@@ -94,7 +95,28 @@ class Views:
         return self._state.durability.durable_index
 
     @property
+    def delivered_index(self) -> int:
+        """The last index that was delivered to the state machine. It is below the commit index during a backlog."""
+        return self._state.handed_out
+
+    @property
+    def installed_index(self) -> int:
+        """The index of the last snapshot that replaced the log since this core was created, or 0."""
+        return self._state.log.installed_index
+
+    @property
+    def memory_bytes(self) -> int:
+        """The approximate memory that the log takes."""
+        return self._state.log.memory_bytes
+
+    @property
+    def needs_snapshot(self) -> bool:
+        """Whether a responsive peer needs a snapshot, and this leader has none that the log continues from."""
+        return stored_log.needs_snapshot(self._state)
+
+    @property
     def first_index(self) -> int:
+        """The first index of the log in memory."""
         return self._state.log.first_index
 
     @property
@@ -229,3 +251,10 @@ class Views:
     def entries(self, low: int, high: int) -> list[Entry]:
         """Returns the entries from `low` to `high` inclusive. Raises LocalError if any of them is not in the log."""
         return self._state.log.entries(low, high)
+
+    def committed_entries(self, first: int, max_bytes: int) -> list[Entry]:
+        """Returns about `max_bytes` of committed entries from `first`. Raises LocalError if it has left memory."""
+        state = self._state
+        if first < state.log.first_index:
+            raise LocalError(f"entry {first} was requested, but the log in memory starts at {state.log.first_index}")
+        return state.log.limited(first, state.commit, max_bytes)[0] if first <= state.commit else []

@@ -11,6 +11,8 @@ The driver must follow these ordering rules:
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from msgspec import Struct
 
 from oarlock.raft.messages import RaftMessage
@@ -33,6 +35,18 @@ class ReadReady(Struct, frozen=True):
     index: int
 
 
+class LogRead(Struct, frozen=True):
+    """A request to read committed entries from disk, for `peer` or, if that is NOBODY, for the state machine.
+
+    The result starts at `first`, has at least one entry, and ends at `last` or once it totals `max_bytes`.
+    """
+
+    peer: NodeId
+    first: int
+    last: int
+    max_bytes: int
+
+
 class Ready(Struct):
     token: PersistToken | None = None
     hard_state: HardState = HardState()  # The complete hard state. It is valid only if `token` is set.
@@ -48,3 +62,5 @@ class Ready(Struct):
     fetch: tuple[NodeId, SnapshotMeta] | None = None
     # A local snapshot that a peer rejected. Verify its file, and take a new snapshot if the file is damaged.
     suspect_snapshot: SnapshotMeta | None = None
+    # Entries to read from disk. Report each result with log_read() or log_read_failed(), in any order.
+    log_reads: Sequence[LogRead] = ()

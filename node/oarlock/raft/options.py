@@ -34,6 +34,9 @@ class Options:
     """The size limit of the leader's uncommitted entries. The same limit applies separately to the entries that are not
     yet on the leader's disk. A proposal is rejected if it would make either size exceed the limit."""
 
+    max_delivered_bytes: int = 8 * MIB
+    """The core delivers no more committed entries while the delivered but unapplied entries take this much memory."""
+
     def __post_init__(self) -> None:
         if not 0 < self.heartbeat_seconds < self.election_timeout_seconds:
             raise ValueError("the heartbeat interval must be positive and shorter than the election timeout")

@@ -2,7 +2,7 @@
 
     PROBE      The leader sends one append at a time until it finds the index at which the logs match.
     REPLICATE  The leader pipelines appends. `next` runs ahead of the acknowledgments, limited by a window.
-    SNAPSHOT   The peer needs entries that have been compacted. The leader offers a snapshot and stops sending appends.
+    SNAPSHOT   The peer needs entries that are no longer stored. The leader offers a snapshot instead of appends.
 
 Invariant: 0 <= match < next, and all entries up to `match` are durable on the peer.
 """
@@ -13,6 +13,7 @@ from collections import deque
 from dataclasses import dataclass, field
 from enum import StrEnum
 
+from oarlock.raft.effects import LogRead
 from oarlock.raft.types import NodeId, SnapshotMeta
 
 
@@ -44,6 +45,10 @@ class PeerProgress:
     match_at_heartbeat: int = 0
     inflight: deque[tuple[int, int]] = field(default_factory=deque)  # (last index, bytes) of each unacknowledged append
     inflight_bytes: int = 0
+    reading: LogRead | None = None  # The read from disk that is in progress for this peer.
+    # The (index, term) of the last offered snapshot, or of the last entry that was sent from disk.
+    continues_after: tuple[int, int] | None = None
+    probe_stride: int = 1  # How far the next probe steps back after a conflict with an entry on disk.
 
     @property
     def snapshot(self) -> int:
@@ -68,6 +73,7 @@ class PeerProgress:
         self.paused = False
         self._clear()
         self.offer = meta
+        self.continues_after = (meta.index, meta.term)
         self.offered_at = now
 
     def _clear(self) -> None:

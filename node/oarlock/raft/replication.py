@@ -10,10 +10,13 @@ Invariants:
 
 from __future__ import annotations
 
-from oarlock.raft import quorum, snapshots
+from collections.abc import Sequence
+
+from oarlock.raft import quorum, snapshots, stored_log
 from oarlock.raft.configurations import placed_of
+from oarlock.raft.effects import LogRead
 from oarlock.raft.errors import RemoteError
-from oarlock.raft.log import size_of
+from oarlock.raft.log import batch_of, size_of
 from oarlock.raft.messages import Append, AppendReply, Heartbeat, HeartbeatReply
 from oarlock.raft.progress import PeerProgress, ProgressState
 from oarlock.raft.state import RaftState
@@ -56,15 +59,27 @@ def _send_pipelined(state: RaftState, peer: PeerProgress) -> None:
 
 
 def _send_append(state: RaftState, peer: PeerProgress, *, with_entries: bool) -> bool:
-    """Sends one append from `peer.next`. If that entry is compacted, tries to offer a snapshot and returns False."""
+    """Sends one append from `peer.next`.
+
+    If that entry has left memory, requests it from disk or tries to offer a snapshot, and returns False.
+    """
     previous = peer.next - 1
     previous_term = state.log.term_at(previous)
     if previous_term is None:
-        snapshots.offer(state, peer)
+        if stored_log.serves_from_log(state, peer, previous):
+            stored_log.read_for_peer(state, peer)
+        else:
+            snapshots.offer(state, peer)
         return False
     entries: tuple[Entry, ...] = ()
     if with_entries and peer.next <= state.log.last_index:
         entries = state.log.batch(peer.next, state.options.max_append_bytes)
+    _send_entries(state, peer, previous_term, entries)
+    return True
+
+
+def _send_entries(state: RaftState, peer: PeerProgress, previous_term: int, entries: tuple[Entry, ...]) -> None:
+    previous = peer.next - 1
     state.send(Append(state.id, peer.id, state.term, previous, previous_term, state.commit, entries))
     sent_commit = entries[-1].index if entries else previous
     if sent_commit > state.commit:
@@ -73,7 +88,33 @@ def _send_append(state: RaftState, peer: PeerProgress, *, with_entries: bool) ->
         peer.sent_commit = sent_commit
     if entries and peer.state is ProgressState.REPLICATE:
         peer.sent(entries[-1].index, sum(map(size_of, entries)))
-    return True
+
+
+def on_log_read(state: RaftState, request: LogRead, entries: Sequence[Entry]) -> None:
+    """Sends entries that were read from disk, if the peer still needs them. `entries` is empty if the read failed."""
+    peer = state.peers.get(request.peer)
+    if peer is None or peer.reading != request:
+        return
+    peer.reading = None
+    previous, offset = peer.next - 1, peer.next - request.first
+    if not entries or not 0 <= offset <= len(entries) or not stored_log.serves_from_log(state, peer, previous):
+        return
+    term = entries[offset - 1].term if offset else stored_log.known_term(state, peer, previous)
+    if term is None:
+        return
+    options = state.options
+    if peer.state is ProgressState.PROBE and not peer.paused:
+        _send_entries(state, peer, term, batch_of(entries, offset, options.max_append_bytes))
+        peer.paused = True
+    elif peer.state is ProgressState.REPLICATE:
+        window = (options.max_inflight_appends, options.max_inflight_bytes)
+        if peer.window_is_full(*window):  # The read was for a stalled peer (see `on_heartbeat_reply`).
+            _send_entries(state, peer, term, ())
+        while offset < len(entries) and not peer.window_is_full(*window):
+            batch = batch_of(entries, offset, options.max_append_bytes)
+            _send_entries(state, peer, term, batch)
+            offset, term = offset + len(batch), batch[-1].term
+        peer.continues_after = (peer.next - 1, term)
 
 
 def send_heartbeats(state: RaftState) -> None:
@@ -159,13 +200,18 @@ def on_append_reply(state: RaftState, message: AppendReply) -> None:
         # The hint is the last entry at which the follower's log could match. The leader also skips its own entries
         # if their term is higher than the hint's term. A repair then needs only one probe per term.
         try_at, _ = state.log.last_not_above(message.hint_index, message.hint_term)
-        peer.refused(message.index, try_at)
+        if message.hint_index == message.index and state.log.stored_from < try_at <= state.log.start_index:
+            # The terms on disk are unknown, so the steps double instead. A probe that is too early does no harm.
+            if peer.refused(message.index, max(try_at - peer.probe_stride, state.log.stored_from)):
+                peer.probe_stride *= 2
+        else:
+            peer.refused(message.index, try_at)
         return
     advanced = peer.accepted(message.index)
     found = peer.state is ProgressState.PROBE and (advanced or message.index == peer.match)
     # The peer does not have to reach the offered snapshot. The leader resumes sending appends as soon as its log has
     # all entries after the peer's match index.
-    arrived = peer.state is ProgressState.SNAPSHOT and peer.match >= state.log.start_index
+    arrived = peer.state is ProgressState.SNAPSHOT and stored_log.serves_from_log(state, peer, peer.match)
     if found or arrived:
         peer.become_replicate()
     elif peer.state is ProgressState.SNAPSHOT and peer.match >= peer.snapshot:

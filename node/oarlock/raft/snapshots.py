@@ -12,6 +12,7 @@ the snapshot.
 
 from __future__ import annotations
 
+from oarlock.raft import stored_log
 from oarlock.raft.errors import RemoteError
 from oarlock.raft.messages import AppendReply, SnapshotOffer, SnapshotRefusal
 from oarlock.raft.progress import PeerProgress, ProgressState
@@ -27,8 +28,8 @@ def offer(state: RaftState, peer: PeerProgress) -> None:
     If the peer rejects a snapshot, the leader waits one election timeout before offering it again. An immediate retry
     would probably fail for the same reason, such as a full disk on the peer or a damaged file on the leader.
     """
-    meta = state.snapshot
-    if meta is None or meta.index < state.log.start_index or peer.leaving:
+    meta = stored_log.usable_snapshot(state)
+    if meta is None or peer.leaving:
         return
     if meta == peer.declined and state.within_election_timeout(peer.declined_at):
         return
@@ -98,7 +99,8 @@ def install(state: RaftState, meta: SnapshotMeta) -> bool:
     state.log.restart(meta.index, meta.term, meta.time_ms)
     state.configurations.restart(meta.placed)
     state.configuration_changed()
-    state.commit = state.handed_out = meta.index
+    state.commit = meta.index
+    stored_log.skip_to(state, meta.index)
     state.notice_removal()
     state.snapshot = meta
     state.install = state.installing = meta

@@ -11,7 +11,8 @@ Invariants:
 from __future__ import annotations
 
 import random
-from collections import Counter
+from collections import Counter, deque
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
 
@@ -20,12 +21,12 @@ from msgspec import Struct
 from oarlock.raft import quorum
 from oarlock.raft.configurations import Configurations
 from oarlock.raft.durability import Durability
-from oarlock.raft.effects import ReadReady
+from oarlock.raft.effects import LogRead, ReadReady
 from oarlock.raft.log import Log, size_of
 from oarlock.raft.messages import RaftMessage
 from oarlock.raft.options import Options
 from oarlock.raft.progress import PeerProgress
-from oarlock.raft.types import NOBODY, Member, NodeId, SnapshotMeta
+from oarlock.raft.types import NOBODY, Entry, Member, NodeId, SnapshotMeta
 
 
 class Role(StrEnum):
@@ -82,6 +83,13 @@ class RaftState:
     smallest_majority: int = 0  # The number of voters that form a majority in the smaller half of the configuration.
     membership_is_stable: bool = False  # The leader has found that the active configuration requires no further step.
 
+    # The log on disk, and the delivery to the state machine (see stored_log.py)
+    prefers_snapshots: bool = False
+    delivered: deque[tuple[int, int]] = field(default_factory=deque)  # (last index, bytes) of each unapplied delivery
+    delivered_bytes: int = 0
+    reloading: LogRead | None = None  # The read that is in progress for the state machine.
+    reloaded: Sequence[Entry] = ()  # The result of that read, which follows `handed_out`.
+
     # Election state
     votes: dict[NodeId, bool] = field(default_factory=dict)
     election_deadline: float = 0.0
@@ -118,6 +126,7 @@ class RaftState:
     # Messages from `promises` that are waiting for a persist token. Each is paired with that token's sequence number.
     held: list[tuple[int, RaftMessage]] = field(default_factory=list)
     reads: list[ReadReady] = field(default_factory=list)
+    log_reads: list[LogRead] = field(default_factory=list)
     fetch: tuple[NodeId, SnapshotMeta] | None = None
     install: SnapshotMeta | None = None
     suspect_snapshot: SnapshotMeta | None = None

@@ -103,6 +103,15 @@ class PlacedConfiguration(Struct, frozen=True, array_like=True):
         return f"{self.term}.{self.index}"
 
 
+class LogBase(Struct, frozen=True, array_like=True):
+    """The committed entry after which the log in memory starts, and the configuration that was active at that entry."""
+
+    index: int
+    term: int
+    time_ms: int
+    placed: PlacedConfiguration
+
+
 class SnapshotMeta(Struct, frozen=True, array_like=True):
     """The metadata of a snapshot, which covers the log up to `index`.
 

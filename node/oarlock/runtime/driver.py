@@ -28,11 +28,12 @@ from oarlock.peers.messages import ClusterTime, Forward, ForwardReply, PeerMessa
 from oarlock.peers.transport import Transport
 from oarlock.raft.core import Core
 from oarlock.raft.errors import InvariantViolated
+from oarlock.raft.log import base_of
 from oarlock.raft.messages import Append, AppendReply, Heartbeat, HeartbeatReply
 from oarlock.raft.options import Options
 from oarlock.raft.state import Role
 from oarlock.raft.types import Entry, EntryKind, HardState, Member, NodeId, SnapshotMeta
-from oarlock.runtime.applier import SLICE_SECONDS, Applier
+from oarlock.runtime.applier import JOB_BYTES, SLICE_SECONDS, Applier
 from oarlock.runtime.driver_callbacks import ChangeNotifier, DriverCallbacks
 from oarlock.runtime.errors import OUTDATED, RequestError, StateDiverged, disabled_by, stopping
 from oarlock.runtime.event_history import EventHistory
@@ -40,6 +41,7 @@ from oarlock.runtime.execution.coordinator import ExecutionCoordinator
 from oarlock.runtime.injected_dependencies import Host
 from oarlock.runtime.integrity.monitor import Integrity
 from oarlock.runtime.leader_state_requests import LeaderRequests
+from oarlock.runtime.log_tail import LogTail
 from oarlock.runtime.metrics import Counters
 from oarlock.runtime.replica.forwarding import ForwardSlot, PendingWrite, leader_requests_of
 from oarlock.runtime.replica.reads import PendingLeaderRequest
@@ -53,7 +55,9 @@ from oarlock.runtime.startup.crash_recovery import StartupState, drop_states, ne
 from oarlock.runtime.timer import Timer
 from oarlock.runtime.wal_thread import Durable, Submission
 from oarlock.storage.directory import DataDirectory
+from oarlock.storage.errors import Corrupt
 from oarlock.storage.frame import Frame
+from oarlock.storage.stored_entries import part_in_memory
 from oarlock.storage.wal import Wal
 
 T = TypeVar("T")
@@ -116,6 +120,7 @@ class Driver:
         self._wal = host.log_thread(
             recovered.wal, self.loop, self._on_durable, self._wal_failed, self._space_changed, host.work_clock
         )
+        self.log_tail: LogTail = LogTail(self, recovered.wal, self._wal, self._halt_on_error)
         # the state machine's last housekeeping command
         self.housekeeping_result: asyncio.Future[Result] = self.loop.create_future()
         self.housekeeping_result.cancel()  # No such command is pending yet.
@@ -129,6 +134,7 @@ class Driver:
         self.execution: ExecutionCoordinator | None = None
         if machine.executes_since:
             self.execution = ExecutionCoordinator(self, cast(ExecutingMachine, machine).executor)
+        self.log_tail.restrict_peers()
         self._wal.start()
         if recovered.snapshot is not None and not recovered.reused_state:
             self.snapshots.write_back(recovered.environment.path, recovered.snapshot)
@@ -323,6 +329,7 @@ class Driver:
         assert self.halted, "halt first"
         await self._applier.close()  # This comes first, because a swap in progress needs the snapshot thread.
         await self.snapshots.close()
+        await self.log_tail.close()
         await self._wal.close()
         try:
             await asyncio.to_thread(sync_state, self.directory)
@@ -372,10 +379,13 @@ class Driver:
                 if ready.committed:
                     self._observe_commits(ready.committed, now)
                 self._applier.run()
-            elif changes_access(ready.committed):  # A permission change takes effect only when it is applied.
+            elif changes_access(ready.committed) or replica.core.delivered_index < replica.core.commit_index:
+                # A permission change takes effect only when it is applied, and a backlog needs no time to grow.
                 self._applier.run()
             else:
                 self._applier.run_later(watched=bool(self._callbacks.applied))
+        for request in ready.log_reads:
+            self.log_tail.serve(request)
         if ready.fetch is not None:
             self.fetch(*ready.fetch)
         if ready.suspect_snapshot is not None:
@@ -457,6 +467,7 @@ class Driver:
             return
         if not self._iteration_scheduled and self.replica.has_work():
             self.wake()
+        self.log_tail.appended()
 
     def _wal_failed(self, error: BaseException) -> None:
         self.halt()
@@ -468,6 +479,7 @@ class Driver:
             log.error("disk_full", effect="writes are blocked until disk space is available")
             self.replica.reports.low_on_space = True
             self.loop.run_in_executor(None, self.directory.ballast.release)
+            self.log_tail.release()
 
     # -- state machine ----------------------------------------------------------------------------------------------
 
@@ -514,7 +526,8 @@ class Driver:
     async def _catch_up(self, environment: Environment) -> None:
         """Applies log entries to the replacement state until it reaches the current state's applied index."""
         while (first := environment.applied.index + 1) <= (last := self.environment.applied.index):
-            job = environment.begin(self.core.entries(first, min(last, first + job_length(first) - 1)))
+            entries = await self.log_tail.read(first, JOB_BYTES)
+            job = environment.begin(entries[: min(last + 1 - first, job_length(first))])
             while not job.run(SLICE_SECONDS, self.host.work_clock):  # noqa: ASYNC110
                 await asyncio.sleep(0)
             job.commit()
@@ -582,7 +595,7 @@ class Driver:
         if self.halted:
             return
         self.core.snapshot_taken(meta)
-        self.snapshots.release_log()
+        self.log_tail.release()
 
     def snapshot_fetched(self, meta: SnapshotMeta) -> None:
         if self.halted:
@@ -601,6 +614,7 @@ class Driver:
     # -- internals --------------------------------------------------------------------------------------------------
 
     def _create_core(self, hard_state: HardState, entries: Sequence[Entry], snapshot: SnapshotMeta | None) -> Core:
+        base, entries = part_in_memory(base_of(snapshot), entries)
         return Core(
             self.directory.identity.node_id,
             rng=self.host.rng,
@@ -608,9 +622,12 @@ class Driver:
             options=Options(
                 election_timeout_seconds=self.settings.election_timeout_seconds,
                 heartbeat_seconds=self.settings.heartbeat_seconds,
+                max_delivered_bytes=max(1, self.settings.backlog_bytes // 8),
             ),
             hard_state=hard_state,
             snapshot=snapshot,
+            base=base,
+            stored_from=self.log_tail.stored_from,
             entries=entries,
             applied=self.environment.applied.index,
         )
@@ -649,11 +666,11 @@ class Driver:
     def _halt_on_error(self, error: BaseException) -> None:
         """Halts the driver after an error.
 
-        Three kinds of error disable the member: a violated Raft invariant, a diverged state, and data from a newer
+        These errors disable the member: a violated Raft invariant, a damaged log, a diverged state, data from a newer
         version. The process then keeps running to report the problem. After any other error, the member's condition is
         unknown, so the process exits.
         """
-        if isinstance(error, (InvariantViolated, StateDiverged, *OUTDATED)):
+        if isinstance(error, (InvariantViolated, Corrupt, StateDiverged, *OUTDATED)):
             self.halt()
             disabled = disabled_by(error)
             if isinstance(error, StateDiverged) and self.machine.class_version and not self.replica.writes.executes:

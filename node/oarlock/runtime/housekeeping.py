@@ -53,6 +53,7 @@ async def run_housekeeping(node: NodeState) -> None:
     if driver is not None and not driver.halted:
         await attempt("finish the bootstrap", finish_bootstrap(node))
         await attempt("manage disk space", _manage_disk_space(node, driver))
+        await attempt("limit the log", driver.log_tail.maintain(node.disk.free_bytes))
         await attempt("take snapshots and compact the log", _snapshot_and_compact(node.disk, driver))
         await attempt("maintain the state machine", _maintain_machine(node, driver))
         await attempt("save the authentication state", _save_auth_switch(node))

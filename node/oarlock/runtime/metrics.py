@@ -127,6 +127,20 @@ class Counters:
     wal_bytes_written: int = metric_field(
         int, Section.DISK, "oarlock_wal_written_bytes_total", "counter", "Bytes written to the Raft log."
     )
+    wal_entries_read: int = metric_field(
+        int,
+        Section.DISK,
+        "oarlock_wal_read_entries_total",
+        "counter",
+        "Log entries read from disk for a lagging peer, or to be applied.",
+    )
+    wal_read_failures: int = metric_field(
+        int,
+        Section.DISK,
+        "oarlock_wal_read_failures_total",
+        "counter",
+        "Damaged or unreadable parts of the Raft log that were found after startup.",
+    )
     snapshot_seconds: Histogram = metric_field(
         lambda: Histogram(SLOW_SECONDS),
         Section.SNAPSHOTS,

@@ -41,7 +41,11 @@ class NodeSettings:
     temporary_snapshot_seconds: float = 120.0  # how long an unused temporary snapshot or partial download is kept
     paced_copy_bytes: int = 128 << 20  # A larger copy or download is synced in steps while it is written.
     segment_bytes: int = 16 << 20
-    trailing_bytes: int = 16 << 20  # how much of the log before a snapshot stays in memory for lagging peers
+    # The next four settings implement safety rule 48 (log tail).
+    trailing_bytes: int = 16 << 20  # how much of the log stays in memory for lagging peers
+    backlog_bytes: int = 64 << 20  # how much of the log stays in memory while it waits to be applied
+    log_tail_seconds: float = 600.0  # how long the log stays on disk for lagging peers
+    log_tail_bytes: int = 256 << 20  # the size limit of that log; with 0, peers receive a snapshot where possible
     # The next two settings implement safety rule 5 (disk failures and full disks).
     low_space_bytes: int = 64 << 20  # the free space below which puts are rejected
     ballast_bytes: int = 8 << 20  # reserved space that is released on a full disk, so that deletes can still be written

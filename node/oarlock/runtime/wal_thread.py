@@ -17,6 +17,7 @@ import itertools
 import queue
 import threading
 import time
+from collections import deque
 from collections.abc import Callable, Sequence
 from typing import Any, TypeAlias, TypeVar
 
@@ -86,6 +87,7 @@ class WalThread:
         self._full = False
         self._batch: list[Submission] = []
         self._calls: list[Callable[[], None]] = []
+        self._freeing: deque[Callable[[], None]] = deque()
         self._ending = False
         self.ended = False
 
@@ -97,8 +99,11 @@ class WalThread:
     def submit(self, submission: Submission) -> None:
         self.put(submission)
 
-    def call(self, function: Callable[[Wal], Any]) -> asyncio.Future[Any]:
-        """Runs `function(wal)` on the thread. The future receives its result or its exception."""
+    def call(self, function: Callable[[Wal], Any], *, frees_space: bool = False) -> asyncio.Future[Any]:
+        """Runs `function(wal)` on the thread. The future receives its result or its exception.
+
+        The call runs after the queued writes. With `frees_space`, it runs before them, as they may need the space.
+        """
         future: asyncio.Future[Any] = self._loop.create_future()
 
         def run() -> None:
@@ -111,7 +116,9 @@ class WalThread:
             else:
                 self._report(_resolve, future, result)
 
-        self.put(run)
+        if frees_space:
+            self._freeing.append(run)
+        self.put(_noop if frees_space else run)
         return future
 
     def inspect(self, view: Callable[[Wal], T]) -> T:
@@ -186,6 +193,8 @@ class WalThread:
                 self._calls.append(item)
         if not self._batch and not items:
             return 0.0 if self._do_idle_work() else None
+        while self._freeing:
+            self._freeing.popleft()()
         while self._batch:
             if not self._write():
                 return NO_SPACE_SECONDS

@@ -20,6 +20,18 @@ class Corrupt(StorageError):
     """
 
 
+class LogUnavailable(StorageError):
+    """Entries cannot be read from the log. The entries from the index `resumes_at` on are not affected."""
+
+    def __init__(self, message: str, resumes_at: int) -> None:
+        super().__init__(message)
+        self.resumes_at = resumes_at
+
+
+class LogDamaged(LogUnavailable):
+    """A frame of the log failed its checks when it was read after startup (safety rule 48, log tail)."""
+
+
 class WalFailed(StorageError):
     """A write, sync or read failed.
 

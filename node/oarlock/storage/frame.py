@@ -110,8 +110,8 @@ def encode_header(
     return fixed + _CRC.pack(crc), crc
 
 
-def decode_header(data: bytes, offset: int, segment: int, nonce: bytes) -> Header | None:
-    """Decodes the frame header at `offset` in `data`, which is the content of a segment.
+def decode_header(data: bytes, offset: int, segment: int, nonce: bytes, base: int = 0) -> Header | None:
+    """Decodes the frame header at `offset` in `data`, which is the content of a segment from the byte `base` on.
 
     Returns None if the header is damaged, or if the nonce, segment or offset that it records is not the expected value.
     """
@@ -125,15 +125,15 @@ def decode_header(data: bytes, offset: int, segment: int, nonce: bytes) -> Heade
     if crc != crc32c(data[offset:fixed_end]):
         return None
     position = LogPosition(numbers[0], numbers[1])
-    if position != (segment, offset):
+    if position != (segment, base + offset):
         return None
     follows, watermark = LogPosition(numbers[2], numbers[3]), LogPosition(numbers[4], numbers[5])
     return Header(position, follows, watermark, numbers[6], flags != 0, count, numbers[7], numbers[8], crc)
 
 
-def decode_frame(data: bytes, header: Header) -> Frame | None:
+def decode_frame(data: bytes, header: Header, base: int = 0) -> Frame | None:
     """Decodes the payload that follows a valid header. Returns None if the payload is incomplete or damaged."""
-    start = header.position.offset + HEADER_BYTES
+    start = header.position.offset - base + HEADER_BYTES
     payload = data[start : start + header.length]
     if len(payload) != header.length or crc32c(payload) != header.payload_crc:
         return None
@@ -144,13 +144,13 @@ def decode_frame(data: bytes, header: Header) -> Frame | None:
     return frame if len(frame.entries) == header.entries else None
 
 
-def headers_after(data: bytes, offset: int, segment: int, nonce: bytes) -> list[Header]:
+def headers_after(data: bytes, offset: int, segment: int, nonce: bytes, base: int = 0) -> list[Header]:
     """Returns every valid, aligned header in `data` from `offset` onward, whether or not its payload is intact."""
     headers = []
     start = offset
     needle = _PREFIX.pack(_MAGIC, FORMAT_VERSION, nonce)
     while (at := data.find(needle, start)) >= 0:
-        header = decode_header(data, at, segment, nonce) if at % ALIGNMENT_BYTES == 0 else None
+        header = decode_header(data, at, segment, nonce, base) if (base + at) % ALIGNMENT_BYTES == 0 else None
         if header is not None:
             headers.append(header)
         start = at + 1

@@ -18,31 +18,49 @@ Invariants:
       segment 4 [ a b c | d e     ]    Before: d and e are readable but not confirmed.
       segment 5 [ f     ]
       segment 6 [ d e f settle ]       After: the first frame follows c, so segment 4 ends at c and 5 is ignored.
+
+* Recovery can skip the frames of segments that a checkpoint covers. The result is the same as if those segments had
+  been deleted. Their frames are checked before any later use (safety rule 48, log tail).
 """
 
 from __future__ import annotations
 
 from bisect import bisect_right
 from collections import deque
+from collections.abc import Sequence
+from contextlib import closing
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from oarlock.raft.log import ENTRY_MEMORY_BYTES
 from oarlock.raft.types import Entry, HardState, SnapshotMeta
 from oarlock.storage.errors import Corrupt
-from oarlock.storage.filesystem import CHUNK_BYTES, FileSystem, read_file
+from oarlock.storage.filesystem import CHUNK_BYTES, FileSystem
 from oarlock.storage.frame import (
+    FORMAT_VERSION,
     HEADER_BYTES,
     ORIGIN,
     Frame,
     Header,
     LogPosition,
-    decode_frame,
     decode_header,
     frame_bytes,
     headers_after,
 )
+from oarlock.storage.log_index import LogIndex
 from oarlock.storage.replay import Gap, Outline, Replay
-from oarlock.storage.segment import SEGMENT_HEADER_BYTES, Segment, decode_segment_header, list_segments, segment_path
+from oarlock.storage.segment import (
+    SEGMENT_HEADER_BYTES,
+    Segment,
+    decode_segment_header,
+    format_of,
+    list_segments,
+    read_frames,
+    segment_path,
+)
+from oarlock.storage.stored_entries import StoredEntries
+
+MEMORY_BYTES = 64 << 20
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,11 +70,13 @@ class RecoveredLog:
     `entries` are contiguous. A snapshot marker is a record that restarts the log at a snapshot. If the segment with the
     marker still exists, the entries start right after the marker. If the oldest segments were deleted, the entries can
     start at any index. `cut_bytes` is the size of the torn tail that was dropped.
+
+    If the log is too long for memory, `entries` reads from disk, so slice the sequence instead of copying it.
     """
 
     hard_state: HardState
     marker: SnapshotMeta | None
-    entries: tuple[Entry, ...]
+    entries: Sequence[Entry]
     cut_bytes: int
 
 
@@ -70,6 +90,8 @@ class LogScan:
     recovered: RecoveredLog
     segments: list[Segment]
     outline: Outline
+    index: LogIndex
+    version: int  # The highest format version of any segment file.
     present: list[int]  # The sequence numbers of all segment files, live or not.
     watermark: LogPosition = ORIGIN  # The highest watermark.
     # The live frames that are not confirmed, each with its `keeps_tail` flag.
@@ -85,30 +107,35 @@ class _SegmentStart:
     first: Header | None
 
 
-def scan(directory: Path, files: FileSystem) -> LogScan:
-    """Reads and validates the log in `directory`. Raises Corrupt, NewerFormat or OSError."""
+def scan(directory: Path, files: FileSystem, needed_from: int = 0, memory_bytes: int = MEMORY_BYTES) -> LogScan:
+    """Reads and validates the log in `directory`. Raises Corrupt, NewerFormat or OSError.
+
+    Skips the segments before the entry at `needed_from`, and keeps about `memory_bytes` of committed entries in memory.
+    """
     starts = {sequence: _read_segment_start(directory, files, sequence) for sequence in list_segments(directory, files)}
     chain = _chain(starts)
-    reader = _LogReader(files)
+    live = [starts[sequence].segment for sequence in chain]
+    links = [starts[sequence].first for sequence in chain]
+    limits = [link.follows.offset for link in links[1:] if link is not None] + [last.size_bytes for last in live[-1:]]
+    skipped, skipped_from = _skip(files, live, limits, needed_from) if needed_from and all(links) else (0, 0)
+    reader = _LogReader(files, live[:skipped], skipped_from, memory_bytes)
     end = ORIGIN
-    for number, sequence in enumerate(chain, 1):
-        segment_start = starts[sequence]
-        next_header = starts[chain[number]].first if number < len(chain) else None
-        limit = next_header.follows.offset if next_header is not None else segment_start.segment.size_bytes
-        end = reader.segment(segment_start.segment, limit)
-        if next_header is not None and end.offset != limit:
+    for segment, limit in zip(live[skipped:], limits[skipped:], strict=True):
+        end = reader.segment(segment, limit)
+        if end.offset != limit:
             break
     cut_bytes = _check_rest(starts, files, end)
-    live = [starts[sequence].segment for sequence in chain]
     state = reader.replay
     hard_state = state.hard_state
     # The stored commit index can be ahead of the log, because a leader can commit before its own write is durable.
     if state.last_index is not None:
         hard_state = HardState(hard_state.term, hard_state.vote, min(hard_state.commit, state.last_index))
     return LogScan(
-        recovered=RecoveredLog(hard_state, state.marker, tuple(state.entries), cut_bytes),
+        recovered=RecoveredLog(hard_state, state.marker, reader.entries(), cut_bytes),
         segments=[segment for segment in live if segment.sequence <= end.segment],
         outline=state.outline(),
+        index=reader.index,
+        version=max((start.segment.version for start in starts.values()), default=FORMAT_VERSION),
         present=list(starts),
         watermark=reader.watermark,
         tail=[(frame, header.keeps_tail) for _, header, frame in reader.tail],
@@ -128,7 +155,8 @@ def _read_segment_start(directory: Path, files: FileSystem, sequence: int) -> _S
         files.close(handle)
     nonce = decode_segment_header(data, sequence)
     return _SegmentStart(
-        Segment(sequence, path, nonce, size), decode_header(data, SEGMENT_HEADER_BYTES, sequence, nonce)
+        Segment(sequence, path, nonce, size, format_of(data)),
+        decode_header(data, SEGMENT_HEADER_BYTES, sequence, nonce),
     )
 
 
@@ -155,10 +183,29 @@ def _chain(starts: dict[int, _SegmentStart]) -> list[int]:
     return chain[::-1]
 
 
+def _skip(files: FileSystem, live: list[Segment], limits: list[int], needed_from: int) -> tuple[int, int]:
+    """Returns how many of the oldest segments are not needed for the log from `needed_from` on, and their first index.
+
+    A frame replaces the log from its first entry onward, so no earlier frame affects that part of the log. This
+    function therefore describes each skipped segment by the first entry of the segments after it.
+    """
+    count, first, time_ms = 0, 0, 0
+    for at in reversed(range(len(live))):
+        segment = live[at]
+        if count:
+            segment.end, segment.max_index, segment.time_ms = limits[at], first - 1, time_ms
+        with closing(read_frames(files, segment, SEGMENT_HEADER_BYTES, limits[at])) as frames:
+            entry = next((frame.entries[0] for _, frame in frames if frame.entries), None)
+        if entry is not None and entry.index <= (first or needed_from):
+            count, first, time_ms = count or at, entry.index, entry.time_ms
+    # If the oldest segment shows no entry, it may be damaged. Only indexing it can tell where the log starts.
+    return count, first if count and entry is not None else 0
+
+
 class _LogReader:
     """Reads frames in order and adds them to a Replay."""
 
-    def __init__(self, files: FileSystem) -> None:
+    def __init__(self, files: FileSystem, skipped: list[Segment], skipped_from: int, memory_bytes: int) -> None:
         self._files = files
         self._crc: int | None = None  # The header CRC of the previous frame, or None before the first frame is read.
         self._end: LogPosition | None = None
@@ -167,29 +214,33 @@ class _LogReader:
         self.watermark = ORIGIN
         self.tail: deque[tuple[LogPosition, Header, Frame]] = deque()
         self.marks: list[tuple[int, int]] = []
+        self.index = LogIndex(files, skipped, skipped_from)
+        self._memory_bytes = self._bytes_until_trim = memory_bytes
+        for segment in skipped:
+            self.bytes += segment.end - SEGMENT_HEADER_BYTES
+            if not self.marks or self.marks[-1][0] < segment.max_index:
+                self.marks.append((segment.max_index, self.bytes))
+
+    def entries(self) -> Sequence[Entry]:
+        replay, recent = self.replay, tuple(self.replay.entries)
+        if not recent or replay.first_index == recent[0].index:
+            return recent
+        indexes = range(replay.first_index, recent[-1].index + 1)
+        return StoredEntries(self.index, indexes, recent, replay.trimmed_configurations)
 
     def segment(self, segment: Segment, limit: int) -> LogPosition:
         """Reads one segment up to the offset `limit`. Returns the position at which its live frames end."""
-        data = read_file(self._files, segment.path)
-        offset = SEGMENT_HEADER_BYTES
-        segment.end = offset
-        while offset < limit:
-            header = decode_header(data, offset, segment.sequence, segment.nonce)
-            if header is None or not self._connects(header):
-                break
-            end = header.end
-            if end.offset > limit:
-                break
-            frame = decode_frame(data, header)
-            if frame is None:
-                break
-            try:
-                self.replay.add(frame, header.keeps_tail)
-            except Gap as gap:
-                raise Corrupt(f"the log has a gap at {header.position}: {gap}") from gap
-            self._record_frame(header, end, frame, segment)
-            offset = end.offset
-        return LogPosition(segment.sequence, offset)
+        segment.end = SEGMENT_HEADER_BYTES
+        with closing(read_frames(self._files, segment, segment.end, limit)) as frames:
+            for header, frame in frames:
+                if segment.end == SEGMENT_HEADER_BYTES and not self._connects(header):
+                    break
+                try:
+                    self.replay.add(frame, header.keeps_tail)
+                except Gap as gap:
+                    raise Corrupt(f"the log has a gap at {header.position}: {gap}") from gap
+                self._record_frame(header, header.end, frame, segment)
+        return LogPosition(segment.sequence, segment.end)
 
     def _connects(self, header: Header) -> bool:
         if self._crc is None:
@@ -204,6 +255,11 @@ class _LogReader:
             self.tail.popleft()
         segment.end = end.offset
         segment.note(frame, header.keeps_tail)
+        self.index.add(segment, header.position.offset, frame, header.keeps_tail)
+        self._bytes_until_trim -= header.length + header.entries * ENTRY_MEMORY_BYTES
+        if self._bytes_until_trim < 0:
+            self._bytes_until_trim = self._memory_bytes // 2
+            self.replay.trim(self._memory_bytes // 2)
         self.bytes += frame_bytes(header.length)
         if frame.entries:
             add_mark(self.marks, frame.entries[0].index, frame.entries[-1].index, self.bytes)
@@ -219,28 +275,31 @@ def _check_rest(starts: dict[int, _SegmentStart], files: FileSystem, end: LogPos
         if sequence < end.segment:
             continue
         start = end.offset if sequence == end.segment else SEGMENT_HEADER_BYTES
-        data = _written_part(read_file(files, segment_start.segment.path), start)
-        padded = data + bytes(HEADER_BYTES)  # Trailing zeros were stripped, but a header can end in zeros.
-        for header in headers_after(padded, start, sequence, segment_start.segment.nonce):
-            if header.watermark > end:
-                raise Corrupt(
-                    f"the log is damaged at {end}: there is no valid frame at that position, but the frame at "
-                    f"{header.position} shows that the log was durable up to {header.watermark}"
-                )
-        cut_bytes += max(0, len(data) - start)
+        cut_bytes += _check_segment_rest(files, segment_start.segment, start, end)
     return cut_bytes
 
 
-def _written_part(data: bytes, start: int) -> bytes:
-    """Returns `data` without its trailing zeros, but keeps at least `start` bytes.
-
-    A segment often consists mostly of zeros, so they are skipped in large chunks.
-    """
-    zeros = bytes(CHUNK_BYTES)
-    length = len(data)
-    while length - CHUNK_BYTES >= start and data[length - CHUNK_BYTES : length] == zeros:
-        length -= CHUNK_BYTES
-    return data[:start] + data[start:length].rstrip(b"\0")
+def _check_segment_rest(files: FileSystem, segment: Segment, start: int, end: LogPosition) -> int:
+    """Checks one segment from the offset `start`, and returns the size of that part without its trailing zeros."""
+    written = start
+    zeros = bytes(min(CHUNK_BYTES + HEADER_BYTES, segment.size_bytes))
+    handle = files.open(segment.path)
+    try:
+        for base in range(start, segment.size_bytes, CHUNK_BYTES):
+            data = files.read(handle, CHUNK_BYTES + HEADER_BYTES, base)  # A header can span two chunks.
+            if zeros.startswith(data):
+                continue
+            written = base + len(data.rstrip(b"\0"))
+            padded = data + bytes(HEADER_BYTES)  # The file may have lost the zeros at the end of a header.
+            for header in headers_after(padded, 0, segment.sequence, segment.nonce, base):
+                if header.watermark > end:
+                    raise Corrupt(
+                        f"the log is damaged at {end}: there is no valid frame at that position, but the frame at "
+                        f"{header.position} shows that the log was durable up to {header.watermark}"
+                    )
+    finally:
+        files.close(handle)
+    return written - start
 
 
 MARK_BYTES = 256 * 1024

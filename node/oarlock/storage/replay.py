@@ -17,7 +17,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from oarlock.raft.types import Entry, HardState, SnapshotMeta
+from oarlock.raft.log import memory_of
+from oarlock.raft.types import Entry, EntryKind, HardState, SnapshotMeta
 from oarlock.storage.frame import Frame
 
 
@@ -101,12 +102,37 @@ class Outline:
 
 
 class Replay:
-    """A log that is being replayed. `entries` are contiguous, and start after the marker if there is one."""
+    """A log that is being replayed. `entries` are contiguous, and start after the marker if there is one.
+
+    After `trim`, `entries` are only the end of the log, which starts at `first_index`.
+    """
 
     def __init__(self) -> None:
         self.hard_state = HardState()
         self.marker: SnapshotMeta | None = None
         self.entries: list[Entry] = []
+        self.trimmed_configurations: list[Entry] = []
+        self._trimmed = range(0)  # The indexes of the entries that `trim` has dropped.
+        self._trimmed_terms = Outline()
+
+    @property
+    def first_index(self) -> int:
+        """The first index of a log that is not empty."""
+        return self._trimmed[0] if self._trimmed else self.entries[0].index
+
+    def trim(self, max_bytes: int) -> None:
+        """Drops the oldest entries until the rest takes `max_bytes` of memory. Keeps the last committed entry."""
+        excess, count = sum(map(memory_of, self.entries)) - max_bytes, 0
+        while excess > 0 and count + 1 < len(self.entries) and self.entries[count].index < self.hard_state.commit:
+            excess -= memory_of(self.entries[count])
+            count += 1
+        if dropped := self.entries[:count]:
+            if not self._trimmed:
+                self._trimmed_terms, self.trimmed_configurations = Outline(), []
+            self._trimmed = range(self.first_index, dropped[-1].index + 1)
+            self._trimmed_terms.replace(dropped)
+            self.trimmed_configurations += [entry for entry in dropped if entry.kind == EntryKind.CONFIGURATION]
+            del self.entries[:count]
 
     def add(self, frame: Frame, keeps_tail: bool) -> None:
         """Applies `frame` to the log. Raises Gap."""
@@ -128,16 +154,19 @@ class Replay:
         outline = Outline()
         if self.marker is not None:
             outline.restart_after(self.marker)
+        if self._trimmed:
+            outline._runs, outline.last_index = self._trimmed_terms._runs.copy(), self._trimmed[-1]
         if self.entries:
             outline.replace(self.entries)
         return outline
 
     def _restart_after(self, marker: SnapshotMeta, keeps_tail: bool) -> None:
         last = self.last_index
+        self._trimmed = range(max(self._trimmed.start, marker.index + 1), self._trimmed.stop if keeps_tail else 0)
         self.entries = [entry for entry in self.entries if entry.index > marker.index] if keeps_tail else []
         # The entries right after the marker may have been in a deleted segment. In that case the known log does not
         # start at the marker, so the marker is dropped. A later snapshot covers the deleted entries.
-        hidden = keeps_tail and (last is None or bool(self.entries and self.entries[0].index > marker.index + 1))
+        hidden = keeps_tail and (last is None or bool(self.entries and self.first_index > marker.index + 1))
         self.marker = None if hidden else marker
 
     def _replace(self, entries: tuple[Entry, ...]) -> None:
@@ -145,6 +174,8 @@ class Replay:
         first, last = entries[0].index, self.last_index
         if last is not None and first > last + 1:
             raise Gap(f"entry {first} cannot follow entry {last}")
+        if self._trimmed and first < self._trimmed.stop:
+            raise Gap(f"entry {first} cannot replace a committed entry")
         if self.entries and (keep := first - self.entries[0].index) < len(self.entries):
             del self.entries[max(keep, 0) :]
         marker_index = self.marker.index if self.marker is not None else None

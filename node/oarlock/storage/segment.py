@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import contextlib
 import re
+from collections.abc import Generator
 from dataclasses import dataclass
 from pathlib import Path
 from struct import Struct as Layout
@@ -20,9 +21,25 @@ from google_crc32c import value as crc32c
 
 from oarlock.storage.errors import Corrupt, NewerFormat, WalFailed, out_of_space
 from oarlock.storage.filesystem import WRITE_BYTES, FileSystem
-from oarlock.storage.frame import ALIGNMENT_BYTES, FORMAT_VERSION, NONCE_BYTES, Frame
+from oarlock.storage.frame import (
+    ALIGNMENT_BYTES,
+    FORMAT_VERSION,
+    HEADER_BYTES,
+    NONCE_BYTES,
+    Frame,
+    Header,
+    decode_frame,
+    decode_header,
+    frame_bytes,
+)
 
 SEGMENT_HEADER_BYTES = ALIGNMENT_BYTES
+RAISED_FORMAT_VERSION = 2
+"""The format of a log that may continue from a checkpoint alone (safety rule 47, snapshot policy).
+
+Only the number in the segment header differs from format 1. It stops releases that would delete the state file.
+"""
+READ_BYTES = 64 << 10  # Each read releases the GIL, so small reads keep a thread that decodes frames from holding it.
 _MAGIC = b"OarS"
 _HEADER = Layout(f"<4sHH{NONCE_BYTES}sQ")
 _CRC = Layout("<I")
@@ -47,8 +64,8 @@ def remove_unfinished(directory: Path, files: FileSystem) -> None:
             files.unlink(directory / name)
 
 
-def encode_segment_header(sequence: int, nonce: bytes) -> bytes:
-    fixed = _HEADER.pack(_MAGIC, FORMAT_VERSION, 0, nonce, sequence)
+def encode_segment_header(sequence: int, nonce: bytes, version: int = FORMAT_VERSION) -> bytes:
+    fixed = _HEADER.pack(_MAGIC, version, 0, nonce, sequence)
     return (fixed + _CRC.pack(crc32c(fixed))).ljust(SEGMENT_HEADER_BYTES, b"\0")
 
 
@@ -59,14 +76,19 @@ def decode_segment_header(data: bytes, sequence: int) -> bytes:
     if not is_intact or any(data[_HEADER.size + _CRC.size : SEGMENT_HEADER_BYTES]):
         raise Corrupt(f"the header of log segment {sequence} is damaged")
     magic, version, _, nonce, own_sequence = _HEADER.unpack(fixed)
-    if magic == _MAGIC and version > FORMAT_VERSION:
+    if magic == _MAGIC and version > RAISED_FORMAT_VERSION:
         raise NewerFormat(
             f"log segment {sequence} has format version {version}, but this version of Oarlock reads only formats up to"
-            f" {FORMAT_VERSION}"
+            f" {RAISED_FORMAT_VERSION}"
         )
     if magic != _MAGIC or own_sequence != sequence:
         raise Corrupt(f"the header of log segment {sequence} has the wrong magic number or sequence number")
     return bytes(nonce)
+
+
+def format_of(header: bytes) -> int:
+    """Returns the format version in a valid segment header."""
+    return int(_HEADER.unpack_from(header)[1])
 
 
 @dataclass(slots=True)
@@ -77,20 +99,52 @@ class Segment:
     path: Path
     nonce: bytes
     size_bytes: int  # The size of the file.
+    version: int = FORMAT_VERSION
     end: int = SEGMENT_HEADER_BYTES  # The offset at which the last frame ends.
-    max_index: int = 0  # The highest index of any entry or marker in the segment, including overwritten entries.
+    # The highest index of any entry or marker in the segment, including overwritten entries. If recovery skipped the
+    # segment, this is the index after which the later segments hold the whole log.
+    max_index: int = 0
+    time_ms: int = 0  # The cluster time of the last entry, or a later time if recovery skipped the segment.
     # Whether the segment contains entries, or a snapshot marker that discards the log. In both cases, the segment alone
     # shows which index the log has reached.
     anchored: bool = False
     handle: int | None = None  # None if the file is not open.
 
     def note(self, frame: Frame, keeps_tail: bool) -> None:
-        """Updates `max_index` and `anchored` to include `frame`, which is stored in this segment."""
+        """Updates `max_index`, `time_ms` and `anchored` to include `frame`, which is stored in this segment."""
         if frame.entries and frame.entries[-1].index > self.max_index:
-            self.max_index = frame.entries[-1].index
+            self.max_index, self.time_ms = frame.entries[-1].index, frame.entries[-1].time_ms
         if frame.marker is not None:
             self.max_index = max(self.max_index, frame.marker.index)
         self.anchored = self.anchored or bool(frame.entries) or (frame.marker is not None and not keeps_tail)
+
+
+def read_frames(
+    files: FileSystem, segment: Segment, offset: int, limit: int
+) -> Generator[tuple[Header, Frame], None, None]:
+    """Yields the frames between two offsets, and stops before a frame that is invalid or does not follow the last.
+
+    Only one frame and READ_BYTES are in memory at a time. Raises OSError.
+    """
+    handle = files.open(segment.path)
+    try:
+        data, base, crc = b"", offset, None
+        while offset < limit:
+            if offset + HEADER_BYTES > base + len(data):
+                data, base = files.read(handle, READ_BYTES, offset), offset
+            header = decode_header(data, offset - base, segment.sequence, segment.nonce, base)
+            if header is None or (end := offset + frame_bytes(header.length)) > limit:
+                return
+            if crc is not None and (header.previous_crc != crc or header.follows != header.position):
+                return
+            if end > base + len(data):
+                data, base = files.read(handle, max(READ_BYTES, end - offset + HEADER_BYTES), offset), offset
+            if (frame := decode_frame(data, header, base)) is None:
+                return
+            yield header, frame
+            offset, crc = end, header.crc
+    finally:
+        files.close(handle)
 
 
 class Preparation:
@@ -100,12 +154,19 @@ class Preparation:
     """
 
     def __init__(
-        self, directory: Path, files: FileSystem, sequence: int, size_bytes: int, nonce: bytes, frames: bytes = b""
+        self,
+        directory: Path,
+        files: FileSystem,
+        sequence: int,
+        size_bytes: int,
+        nonce: bytes,
+        version: int,
+        frames: bytes,
     ) -> None:
         self._files = files
-        self._segment = Segment(sequence, segment_path(directory, sequence), nonce, size_bytes)
+        self._segment = Segment(sequence, segment_path(directory, sequence), nonce, size_bytes, version)
         self._temporary = self._segment.path.with_suffix(".tmp")
-        self._head = encode_segment_header(sequence, nonce) + frames
+        self._head = encode_segment_header(sequence, nonce, version) + frames
         self._handle: int | None = None
         self._written = 0
 

@@ -11,6 +11,7 @@ Invariants:
   before they are used (safety rule 4, rewrite after recovery).
 
 Except for the methods that only report sizes and status, all methods may block and must be called from a single thread.
+Any thread may read entries through `Wal.index`.
 """
 
 from __future__ import annotations
@@ -26,6 +27,7 @@ from oarlock.raft.types import HardState
 from oarlock.storage.errors import OutOfSpace, WalFailed, out_of_space
 from oarlock.storage.filesystem import FileSystem
 from oarlock.storage.frame import (
+    FORMAT_VERSION,
     HEADER_BYTES,
     MAX_PAYLOAD_BYTES,
     NONCE_BYTES,
@@ -36,13 +38,22 @@ from oarlock.storage.frame import (
     encode_payload,
     frame_bytes,
 )
-from oarlock.storage.recovery import LogScan, RecoveredLog, add_mark, bytes_at, scan
+from oarlock.storage.log_index import LogIndex
+from oarlock.storage.recovery import MEMORY_BYTES, LogScan, RecoveredLog, add_mark, bytes_at, scan
 from oarlock.storage.replay import Outline
-from oarlock.storage.segment import SEGMENT_HEADER_BYTES, Preparation, Segment, remove_unfinished, segment_path
+from oarlock.storage.segment import (
+    RAISED_FORMAT_VERSION,
+    SEGMENT_HEADER_BYTES,
+    Preparation,
+    Segment,
+    remove_unfinished,
+    segment_path,
+)
 
 SEGMENT_BYTES = 64 * 1024 * 1024
 # Reserved at the end of each segment, so that `write_watermark` never has to wait for a new segment.
 _WATERMARK_BYTES = 1024
+_SHORT_SEGMENT_BYTES = 1 << 20
 
 _Bytes: TypeAlias = bytes  # Inside Wal, the name `bytes` refers to a method.
 _Flagged: TypeAlias = tuple[Frame, bool]  # A frame and its `keeps_tail` flag.
@@ -73,6 +84,8 @@ class Wal:
         self._written_bytes = 0  # The total size of all frames, starting with the oldest frame that recovery read.
         self._marks: list[tuple[int, int]] = []
         self._failure: str | None = None
+        self._version = FORMAT_VERSION  # The format of new segments.
+        self.index = LogIndex(files)
 
     @classmethod
     def open(
@@ -82,11 +95,14 @@ class Wal:
         *,
         segment_bytes: int = SEGMENT_BYTES,
         new_nonce: NewNonce = random_nonce,
+        needed_from: int = 0,
+        memory_bytes: int = MEMORY_BYTES,
     ) -> tuple[Wal, RecoveredLog]:
         """Reads the log in `directory`, and makes all recovered frames durable (rule 4, rewrite after recovery).
 
         The directory is created if it does not exist. Raises Corrupt, NewerFormat, WalFailed or OutOfSpace. OutOfSpace
-        does not mean that data was lost, and the caller can free some space and retry.
+        does not mean that data was lost, and the caller can free some space and retry. See `recovery.scan` for
+        `needed_from` and `memory_bytes`.
         """
         wal = cls(directory, files, segment_bytes, new_nonce)
         try:
@@ -95,7 +111,7 @@ class Wal:
                 files.sync_directory(directory.parent)
             remove_unfinished(directory, files)
             files.sync_directory(directory)  # A killed process may have left directory entries that are not durable.
-            log_scan = scan(directory, files)
+            log_scan = scan(directory, files, needed_from, memory_bytes)
             wal._resume(log_scan)
         except OSError as error:
             wal.close()
@@ -139,6 +155,19 @@ class Wal:
         if not self.is_initialized:
             self.append([Frame(self._hard_state)])
 
+    def raise_format(self) -> None:
+        """Durably and permanently switches the log to format 2 (safety rule 47, snapshot policy).
+
+        Does nothing if the log has that format. Raises WalFailed, or OutOfSpace if the caller should retry later.
+        """
+        self._raise_if_failed()
+        if self.format_version < RAISED_FORMAT_VERSION:
+            self._drop_unused()
+            self._version = RAISED_FORMAT_VERSION
+            # A short segment is enough, and does not delay appends. The frame makes the segment a part of the log.
+            self._next = self._advance(self._new_segment(min(self._segment_bytes, _SHORT_SEGMENT_BYTES)), None)
+            self._write([(Frame(self._hard_state), False)], spare=0)
+
     def write_watermark(self) -> None:
         """Writes an empty frame to record that the last append is durable (safety rule 3, no silent truncation).
 
@@ -171,7 +200,7 @@ class Wal:
     def release(self, index: int) -> int:
         """Deletes the oldest segments, as long as they have no entries after `index`. Returns the bytes freed.
 
-        The caller guarantees that a durable snapshot covers `index`, and that no snapshot transfer or peer needs the
+        The caller guarantees that a durable checkpoint or snapshot covers `index`, and that nothing else needs the
         entries up to `index`. Raises WalFailed.
 
         A segment is deleted only if a later segment shows which index the log has reached, through an entry or a
@@ -181,6 +210,7 @@ class Wal:
         self._raise_if_failed()
         freed = 0
         for oldest in self._releasable(index):
+            self.index.remove(oldest)
             with self._fatal(f"cannot delete {oldest.path}"):
                 self._files.unlink(oldest.path)
                 # Sync each deletion. A crash could undo any unsynced deletion, and the gap would look like data loss.
@@ -211,6 +241,24 @@ class Wal:
         """Whether the log contains a frame. Once this is true, it stays true."""
         return bool(self._segments)
 
+    @property
+    def format_version(self) -> int:
+        """The format that the log durably has."""
+        return self._segments[-1].version if self._segments else FORMAT_VERSION
+
+    def tail_start(self, max_bytes: int, since_ms: int) -> int:
+        """Returns the index to release so that the log fits `max_bytes`, and has no segment older than `since_ms`.
+
+        `since_ms` is a cluster time. The size includes the next segment, even before it has been prepared.
+        """
+        segments = tuple(self._segments)
+        index, total = 0, self._segment_bytes + sum(segment.size_bytes for segment in segments)
+        for segment in segments:
+            if total <= max_bytes and segment.time_ms >= since_ms:
+                break
+            index, total = max(index, segment.max_index), total - segment.size_bytes
+        return index
+
     def bytes(self) -> int:
         """Returns the total size of the segment files."""
         ready = self._next
@@ -223,7 +271,7 @@ class Wal:
     def bytes_since(self, index: int) -> int:
         """Returns the bytes written since entry `index` (safety rule 20, snapshot scheduling).
 
-        The result can be too high by up to 256 KiB.
+        The result can be too high by up to 256 KiB, or by up to one segment if recovery skipped that entry.
         """
         return self._written_bytes - bytes_at(self._marks.copy(), index)
 
@@ -247,11 +295,13 @@ class Wal:
         offset, follows, crc = segment.end, self._end, self._crc
         watermark = self._end
         buffers: list[_Bytes] = []
+        offsets = []
         for (frame, keeps_tail), payload in zip(frames, payloads, strict=True):
             header, crc = encode_header(
                 segment.nonce, LogPosition(sequence, offset), follows, watermark, crc, frame, keeps_tail, payload
             )
             length = frame_bytes(len(payload))
+            offsets.append(offset)
             buffers += (header, payload, bytes(length - HEADER_BYTES - len(payload)))
             offset += length
             follows = LogPosition(sequence, offset)
@@ -265,7 +315,8 @@ class Wal:
                 raise space_error from error
             raise self._mark_failed(f"cannot write {segment.path}: {error}") from error
         self._written_bytes += total
-        for frame, keeps_tail in frames:
+        for (frame, keeps_tail), start in zip(frames, offsets, strict=True):
+            self.index.add(segment, start, frame, keeps_tail)
             segment.note(frame, keeps_tail)
             if frame.entries:
                 add_mark(self._marks, frame.entries[0].index, frame.entries[-1].index, self._written_bytes)
@@ -283,9 +334,11 @@ class Wal:
     def _segment_with_space(self, needed_bytes: int) -> Segment:
         """Returns a segment with `needed_bytes` free bytes.
 
-        If the last segment is too full, the result is a new segment, which this method also assigns to `_next`.
+        If the last segment is too full, or a segment with a newer format is ready, the result is a new segment, which
+        this method also assigns to `_next`.
         """
-        if self._segments and self._segments[-1].end + needed_bytes <= self._segments[-1].size_bytes:
+        has_space = self._segments and self._segments[-1].end + needed_bytes <= self._segments[-1].size_bytes
+        if has_space and (self._next is None or self._next.version == self._segments[-1].version):
             return self._segments[-1]
         size = SEGMENT_HEADER_BYTES + needed_bytes
         if self._next is None and size <= self._segment_bytes:
@@ -312,7 +365,13 @@ class Wal:
 
     def _new_segment(self, size_bytes: int, nonce: _Bytes | None = None, frames: _Bytes = b"") -> Preparation:
         preparation = Preparation(
-            self._directory, self._files, self._next_sequence, size_bytes, nonce or self._new_nonce(), frames
+            self._directory,
+            self._files,
+            self._next_sequence,
+            size_bytes,
+            nonce or self._new_nonce(),
+            self._version,
+            frames,
         )
         self._next_sequence += 1
         return preparation
@@ -343,7 +402,7 @@ class Wal:
         recovered = log_scan.recovered
         self._next_sequence = max(log_scan.present, default=0) + 1
         self._hard_state = recovered.hard_state
-        self._outline = log_scan.outline
+        self._outline, self.index, self._version = log_scan.outline, log_scan.index, log_scan.version
         self._written_bytes, self._marks = log_scan.frame_bytes, log_scan.marks
         if log_scan.tail:
             self._rewrite_tail(log_scan)
@@ -370,7 +429,7 @@ class Wal:
         nonce, sequence = self._new_nonce(), self._next_sequence
         offset, follows, crc = SEGMENT_HEADER_BYTES, log_scan.watermark, log_scan.tail_follows_crc
         watermark = log_scan.watermark
-        parts = []
+        parts, offsets = [], []
         watermark_frame = Frame(log_scan.tail[-1][0].hard_state)
         for frame, keeps_tail in (*log_scan.tail, (watermark_frame, False)):
             # This watermark covers frames that are not synced yet. That is safe, because the file gets its final name
@@ -382,13 +441,15 @@ class Wal:
             header, crc = encode_header(
                 nonce, LogPosition(sequence, offset), follows, watermark, crc, frame, keeps_tail, payload
             )
+            offsets.append(offset)
             parts.append((header + payload).ljust(length, b"\0"))
             offset += length
             follows = LogPosition(sequence, offset)
         segment = self._new_segment(offset, nonce, b"".join(parts)).advance()
         assert segment is not None
         segment.end = offset
-        for frame, keeps_tail in log_scan.tail:
+        for (frame, keeps_tail), start in zip(log_scan.tail, offsets[:-1], strict=True):
+            self.index.add(segment, start, frame, keeps_tail)
             segment.note(frame, keeps_tail)
         self._segments.append(segment)
         self._end, self._crc = follows, crc

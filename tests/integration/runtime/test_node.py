@@ -27,16 +27,13 @@ from oarlock.runtime.housekeeping import run_housekeeping
 from oarlock.runtime.injected_dependencies import Host
 from oarlock.runtime.node import HOUSEKEEPING_SECONDS, Node
 from oarlock.runtime.startup import crash_recovery
-from oarlock.storage import frame as frame_module
-from oarlock.storage import segment as segment_module
 from oarlock.storage.ballast import Ballast
 from oarlock.storage.directory import DataDirectory
 from oarlock.storage.errors import OutOfSpace
 from oarlock.storage.filesystem import RealFiles
-from oarlock.storage.frame import FORMAT_VERSION
 from oarlock.storage.identity import Identity
 from oarlock.storage.log_dump import scan
-from oarlock.storage.segment import segment_path
+from oarlock.storage.segment import RAISED_FORMAT_VERSION, segment_path
 from oarlock.storage.wal import Wal
 
 
@@ -542,15 +539,15 @@ async def test_segment_of_a_newer_version_makes_the_member_outdated(
 ) -> None:
     """Rule 34: nobody throws away what this program cannot read, before the cluster says that it needs it no more."""
     with monkeypatch.context() as newer:
-        for module in (frame_module, segment_module):
-            newer.setattr(module, "FORMAT_VERSION", FORMAT_VERSION + 1)
+        for module in ("frame", "recovery"):
+            newer.setattr(f"oarlock.storage.{module}.FORMAT_VERSION", RAISED_FORMAT_VERSION + 1)
         async with running(tmp_path) as node:
             await until(node, "Idle")
             await node.bootstrap("r1", "main", 1)
             await until(node, "Participating")
     async with running(tmp_path) as node:
         await until(node, "Outdated")
-        assert "format version 2" in node.status().reason
+        assert "format version 3" in node.status().reason
         assert (await rejection(node.reset("q", node.node_id))).code == "outdated"
         node.participation.removed = True  # its peers told it: then nothing of it is needed
         await node.reset("q", node.node_id)
@@ -645,7 +642,9 @@ async def test_deleted_state_file_is_rebuilt_from_the_snapshot_and_the_log(tmp_p
 async def test_log_and_snapshots_stay_bounded_however_much_is_written(tmp_path: Path) -> None:
     """Rules 19 and 20: what is live is small, two snapshots are kept, and the log since the older one."""
     segment, commands = 1 << 16, 16_000
-    small = dataclasses.replace(settings(tmp_path), segment_bytes=segment, snapshot_entries=50, trailing_bytes=segment)
+    small = dataclasses.replace(
+        settings(tmp_path), segment_bytes=segment, snapshot_entries=50, trailing_bytes=segment, log_tail_bytes=0
+    )
     async with running(tmp_path, small) as node:
         await founded(node)
         name = b"n" * 64

@@ -14,7 +14,7 @@ import pytest
 from tests.support.disk.fake_filesystem import Crash, SimulatedFiles, crash_at, healthy
 from tests.support.models.wal_model import DIRECTORY, entries, frame, meta, open_wal, state_after, state_of
 
-from oarlock.storage import log_dump, recovery
+from oarlock.storage import log_dump, recovery, segment
 from oarlock.storage import wal as storage_wal
 from oarlock.storage.errors import Corrupt, NewerFormat
 from oarlock.storage.filesystem import FileSystem
@@ -143,16 +143,16 @@ def test_oracle_detects_a_recovery_that_truncates_damaged_frames(monkeypatch: py
 
 def test_oracle_detects_a_missing_checksum(monkeypatch: pytest.MonkeyPatch) -> None:
     """The oracle fires: damaged client bytes are not taken for the client's."""
-    real = recovery.decode_frame
+    real = segment.decode_frame
 
-    def unchecked(data: bytes, header: Header) -> Frame | None:
-        start = header.position.offset + HEADER_BYTES
+    def unchecked(data: bytes, header: Header, base: int) -> Frame | None:
+        start = header.position.offset - base + HEADER_BYTES
         try:
             return msgspec.msgpack.decode(data[start : start + header.length], type=Frame)
         except (msgspec.MsgspecError, UnicodeDecodeError):
-            return real(data, header)
+            return real(data, header, base)
 
-    monkeypatch.setattr(recovery, "decode_frame", unchecked)
+    monkeypatch.setattr(segment, "decode_frame", unchecked)
     with pytest.raises(AssertionError, match="silently"):
         outcome_of_every_flip(small_log(settled=True), len(FRAMES))
 

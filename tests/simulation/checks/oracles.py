@@ -210,6 +210,8 @@ class Oracles:
             lost = any(held.get(index) != term for index, term in before.items() if index >= first)
         if core.snapshot is not None:
             self.floors[core.node_id] = max(self.floors.get(core.node_id, 0), core.snapshot.index)
+        if first - 1 <= core.durable_index:  # Committed entries have left memory, but remain durable.
+            self.floors[core.node_id] = max(self.floors.get(core.node_id, 0), first - 1)
         state = core._state
         if state.durability.state_is_durable(core.term, core.vote):
             self.terms[core.node_id] = core.term

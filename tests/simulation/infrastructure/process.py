@@ -247,6 +247,7 @@ class Process:
             snapshot_wal_bytes=48 << 10,
             segment_bytes=16 << 10,
             trailing_bytes=2 << 10,
+            log_tail_bytes=0,
             low_space_bytes=1 << 16,
             ballast_bytes=1 << 14,
             keep_revisions=KEEP_REVISIONS,

@@ -40,9 +40,11 @@ def check_basic(core: Core, checked: CoreSummary | None = None) -> None:
     state: RaftState = core._state
     log = state.log
     start = log.start_index
-    _require(start <= state.handed_out <= state.commit <= log.last_index, "start <= handed out <= commit <= last", core)
+    _require(
+        max(start, state.handed_out) <= state.commit <= log.last_index, "start, handed out <= commit <= last", core
+    )
     _require(state.applied <= state.handed_out, "applied <= handed out", core)
-    _require(start == 0 or (state.snapshot is not None and start <= state.snapshot.index), "start <= snapshot", core)
+    _require(start <= max(core.durable_index, log.installed_index), "only durable entries leave memory", core)
     _require(state.durability.durable_index <= log.last_index, "durable <= last", core)
     _require(start < log.next_to_persist <= log.last_index + 1, "next to persist in the log", core)
     entries = core.entries(log.first_index, log.last_index)

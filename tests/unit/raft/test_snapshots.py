@@ -312,14 +312,12 @@ def test_peer_being_removed_is_not_offered_a_snapshot() -> None:
     assert offers(solo.take()) == []
 
 
-def test_compaction_is_bounded_by_snapshot_and_applied() -> None:
-    """The log is dropped only where a snapshot covers it, a snapshot taken only of what is applied (rule 6)."""
+def test_compaction_is_bounded_by_the_applied_index() -> None:
+    """A compaction and a snapshot may cover only applied entries (rule 6)."""
     solo = Solo(terms=[1] * 4, commit=3)
     for meta in (snapshot_meta(4, 1, ABC), snapshot_meta(5, 1, ABC)):
         with pytest.raises(LocalError):
             solo.core.snapshot_taken(meta)
-    with pytest.raises(LocalError):
-        solo.core.compact(1)
     solo.core.snapshot_taken(snapshot_meta(3, 1, ABC))
     with pytest.raises(LocalError):
         solo.core.compact(4)

@@ -1,16 +1,10 @@
-"""A member's timer (rule 11), with a clock in the test's hands, and how much log a snapshot leaves behind."""
+"""A member's timer (rule 11), with a clock in the test's hands."""
 
 from __future__ import annotations
 
-import random
 from collections.abc import Callable
 from typing import Any
 
-from tests.support.raft.cluster import first_entry, node_id
-
-from oarlock.raft.core import Core
-from oarlock.raft.types import Entry, HardState
-from oarlock.runtime.snapshots.snapshotter import trailing_index
 from oarlock.runtime.timer import Timer
 
 
@@ -91,15 +85,6 @@ def test_late_tick_still_fires_under_load() -> None:
         made.arm(member.deadline)  # a turn
         clock.now += 0.001
     assert member.ticks
-
-
-def test_memory_keeps_a_tail_for_peers_slightly_behind() -> None:
-    entries = [first_entry("a"), *[Entry(i, 1, 0, 0, bytes(936)) for i in range(2, 501)]]
-    core = Core(node_id("a"), rng=random.Random(0), now=0.0, hard_state=HardState(1, "", 500), entries=entries)
-    cut = trailing_index(core, 400, 100_000)
-    assert 400 - 100 - 64 <= cut <= 400 - 99
-    assert trailing_index(core, 400, 0) == 400
-    assert trailing_index(core, 400, 1 << 30) == 0
 
 
 def test_every_role_of_the_core_has_a_name_on_the_wire() -> None:

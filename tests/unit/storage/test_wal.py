@@ -15,8 +15,8 @@ from oarlock.raft.types import HardState
 from oarlock.storage import log_dump
 from oarlock.storage.errors import Corrupt, NewerFormat, OutOfSpace, WalFailed
 from oarlock.storage.filesystem import RealFiles
-from oarlock.storage.frame import FORMAT_VERSION, Frame, headers_after
-from oarlock.storage.segment import SEGMENT_HEADER_BYTES, decode_segment_header
+from oarlock.storage.frame import Frame, headers_after
+from oarlock.storage.segment import RAISED_FORMAT_VERSION, SEGMENT_HEADER_BYTES, decode_segment_header
 from oarlock.storage.wal import Wal
 
 
@@ -216,16 +216,13 @@ def test_a_lost_segment_is_corruption(disk: SimulatedFiles) -> None:
 
 def test_newer_format_is_rejected_and_not_truncated(disk: SimulatedFiles, monkeypatch: pytest.MonkeyPatch) -> None:
     """Rule 34."""
-    from oarlock.storage import frame as frame_module
-    from oarlock.storage import segment
-
-    for module in (frame_module, segment):
-        monkeypatch.setattr(module, "FORMAT_VERSION", FORMAT_VERSION + 1)
+    for module in ("frame", "recovery"):
+        monkeypatch.setattr(f"oarlock.storage.{module}.FORMAT_VERSION", RAISED_FORMAT_VERSION + 1)
     wal, _ = open_wal(disk)
     wal.append([frame(1, entries(1, 2, 1))])
     before = [disk.contents(path) for path in files_of(disk)]
     monkeypatch.undo()
-    with pytest.raises(NewerFormat, match="format version 2"):
+    with pytest.raises(NewerFormat, match="format version 3"):
         open_wal(disk)
     assert [disk.contents(path) for path in files_of(disk)] == before
 

@@ -30,6 +30,7 @@ from oarlock.runtime.disk_space import SLACK_BYTES, SpaceAction, SpaceFigures, n
 from oarlock.runtime.errors import RequestError, overloaded, stopping, thread_failure_as_os_error
 from oarlock.runtime.event_history import EventHistory
 from oarlock.runtime.injected_dependencies import Host
+from oarlock.runtime.log_tail import LogTail
 from oarlock.runtime.metrics import Counters
 from oarlock.runtime.settings import NodeSettings
 from oarlock.runtime.snapshots.compressor import Compressor
@@ -47,8 +48,6 @@ RETRY_SECONDS = 10.0  # the delay after a failure
 # The sweep deletes compacted revisions. If it lacks space, the ballast (reserved disk space) is released first. If the
 # sweep is still blocked after this many housekeeping rounds, the older snapshots are deleted too.
 BALLAST_ROUNDS = 2
-TRAILING_STEP_ENTRIES = 64
-ENTRY_OVERHEAD_BYTES = 64  # the memory that an entry uses in addition to its data
 
 
 T = TypeVar("T")
@@ -86,6 +85,7 @@ class SnapshotterOwner(Protocol):
     host: Host
     metrics: Counters
     history: EventHistory
+    log_tail: LogTail
     halted: bool
 
     @property
@@ -194,7 +194,7 @@ class Snapshotter:
                         log.warning(
                             "old_snapshots_deleted", indices=[m.index for m in deleted], why="the disk is low on space"
                         )
-                if (released := self.release_log()) is not None:
+                if (released := self._owner.log_tail.release()) is not None:
                     await released
                 if and_take:
                     self._start().add_done_callback(_retrieve_exception)
@@ -218,7 +218,7 @@ class Snapshotter:
                         self._unpin(key)
                     await self._in_thread(self._prune_before, end)
                 self._lacks_fallback = True
-                self.release_log()
+                self._owner.log_tail.release()
         except Exception as e:
             self._not_before = self._owner.host.monotonic() + RETRY_SECONDS
             log.error("old_snapshots_not_deleted", why=str(e))
@@ -544,31 +544,6 @@ class Snapshotter:
         """
         return self.oldest_pin(min((m.index for m in self._metas), default=0))
 
-    def release_log(self) -> asyncio.Future[int] | None:
-        """Discards old log entries that a snapshot covers, both in memory and on disk.
-
-        The entries after a snapshot that a peer is fetching are kept. Any other peer that needs a discarded entry
-        receives a snapshot instead.
-
-        Returns a future for the deletion on disk, or None if there is nothing to delete. See safety rules 6 (segment
-        deletion) and 19 (snapshot retention).
-        """
-        owner, newest = self._owner, self.newest
-        if newest is None or owner.halted:
-            return None
-        core = owner.core
-        trailing = trailing_index(core, min(newest.index, core.applied_index), owner.settings.trailing_bytes)
-        if (end := owner.environment.legacy_calls_end) <= min(newest.index, core.applied_index):
-            # A peer that needs entries from before cluster version 3 receives a snapshot instead.
-            trailing = max(trailing, end)
-        core.compact(min(trailing, self.oldest_pin(newest.index)))
-        keep = self.keep_from()
-        if keep <= 0:
-            return None
-        released = owner.in_log_thread(lambda wal: wal.release(keep))
-        released.add_done_callback(_log_release_failure)
-        return released
-
     def _pin(self, peer: NodeId, meta: SnapshotMeta) -> None:
         key = (peer, meta.digest)
         if key not in self._pins:
@@ -634,22 +609,6 @@ class Snapshotter:
         return await result
 
 
-def trailing_index(core: Core, index: int, trailing_bytes: int) -> int:
-    """Returns the index up to which the in-memory log may be compacted.
-
-    The result is lower than `index`, so that about `trailing_bytes` of entries up to `index` stay in memory. A peer
-    that lags slightly can then catch up without a snapshot.
-    """
-    remaining_bytes, position = trailing_bytes, index
-    while position >= core.first_index and remaining_bytes > 0:
-        for entry in reversed(core.entries(max(core.first_index, position - TRAILING_STEP_ENTRIES), position)):
-            remaining_bytes -= len(entry.data) + ENTRY_OVERHEAD_BYTES
-            position = entry.index - 1
-            if remaining_bytes <= 0:
-                break
-    return max(position, 0)
-
-
 def _same(one: SnapshotMeta, other: SnapshotMeta) -> bool:
     return (one.index, one.term, one.digest) == (other.index, other.term, other.digest)
 
@@ -658,8 +617,3 @@ def _retrieve_exception(task: asyncio.Task[SnapshotMeta]) -> None:
     """Retrieves the task's exception so that asyncio does not report it. `_take` has already logged and counted it."""
     if not task.cancelled():
         task.exception()
-
-
-def _log_release_failure(future: asyncio.Future[Any]) -> None:
-    if not future.cancelled() and future.exception() is not None:
-        log.error("log_not_truncated", why=str(future.exception()))

@@ -24,6 +24,7 @@ from oarlock.raft.errors import Busy
 from oarlock.raft.state import Role
 from oarlock.raft.types import EntryKind, NodeId, SnapshotMeta
 from oarlock.runtime.injected_dependencies import Host
+from oarlock.runtime.log_tail import LogTail
 from oarlock.runtime.replica.replica import Replica
 from oarlock.runtime.snapshots.snapshotter import Snapshotter
 
@@ -34,6 +35,7 @@ class StateRepairOwner(Protocol):
     """The part of the driver that StateRepair uses."""
 
     host: Host
+    log_tail: LogTail
     replica: Replica
     snapshots: Snapshotter
 
@@ -103,7 +105,7 @@ class StateRepair:
         if not self._is_fetched or meta is None or owner.environment.applied.index < meta.index:
             return
         self._is_fetched = False
-        if owner.replica.core.first_index <= meta.index + 1:
+        if owner.log_tail.first_index <= meta.index + 1:
             owner.replace_state(meta)
         else:
             self.finish()  # The entries after the snapshot have been compacted. The leader will offer a newer snapshot.

@@ -1,0 +1,279 @@
+"""Limits the log in memory and on disk, and reads the entries that have left memory.
+
+Invariants (safety rules 6, segment deletion, and 48, log tail):
+* Only this module drops log entries. The log on disk always continues from the durable checkpoint, from every retained
+  snapshot, from the applied index and from every hold.
+* Reads run in a thread other than the WAL thread, so they delay neither the event loop nor an append.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from typing import Any, Protocol, TypeVar
+
+from oarlock.event_logging import log
+from oarlock.machine.environment import Environment
+from oarlock.machine.errors import out_of_space
+from oarlock.machine.interface import StateMachine
+from oarlock.raft.core import Core
+from oarlock.raft.effects import LogRead
+from oarlock.raft.types import Entry
+from oarlock.runtime.errors import thread_failure_as_os_error
+from oarlock.runtime.metrics import Counters
+from oarlock.runtime.replica.replica import Replica
+from oarlock.runtime.settings import NodeSettings
+from oarlock.runtime.wal_thread import WalThread
+from oarlock.storage.errors import Corrupt, LogDamaged, LogUnavailable
+from oarlock.storage.wal import Wal
+
+RETRY_SECONDS = 0.5  # the delay after the kernel has denied a thread or memory
+
+T = TypeVar("T")
+
+
+class _Snapshots(Protocol):
+    def keep_from(self) -> int | None: ...
+    def take_in_background(self) -> None: ...
+
+
+class LogTailOwner(Protocol):
+    """The part of the driver that LogTail uses."""
+
+    settings: NodeSettings
+    machine: StateMachine
+    metrics: Counters
+    replica: Replica
+    loop: asyncio.AbstractEventLoop
+    now: Callable[[], float]
+    halted: bool
+    disk_full: bool
+
+    @property
+    def core(self) -> Core: ...
+    @property
+    def environment(self) -> Environment: ...
+    @property
+    def snapshots(self) -> _Snapshots: ...
+    def wake(self) -> None: ...
+
+
+def spare_bytes(free_bytes: int, log_bytes: int, reserved_bytes: int) -> int:
+    """Returns how large the log may grow for the sake of peers.
+
+    The log's own size counts as available, so that deleting a segment does not change the result.
+    """
+    return max(0, free_bytes + log_bytes - reserved_bytes) // 4
+
+
+class LogTail:
+    def __init__(
+        self, driver: LogTailOwner, wal: Wal, wal_thread: WalThread, on_failure: Callable[[BaseException], None]
+    ) -> None:
+        self._driver, self._on_failure = driver, on_failure
+        self._wal, self._wal_thread = wal, wal_thread  # The event loop uses only the read-only views of `wal`.
+        self._holds: list[int] = []
+        self._reads: list[asyncio.Task[None]] = []
+        self._spare_bytes = driver.settings.log_tail_bytes
+        self._last_entry = (0, driver.now())  # the cluster time of the last entry, and when that entry was first seen
+        self._trim_above_bytes = driver.settings.trailing_bytes
+        self._is_trim_scheduled = False
+        self._intact_from = 0  # the index after the last entry that may be affected by known damage
+
+    # -- reading ----------------------------------------------------------------------------------------------------
+
+    @property
+    def stored_from(self) -> int:
+        """The first index of the log on disk."""
+        return self._wal.index.first_index
+
+    @property
+    def first_index(self) -> int:
+        """The index from which the log is complete, in memory or on disk, as far as this member knows."""
+        core = self._driver.core
+        return min(core.first_index, max(self.stored_from, self._intact_from, core.installed_index + 1))
+
+    async def read(self, first: int, max_bytes: int) -> list[Entry]:
+        """Returns about `max_bytes` of committed entries from `first` on, or nothing if `first` is not committed.
+
+        Raises LogUnavailable if the entries were deleted, are damaged, or were replaced by an installed snapshot.
+        """
+        core = self._driver.core
+        if first >= core.first_index:
+            return core.committed_entries(first, max_bytes)
+        if first <= core.installed_index:  # Until the marker is durable, the disk may have conflicting entries.
+            raise LogUnavailable(f"an installed snapshot has replaced entry {first}", core.installed_index + 1)
+        return await self._read_stored(first, core.first_index - 1, max_bytes)
+
+    def serve(self, request: LogRead) -> None:
+        """Starts a read that the Raft core has requested."""
+        task = self._driver.loop.create_task(self._serve(request))
+        self._reads.append(task)
+        task.add_done_callback(self._reads.remove)
+
+    async def _serve(self, request: LogRead) -> None:
+        driver = self._driver
+        try:
+            try:
+                entries = await self._read_stored(request.first, request.last, request.max_bytes)
+            except LogUnavailable as error:
+                if not driver.halted and not driver.core.log_read_failed(request, error.resumes_at, driver.now()):
+                    # After an I/O error, the process exits (safety rule 5, disk failures and full disks).
+                    self._on_failure(error.__cause__ or Corrupt(f"the log is damaged: {error}"))
+            else:
+                if not driver.halted:
+                    driver.core.log_read(request, entries, driver.now())
+        except Exception as error:
+            self._on_failure(error)
+        driver.wake()
+
+    async def _read_stored(self, first: int, last: int, max_bytes: int) -> list[Entry]:
+        index = self._wal.index
+        while index.must_extend(first):  # Each call reads one segment, so that a shutdown does not wait for all.
+            await self._in_thread(index.extend, last)
+        entries = await self._in_thread(lambda: index.read(first, last, max_bytes), last)
+        self._driver.metrics.wal_entries_read += len(entries)
+        return entries
+
+    async def _in_thread(self, read: Callable[[], T], last: int) -> T:
+        """Runs a read that ends at or before the index `last`. Reports damage, and raises LogUnavailable."""
+        while True:
+            try:
+                with thread_failure_as_os_error():
+                    result = self._driver.loop.run_in_executor(None, read)
+                return await result
+            except LogDamaged as error:
+                self._report_damage(error, min(error.resumes_at, last + 1))
+                raise
+            except OSError as error:
+                if not out_of_space(error):
+                    self._report_damage(error, last + 1)
+                    raise LogUnavailable(f"the log cannot be read: {error}", last + 1) from error
+            await asyncio.sleep(RETRY_SECONDS)
+
+    def _report_damage(self, error: Exception, intact_from: int) -> None:
+        if intact_from > self._intact_from:
+            self._intact_from = intact_from
+            self._driver.metrics.wal_read_failures += 1
+            log.error(
+                "log_damaged",
+                why=str(error),
+                intact_from=intact_from,
+                effect="a peer that needs earlier entries receives a snapshot",
+                remedy="check the disk",
+            )
+
+    # -- dropping ---------------------------------------------------------------------------------------------------
+
+    @contextmanager
+    def hold(self, index: int) -> Iterator[None]:
+        """Keeps the entries after `index` on disk during a `with` block, unless they are already being deleted."""
+        self._holds.append(index)
+        try:
+            yield
+        finally:
+            self._holds.remove(index)
+
+    def appended(self) -> None:
+        """Trims the log in memory if it has grown enough. The driver calls this method after each write."""
+        if self._driver.core.memory_bytes > self._trim_above_bytes and not self._is_trim_scheduled:
+            self._is_trim_scheduled = True
+            self._driver.loop.call_soon(self._trim_memory)  # The responses to the write go first.
+
+    def _trim_memory(self) -> None:
+        self._is_trim_scheduled = False
+        core, settings = self._driver.core, self._driver.settings
+        core.trim_memory(settings.trailing_bytes, settings.backlog_bytes)
+        self._trim_above_bytes = max(core.memory_bytes, settings.trailing_bytes) + settings.trailing_bytes // 16
+
+    def release(self) -> asyncio.Future[int] | None:
+        """Drops the entries that are no longer needed, in memory and on disk.
+
+        Returns a future for the number of bytes freed on disk, or None if no segment can be deleted.
+        """
+        if self._driver.halted:
+            return None
+        self._trim_memory()
+        self.restrict_peers()
+        index = min(self._needed_after(), self._wanted_after())
+        if index <= 0 or not self._wal.releasable_bytes(index):
+            return None
+        released = self._wal_thread.call(lambda wal: wal.release(index), frees_space=True)
+        released.add_done_callback(self._on_released)
+        return released
+
+    def _on_released(self, released: asyncio.Future[Any]) -> None:
+        if not released.cancelled() and released.exception() is not None:
+            log.error("log_not_truncated", why=str(released.exception()))
+        elif not self._driver.halted:
+            self.restrict_peers()
+
+    def restrict_peers(self) -> None:
+        """Tells the Raft core which peers must receive a snapshot instead of entries.
+
+        These include the peers that need calls from before cluster version 3, because the code of the commands may
+        have changed. See safety rule 40 (execution on the leader).
+        """
+        driver = self._driver
+        core, environment = driver.core, driver.environment
+        logs_calls = environment.cluster_version < driver.machine.executes_since
+        core.limit_stored_log(self.first_index, prefer_snapshots=logs_calls or not driver.settings.log_tail_bytes)
+        covered = core.snapshot.index if core.snapshot is not None else self._needed_after()
+        if 0 < (end := environment.legacy_calls_end) <= min(covered, core.applied_index, core.durable_index):
+            core.compact(end)
+
+    def _needed_after(self) -> int:
+        """Returns the index after which this member itself needs the log."""
+        driver = self._driver
+        starts = [driver.snapshots.keep_from()]
+        restart = min((index for index in starts if index is not None), default=0)
+        return min(restart, driver.core.applied_index, *self._holds)
+
+    def _wanted_after(self) -> int:
+        """Returns the index after which the log is kept for peers."""
+        driver, wal = self._driver, self._wal
+        core, settings = driver.core, driver.settings
+        if driver.disk_full or driver.replica.reports.low_on_space or not settings.log_tail_bytes:
+            return core.last_index
+        if self._last_entry[0] != core.cluster_time_ms:
+            self._last_entry = (core.cluster_time_ms, driver.now())
+        time_ms, seen_at = self._last_entry
+        since_ms = time_ms + int((driver.now() - seen_at - settings.log_tail_seconds) * 1000)
+        index = wal.tail_start(min(settings.log_tail_bytes, self._spare_bytes), since_ms)
+        # A peer that is catching up keeps its part of the log, as long as that is cheaper than a copy of the state.
+        positions = [max(core.peers[id].match, core.peers[id].snapshot) for id, up in core.contacts().items() if up]
+        if any(position < index for position in positions):
+            limit = min(settings.log_tail_bytes + driver.environment.page_usage().copy, self._spare_bytes)
+            oldest = max(wal.tail_start(limit, 0), self.first_index - 1)
+            index = min([index, *(position for position in positions if position >= oldest)])
+        return max(index, max(self.stored_from, self._intact_from) - 1)
+
+    # -- housekeeping -----------------------------------------------------------------------------------------------
+
+    async def maintain(self, free_bytes: int) -> None:
+        """Adapts the log to the free disk space, and checks the log that a retained snapshot needs."""
+        driver = self._driver
+        retains_snapshots = driver.snapshots.keep_from() is not None
+        copy_bytes = driver.environment.page_usage().copy if retains_snapshots else 0
+        self._spare_bytes = spare_bytes(free_bytes, self._wal.bytes(), 2 * driver.settings.low_space_bytes + copy_bytes)
+        self.release()
+        if retains_snapshots and not driver.halted:
+            await self._check_fallback()
+
+    async def _check_fallback(self) -> None:
+        """Checks one segment that startup skipped. Takes a snapshot if the log after the newest snapshot is damaged."""
+        driver = self._driver
+        core, index = driver.core, self._wal.index
+        first = core.snapshot.index + 1 if core.snapshot is not None else 1
+        if first < self._intact_from:
+            if core.applied_index + 1 >= self._intact_from:
+                driver.snapshots.take_in_background()
+        elif index.must_extend(first):
+            with suppress(LogUnavailable):  # The damage has been reported.
+                await self._in_thread(index.extend, core.first_index - 1)
+
+    async def close(self) -> None:
+        for task in self._reads:
+            task.cancel()
+        await asyncio.gather(*self._reads, return_exceptions=True)
