@@ -8,8 +8,8 @@ from __future__ import annotations
 import asyncio
 import errno
 import itertools
-from collections.abc import Callable
-from contextlib import AbstractContextManager
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -31,7 +31,7 @@ from oarlock.api.machine_app import MachineApp
 from oarlock.api.routing.base_app import RawApp
 from oarlock.kv import retention
 from oarlock.kv.machine import KvMachine, KvSession
-from oarlock.machine import ApplyContext, Result, StateMachine, StateSummary, Trees
+from oarlock.machine import ApplyContext, Result, StateMachine, StateOutOfSpace, StateSummary, Trees
 from oarlock.machine.environment import Environment
 from oarlock.runtime.injected_dependencies import Host
 from oarlock.runtime.node import Node
@@ -59,7 +59,14 @@ class ForgetfulKv(KvMachine):
     while the disk is full."""
 
     def __init__(self, is_full: Callable[[], bool]) -> None:
-        self.is_full = is_full
+        self.has_no_room = is_full
+        self._reached = 0
+
+    def is_full(self, index: int) -> bool:
+        """An entry can always be applied again, because LMDB rebuilds a lost transaction in memory (rule 49)."""
+        if index > self._reached and not self.has_no_room():
+            self._reached = index
+        return index > self._reached
 
     def begin(self, trees: Trees) -> KvSession:
         return ForgetfulSession(trees, self.is_full)
@@ -87,12 +94,12 @@ class NewerKv(ForgetfulKv):
 class ForgetfulSession(KvSession):
     __slots__ = ("_is_full",)
 
-    def __init__(self, trees: Trees, is_full: Callable[[], bool]) -> None:
+    def __init__(self, trees: Trees, is_full: Callable[[int], bool]) -> None:
         super().__init__(trees)
         self._is_full = is_full
 
     def apply(self, payload: bytes, context: ApplyContext) -> Result:
-        if self._is_full():
+        if self._is_full(context.index):
             raise NoRoom("no room to apply")
         return super().apply(payload, context)
 
@@ -100,7 +107,7 @@ class ForgetfulSession(KvSession):
 class NewerSession(ForgetfulSession):
     __slots__ = ("_newer",)
 
-    def __init__(self, trees: Trees, is_full: Callable[[], bool]) -> None:
+    def __init__(self, trees: Trees, is_full: Callable[[int], bool]) -> None:
         super().__init__(trees, is_full)
         self._newer = trees.txn, trees.named["newer"]
 
@@ -118,9 +125,20 @@ def store(process: Process) -> StateMachine:
     return (NewerKv if process.newer else ForgetfulKv)(process.no_room_to_apply)
 
 
-def tracking_lmdb() -> AbstractContextManager[object]:
-    """Records the LMDB files that each process opens, so that its death closes all of them, as the kernel would."""
-    open_file = lmdb.open
+@contextmanager
+def tracking_lmdb() -> Iterator[None]:
+    """Records the LMDB files that each process opens, so that its death closes all of them, as the kernel would.
+
+    Also makes the commit of a shared transaction fail while the disk is full.
+    """
+    open_file, flush = lmdb.open, Environment.flush
+
+    def flush_or_fail(environment: Environment) -> None:
+        machine = environment.machine
+        if environment.pending.entries and isinstance(machine, ForgetfulKv) and machine.has_no_room():
+            environment.pending.take().abort()
+            raise StateOutOfSpace("no room to commit")
+        flush(environment)
 
     def open_and_track(*arguments: Any, **options: Any) -> lmdb.Environment:
         opened = open_file(*arguments, **options)
@@ -128,7 +146,8 @@ def tracking_lmdb() -> AbstractContextManager[object]:
             loop.open_files.append(opened)
         return opened
 
-    return patch.object(lmdb, "open", open_and_track)
+    with patch.object(lmdb, "open", open_and_track), patch.object(Environment, "flush", flush_or_fail):
+        yield
 
 
 class Process:

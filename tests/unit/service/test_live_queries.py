@@ -134,8 +134,8 @@ async def test_subscriber_that_arrives_during_a_transaction_receives_its_changes
     applier, arrived = board.node.driver._applier, []
     begin = applier.environment.begin
 
-    def begin_and_subscribe(entries):
-        job = begin(entries)
+    def begin_and_subscribe(entries, share):
+        job = begin(entries, share=share)
         if not arrived:
             arrived.append(board.watch("points", player=1))
             board.hub._evaluate_and_send()
