@@ -7,8 +7,8 @@ Invariants:
   rule 25, short read transactions). A `with` block that uses `reader()` must therefore not contain an `await`.
 * The properties of `Environment` report the state after the last finished job, never the changes of a job in progress
   (safety rule 24, non-blocking apply).
-* This module never syncs the file. The file is a cache, and the snapshot and the log are the source of truth (safety
-  rule 21, state file reuse).
+* This module never syncs the file. It only holds the pins, which are long-lived read transactions that protect the
+  pages of a checkpoint (safety rule 46, checkpoints).
 
 `writemap` is disabled so that a full disk makes `commit` fail instead of causing a SIGBUS. LMDB's 1.0 engine
 (`lib_version=1`) is used because it allows keys of up to 1,978 bytes (safety rule 23, key size).
@@ -30,7 +30,7 @@ from typing import NamedTuple
 import lmdb
 
 from oarlock import system
-from oarlock.machine import applied_metadata
+from oarlock.machine import applied_metadata, meta_page
 from oarlock.machine.applied_metadata import EXPIRY, RECORDS, STATE, Applied
 from oarlock.machine.apply import AppliedState, ApplyJob, OwnTrees
 from oarlock.machine.auth import AuthState, read_auth_state
@@ -80,10 +80,12 @@ class PageUsage(NamedTuple):
 class Environment:
     """The open state file of a member. Create an instance with `Environment.open`."""
 
-    def __init__(self, env: lmdb.Environment, machine: StateMachine) -> None:
+    def __init__(self, env: lmdb.Environment, machine: StateMachine, *, pinned: bool = False) -> None:
+        self._pins = [env.begin()] if pinned else []  # This comes first, because opening a tree can write.
         self.machine = machine
         self._own = own = OwnTrees(*(_open_tree(env, name) for name in _OWN_TREES))
         self._env = env
+        self._page_bytes = env.stat()["psize"]
         with env.begin(write=True) as txn:
             if not applied_metadata.check(txn, own.state, machine.name):
                 applied_metadata.create(txn, own.state, machine.name)
@@ -114,11 +116,11 @@ class Environment:
         self._closing = False
 
     @classmethod
-    def open(cls, path: Path, machine: StateMachine) -> Environment:
+    def open(cls, path: Path, machine: StateMachine, *, pinned: bool = False) -> Environment:
         """Opens the state file, or creates an empty state at applied index 0.
 
         `<path>-lock` is LMDB's lock file, which is reinitialized each time. A process must not open the same state file
-        twice, because LMDB does not allow that.
+        twice, because LMDB does not allow that. With `pinned`, the file's current transaction is pinned (see `pin`).
 
         Raises WrongState, NewerState, CannotApply or StateOutOfSpace, or lmdb.Error if the file cannot be read.
         """
@@ -139,7 +141,7 @@ class Environment:
                 lib_version=1,
             )
             try:
-                return cls(env, machine)
+                return cls(env, machine, pinned=pinned)
             except BaseException:
                 env.close()
                 raise
@@ -273,6 +275,30 @@ class Environment:
     def reader(self, view_type: type[Trees] = Trees) -> Reader:
         """Returns a view of the applied state, for one loop iteration (rule 25, short read transactions)."""
         return Reader(self._env, self.pending, self._named, view_type)
+
+    def pin(self) -> tuple[StateContent, str]:
+        """Protects the pages of the last committed transaction from reuse, and returns its content and state hash."""
+        txn, tree = self._env.begin(), self._own.state
+        position, placed = applied_metadata.read_position(txn, tree), applied_metadata.read_configuration(txn, tree)
+        head, access = self.machine.head(Trees(txn, self._named)), read_auth_state(txn, tree)
+        digest = applied_metadata.configuration_digest(placed)
+        self._pins.append(txn)
+        content = StateContent(position.applied, placed, position.cluster_version)
+        return content, applied_metadata.state_hash(position, digest, head, access.hash_input)
+
+    def release_older_pins(self) -> None:
+        while len(self._pins) > 1:
+            self._pins.pop(0).abort()
+
+    def meta_page(self, read: Callable[[int, int], bytes]) -> bytes:
+        """Returns the meta page of the last committed transaction. See `meta_page.capture`."""
+        return meta_page.capture(self._env, read)
+
+    @property
+    def write_position(self) -> tuple[int, int]:
+        """The ID of the last committed transaction, and the size in bytes of the pages up to its last page."""
+        info = self._env.info()
+        return info["last_txnid"], (info["last_pgno"] + 1) * self._page_bytes
 
     def thread_reader(self) -> ThreadReader:
         """Returns a view of the last committed state, for use in a thread other than the event loop's.

@@ -91,6 +91,7 @@ class Applier:
         self._closed = False
         self._flush_timer: asyncio.Handle | None = None
         self.may_share: Callable[[], bool] = lambda: False  # whether a job may be acknowledged before LMDB commits it
+        self.is_held: Callable[[], bool] = lambda: False  # No job starts while this is true. Call `resume` afterward.
         self.out_of_space = ""  # why a committed entry is waiting for space; the member is not ready while this is set
         self.no_space_to_maintain = False  # Maintenance frees pages, but it needs a few free pages to do so.
 
@@ -130,6 +131,11 @@ class Applier:
         if self._next_run is not None and self._is_delayed:
             self._next_run.cancel()
             self._next_run = None
+        if self._next_run is None:
+            self._run()
+
+    def resume(self) -> None:
+        """Continues after `is_held` was true, unless the next slice is already scheduled."""
         if self._next_run is None:
             self._run()
 
@@ -193,7 +199,7 @@ class Applier:
         """Whether nothing can be applied right now."""
         if self._job is not None:
             return False
-        if self._swap_task is not None or not self._queue:
+        if self._swap_task is not None or not self._queue or self.is_held():
             return True
         head = self._queue[0]
         return isinstance(head, StateSwap) and head.has_marker and not self._durable_markers

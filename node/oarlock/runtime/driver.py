@@ -32,8 +32,9 @@ from oarlock.raft.log import base_of
 from oarlock.raft.messages import Append, AppendReply, Heartbeat, HeartbeatReply
 from oarlock.raft.options import Options
 from oarlock.raft.state import Role
-from oarlock.raft.types import Entry, EntryKind, HardState, Member, NodeId, SnapshotMeta
+from oarlock.raft.types import Entry, EntryKind, HardState, LogBase, Member, NodeId, SnapshotMeta
 from oarlock.runtime.applier import JOB_BYTES, SLICE_SECONDS, Applier
+from oarlock.runtime.checkpoints.checkpointer import Checkpointer
 from oarlock.runtime.driver_callbacks import ChangeNotifier, DriverCallbacks
 from oarlock.runtime.errors import OUTDATED, RequestError, StateDiverged, disabled_by, stopping
 from oarlock.runtime.event_history import EventHistory
@@ -51,7 +52,7 @@ from oarlock.runtime.replica.types import IterationWork, ReadWaiter, ReplicaLimi
 from oarlock.runtime.settings import NodeSettings
 from oarlock.runtime.snapshots.snapshotter import Snapshotter
 from oarlock.runtime.snapshots.state_repair import StateRepair
-from oarlock.runtime.startup.crash_recovery import StartupState, drop_states, newest_state, next_state, sync_state
+from oarlock.runtime.startup.crash_recovery import StartupState, next_state
 from oarlock.runtime.timer import Timer
 from oarlock.runtime.wal_thread import Durable, Submission
 from oarlock.storage.directory import DataDirectory
@@ -117,6 +118,9 @@ class Driver:
         )
         if not machine.class_version:  # Other threads read the state of a custom state machine.
             self._applier.may_share = lambda: not self.replica.reports.low_on_space
+        self.checkpoints: Checkpointer = Checkpointer(self, recovered.durable_state, recovered.free_bytes)
+        self._applier.is_held = self.checkpoints.is_behind
+        self._replaced_path = recovered.environment.path  # the state file that the last swap has replaced
         self._wal = host.log_thread(
             recovered.wal, self.loop, self._on_durable, self._wal_failed, self._space_changed, host.work_clock
         )
@@ -128,7 +132,7 @@ class Driver:
         self._timer = Timer(self.loop, host.monotonic, self._deadline, self._tick)
         self.history = EventHistory(host.monotonic, host.wall_ms())
         self._changes = ChangeNotifier(transport, metrics, callbacks, host.monotonic, self.history)
-        core = self._create_core(recovered.hard_state, recovered.entries, recovered.snapshot)
+        core = self._create_core(recovered.hard_state, recovered.entries, recovered.snapshot, recovered.log_base)
         self.last_index_at_start = core.last_index
         self.replica: Replica = self._create_replica(core)
         self.execution: ExecutionCoordinator | None = None
@@ -136,8 +140,6 @@ class Driver:
             self.execution = ExecutionCoordinator(self, cast(ExecutingMachine, machine).executor)
         self.log_tail.restrict_peers()
         self._wal.start()
-        if recovered.snapshot is not None and not recovered.reused_state:
-            self.snapshots.write_back(recovered.environment.path, recovered.snapshot)
         self.wake()
 
     # -- public interface -------------------------------------------------------------------------------------------
@@ -297,7 +299,7 @@ class Driver:
         """Writes the first entries of a new cluster durably to the empty log, and then starts Raft from that log."""
         assert self.core.last_index == 0, "a bootstrap requires an empty log"
         await self.in_log_thread(lambda wal: wal.append([Frame(hard_state, entries, None)]))
-        self.replica = self._create_replica(self._create_core(hard_state, entries, None))
+        self.replica = self._create_replica(self._create_core(hard_state, entries, None, base_of(None)))
         self.wake()
 
     def apply_now(self) -> None:
@@ -306,7 +308,15 @@ class Driver:
             self._applier.run()
 
     def maintain(self, pinned: int | None) -> bool:
-        return not self.halted and self._applier.maintain(MaintenanceLimits(pinned, self.replica.reports.low_on_space))
+        limits = MaintenanceLimits(pinned, self.replica.reports.low_on_space)
+        return not self.halted and self.checkpoints.sweep(lambda: self._applier.maintain(limits))
+
+    def checkpoint_ended(self) -> None:
+        self.log_tail.release()
+        self._applier.resume()
+
+    def checkpoint_failed(self, error: Exception) -> None:
+        self._halt_on_error(error)
 
     def halt(self) -> None:
         """Stops all participation in the cluster, and completes every pending request."""
@@ -321,24 +331,17 @@ class Driver:
         self._leader_requests.stop(stopping())
         self._timer.cancel()
 
-    async def close(self) -> bool:
-        """Stops the threads, and closes the log and the state. Must be called after `halt`.
-
-        Returns True if the state file is synced and can be reused.
-        """
+    async def close(self) -> None:
+        """Stops the threads, takes a last checkpoint, and closes the log and the state. Must be called after `halt`."""
         assert self.halted, "halt first"
         await self._applier.close()  # This comes first, because a swap in progress needs the snapshot thread.
         await self.snapshots.close()
         await self.log_tail.close()
         await self._wal.close()
         try:
-            await asyncio.to_thread(sync_state, self.directory)
-        except OSError as e:
-            log.error("state_not_synced", why=str(e), effect="the next start rebuilds the state")
-            return False
+            await self.checkpoints.close(self.environment)
         finally:
             self.environment.close()
-        return True
 
     # -- iterations -------------------------------------------------------------------------------------------------
 
@@ -452,6 +455,7 @@ class Driver:
         self.metrics.wal_fsync.observe(durable.seconds)
         self.metrics.wal_bytes_written += durable.wal_bytes
         if self.halted:
+            self.checkpoints.logged([entry for submission in durable.submissions for entry in submission.frame.entries])
             return
         send = self._transport.send
         for submission in durable.submissions:
@@ -491,6 +495,7 @@ class Driver:
         self.metrics.apply_seconds.observe(seconds)
         replica.applied(entries, results)
         self._note_state(replica)
+        self.checkpoints.applied(entries, results)
         self.state_repair.applied()
         self._deliver(replica.outputs.take())
         if self._leader_requests.deferred:
@@ -516,11 +521,13 @@ class Driver:
         try:
             environment = Environment.open(path, self.machine)
             await self._catch_up(environment)
-        except BaseException:
+            await self.checkpoints.adopt(environment)
+        except Exception:
             if environment is not None:
                 environment.close()
-            path.unlink(missing_ok=True)
+            await self.checkpoints.delete_state(path)
             raise
+        self._replaced_path = self.environment.path
         return environment
 
     async def _catch_up(self, environment: Environment) -> None:
@@ -536,16 +543,11 @@ class Driver:
                 raise stopping()
 
     async def _delete_old_states(self) -> None:
-        """Deletes all state files except the newest, which is in use.
+        """Deletes the state file that the last swap has replaced.
 
         A reader that still has an older file open is not affected, because an open file stays readable after deletion.
         """
-        try:
-            await asyncio.to_thread(lambda: drop_states(self.directory, keep=newest_state(self.directory)))
-        except OSError as e:
-            log.warning(
-                "old_states_not_deleted", why=str(e), effect="the old state files use disk space until a restart"
-            )
+        await self.checkpoints.delete_state(self._replaced_path)
 
     def _on_swapped(self, meta: SnapshotMeta) -> None:
         if self.halted:
@@ -613,8 +615,10 @@ class Driver:
 
     # -- internals --------------------------------------------------------------------------------------------------
 
-    def _create_core(self, hard_state: HardState, entries: Sequence[Entry], snapshot: SnapshotMeta | None) -> Core:
-        base, entries = part_in_memory(base_of(snapshot), entries)
+    def _create_core(
+        self, hard_state: HardState, entries: Sequence[Entry], snapshot: SnapshotMeta | None, base: LogBase
+    ) -> Core:
+        base, entries = part_in_memory(base, entries)
         return Core(
             self.directory.identity.node_id,
             rng=self.host.rng,

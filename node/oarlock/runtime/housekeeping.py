@@ -167,8 +167,9 @@ async def _maintain_machine(node: NodeState, driver: Driver) -> None:
     driver.state_repair.offer()
     _propose_housekeeping(node.reported, driver)
     await _dry_run_migration(node.reported, driver)
-    while not node.stopping and node.maintain():  # noqa: ASYNC110
-        await asyncio.sleep(0)  # This is not polling. It yields to the event loop between slices of work.
+    await driver.checkpoints.pace()
+    while not node.stopping and node.maintain():
+        await driver.checkpoints.pace()
 
 
 async def _dry_run_migration(reported: ReportedProblems, driver: Driver) -> None:
@@ -212,7 +213,8 @@ def _update_space_flags(driver: Driver, disk_bytes: int, address_bytes: int) -> 
     settings, reports, pages = driver.settings, driver.replica.reports, driver.environment.page_usage()
     low_space_bytes, needed = settings.low_space_bytes, 2 * settings.segment_bytes + pages.copy
     is_blocked = driver.disk_full or bool(driver.applying_blocked) or driver.maintenance_blocked
-    low = is_blocked or is_low(disk_bytes, pages.spare, needed, low_space_bytes, was_low=reports.low_on_space)
+    spare = driver.checkpoints.reusable_bytes(pages.spare)
+    low = is_blocked or is_low(disk_bytes, spare, needed, low_space_bytes, was_low=reports.low_on_space)
     if low and not reports.low_on_space:
         log.warning(
             "disk_space_low",
@@ -222,6 +224,7 @@ def _update_space_flags(driver: Driver, disk_bytes: int, address_bytes: int) -> 
     elif reports.low_on_space and not low:
         log.warning("disk_space_sufficient", free_bytes=disk_bytes, free_in_store_bytes=pages.spare)
     reports.low_on_space = low
+    driver.checkpoints.tick(0 if is_blocked else min(disk_bytes, address_bytes), is_low=low)
     if address_bytes < low_space_bytes and not reports.low_on_address_space:
         log.warning("address_space_low", free_bytes=address_bytes, effect="puts are rejected with 507")
     # This cannot flap, because the state file never shrinks.

@@ -20,6 +20,7 @@ from oarlock.machine.interface import StateMachine
 from oarlock.raft.core import Core
 from oarlock.raft.effects import LogRead
 from oarlock.raft.types import Entry
+from oarlock.runtime.checkpoints.checkpointer import Checkpointer
 from oarlock.runtime.errors import thread_failure_as_os_error
 from oarlock.runtime.metrics import Counters
 from oarlock.runtime.replica.replica import Replica
@@ -45,6 +46,7 @@ class LogTailOwner(Protocol):
     machine: StateMachine
     metrics: Counters
     replica: Replica
+    checkpoints: Checkpointer
     loop: asyncio.AbstractEventLoop
     now: Callable[[], float]
     halted: bool
@@ -226,7 +228,8 @@ class LogTail:
     def _needed_after(self) -> int:
         """Returns the index after which this member itself needs the log."""
         driver = self._driver
-        starts = [driver.snapshots.keep_from()]
+        checkpoint = driver.checkpoints.durable
+        starts = [driver.snapshots.keep_from(), checkpoint.index if checkpoint is not None else None]
         restart = min((index for index in starts if index is not None), default=0)
         return min(restart, driver.core.applied_index, *self._holds)
 

@@ -141,6 +141,13 @@ class Counters:
         "counter",
         "Damaged or unreadable parts of the Raft log that were found after startup.",
     )
+    checkpoint_seconds: Histogram = metric_field(
+        Histogram,
+        Section.DISK,
+        "oarlock_checkpoint_seconds",
+        "histogram",
+        "Time for one checkpoint, which syncs the state file to disk. Writes slow down if checkpoints fall behind.",
+    )
     snapshot_seconds: Histogram = metric_field(
         lambda: Histogram(SLOW_SECONDS),
         Section.SNAPSHOTS,

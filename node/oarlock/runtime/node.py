@@ -159,6 +159,10 @@ class Node(NodeState):
         except (Corrupt, *OUTDATED) as e:
             self._disable(disabled_by(e))
             return
+        if recovered.damage:
+            recovered.close()
+            self._disable(disabled_by(Corrupt(f"the state cannot be rebuilt ({recovered.damage})")))
+            return
         if (copy := await self._bind_scope(recovered)) is not None:
             copy_detection.disable_copy(self, copy)
             return
@@ -193,7 +197,7 @@ class Node(NodeState):
         the directory if necessary, and returns None.
         """
         try:
-            summary = summarize_log(recovered.snapshot, recovered.hard_state, recovered.entries)
+            summary = summarize_log(recovered.base, recovered.hard_state, recovered.entries)
             await copy_detection.detect_copy(self, summary.configurations)
             if (
                 self.participation.copied_from is None
@@ -284,8 +288,7 @@ class Node(NodeState):
     async def stop(self) -> None:
         """Shuts the member down cleanly.
 
-        This transfers leadership, completes all pending requests, flushes the log, syncs the state and marks the stop
-        as clean.
+        This transfers leadership, completes all pending requests, flushes the log and takes a last checkpoint.
         """
         if self.stopping:
             return
@@ -297,18 +300,13 @@ class Node(NodeState):
                 deadline = driver.now() + HANDOVER_SECONDS
                 await transfer_leadership(driver, HANDOVER_SECONDS)
                 await finish_writes(driver, deadline - driver.now())
-            clean = await self.stop_driver()
+            await self.stop_driver()
             await self.transport.close()
-            if self.participation.disabled is None and clean:
-                try:
-                    await asyncio.to_thread(self.directory.mark_clean_stop)
-                except OSError as e:
-                    log.warning("clean_stop_not_saved", why=str(e), effect="the next start rebuilds the state")
             await asyncio.to_thread(self.directory.close)
         log.info("member_stopped", node_id=self.node_id)
 
-    async def stop_driver(self) -> bool:
-        """Stops the driver, and returns whether the state file is synced and can be reused.
+    async def stop_driver(self) -> None:
+        """Stops the driver, which takes a last checkpoint.
 
         The caller must hold the lock `admin.lifecycle`.
         """
@@ -317,10 +315,10 @@ class Node(NodeState):
             await asyncio.gather(self._running, return_exceptions=True)
         await self.identity_writer.finish()
         if self.driver is None:
-            return False
+            return
         self.driver.halt()
         self.clients.refresh()
-        return await self.driver.close()
+        await self.driver.close()
 
     # -- clients ----------------------------------------------------------------------------------------------------
 

@@ -40,6 +40,10 @@ class NodeSettings:
     retain_below_bytes: int = 256 << 20  # AUTO retains snapshots below this state size, and stops at 1.5 times the size
     temporary_snapshot_seconds: float = 120.0  # how long an unused temporary snapshot or partial download is kept
     paced_copy_bytes: int = 128 << 20  # A larger copy or download is synced in steps while it is written.
+    # A checkpoint is due after about `checkpoint_bytes` were written to the state, or after `checkpoint_seconds` if
+    # anything was written. See safety rule 46 (checkpoints).
+    checkpoint_bytes: int = 16 << 20
+    checkpoint_seconds: float = 5.0
     segment_bytes: int = 16 << 20
     # The next four settings implement safety rule 48 (log tail).
     trailing_bytes: int = 16 << 20  # how much of the log stays in memory for lagging peers

@@ -1,13 +1,14 @@
-"""Manages a member's data directory, including its identity, its lock and its clean-stop marker.
+"""Manages a member's data directory, including its identity and its lock.
 
-    LOCK  identity  clean-stop  ballast  wal/  snapshots/  state/  quarantine-1/ ...  successor/
+    LOCK  identity  ballast  wal/  snapshots/  state/  quarantine-1/ ...  successor/
 
 Invariants:
 * Only one process uses the directory at a time.
 * A member never uses data that has no identity file. A wiped directory gets a new node ID.
 * Data is removed only by moving it to a quarantine directory. quarantine.py defines which quarantines may be deleted.
-* The clean-stop marker is a file that records a clean shutdown. The next start deletes the marker, so it is valid only
-  once (safety rule 21, state file reuse).
+* Releases up to 0.3.0 record a clean shutdown in the file `clean-stop`. The next start deletes that marker, so it is
+  valid only once. This release never writes it, so that an earlier release always builds a new state file instead of
+  overwriting the pages of a checkpoint (safety rule 21, state file reuse).
 """
 
 from __future__ import annotations
@@ -131,15 +132,12 @@ class DataDirectory:
 
     @property
     def stopped_cleanly(self) -> bool:
-        """Whether the previous process stopped cleanly, leaving complete, durable data (rule 21, state file reuse)."""
+        """Whether an earlier release stopped cleanly, leaving a durable state file (rule 21, state file reuse)."""
         return self._stopped_cleanly
 
-    def mark_clean_stop(self) -> None:
-        """Writes the clean-stop marker, which the next `open` reads and deletes. Raises OSError.
-
-        This must be the last step of a shutdown, after all data is synced.
-        """
-        replace_file(self.files, self.path / "clean-stop", b"")
+    def forget_clean_stop(self) -> None:
+        """Call this once the state file is in use. A reset or a freeze recovers the data again in the same process."""
+        self._stopped_cleanly = False
 
     def quarantine(
         self, request_id: str = "", why: QuarantineCause = QuarantineCause.NOT_A_MEMBER, detail: str = ""

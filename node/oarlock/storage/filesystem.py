@@ -97,6 +97,10 @@ class FileSystem(Protocol):
 
     def size(self, handle: int) -> int: ...
 
+    def inode(self, handle: int) -> int:
+        """Returns a number that stays the same for a file, and that most likely differs for a copy of it."""
+        ...
+
     def exists(self, path: Path) -> bool: ...
 
     def is_directory(self, path: Path) -> bool: ...
@@ -185,6 +189,9 @@ class RealFiles:
 
     def size(self, handle: int) -> int:
         return os.fstat(handle).st_size
+
+    def inode(self, handle: int) -> int:
+        return os.fstat(handle).st_ino
 
     def exists(self, path: Path) -> bool:
         return os.path.lexists(path)

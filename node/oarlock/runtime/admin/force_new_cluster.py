@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+from pathlib import Path
 from typing import NamedTuple
 
 from oarlock.event_logging import log
@@ -17,10 +18,12 @@ from oarlock.machine.environment import Environment
 from oarlock.machine.errors import CannotRestore, StateOutOfSpace, WrongState
 from oarlock.machine.interface import StateMachine
 from oarlock.machine.restore import restore
+from oarlock.machine.verify import inspect
 from oarlock.raft.configurations import NOTHING_PLACED
 from oarlock.raft.types import NOBODY, Configuration, HardState, Member, NodeId, SnapshotMeta
 from oarlock.revision_jump import DEFAULT_JUMP, RevisionJump
 from oarlock.runtime.admin.reset import Lifecycle, restart_participating, stop_participating
+from oarlock.runtime.checkpoints.durable_state import DurableState, open_checkpoint, roll_back
 from oarlock.runtime.errors import OUTDATED, RequestError, disabled_by, disk_error, stopping
 from oarlock.runtime.injected_dependencies import Host
 from oarlock.runtime.node_state import NodeState
@@ -28,6 +31,7 @@ from oarlock.runtime.replica.state_hash_comparison import job_length
 from oarlock.runtime.settings import NodeSettings
 from oarlock.runtime.startup.crash_recovery import OpenedLog, copy_snapshot, open_log
 from oarlock.storage import errors as storage_errors
+from oarlock.storage.checkpoint_record import Checkpoint
 from oarlock.storage.directory import DataDirectory
 from oarlock.storage.errors import Corrupt
 from oarlock.storage.frame import Frame
@@ -155,7 +159,10 @@ def prepare(
     files.sync_directory(directory.path)
     store = SnapshotStore(successor_path / "snapshots", files)
     path = store.staging(SnapshotMeta(0, 0, 0, NOTHING_PLACED, 0, 0, ""))
-    if opened.snapshot is not None:
+    opened = opened.without_checkpoint() or opened  # Unlike the state file, a snapshot has a digest.
+    if isinstance(opened.base, Checkpoint):
+        _copy_checkpoint(directory, opened.base, machine, path)
+    elif opened.snapshot is not None:
         copy_snapshot(opened.store, opened.snapshot, path)
     environment = Environment.open(path, machine)
     try:
@@ -174,6 +181,14 @@ def prepare(
     finally:
         wal.close()
     return restored.access_at
+
+
+def _copy_checkpoint(directory: DataDirectory, record: Checkpoint, machine: StateMachine, path: Path) -> None:
+    """Writes a compact copy of the checkpoint. A copy of the whole file would carry deleted data into backups."""
+    DurableState(directory).resume(record)
+    inspect(roll_back(directory, record), machine)  # LMDB can crash on a damaged page.
+    with contextlib.closing(open_checkpoint(directory, record, machine)) as environment:
+        environment.copy_to(path)
 
 
 def _apply_all(environment: Environment, opened: OpenedLog) -> None:

@@ -19,7 +19,6 @@ from oarlock.runtime import copy_detection
 from oarlock.runtime.admin.reset import Lifecycle, restart_participating, stop_participating
 from oarlock.runtime.errors import FROZEN, OUTDATED, AdminConflict, RequestError, disabled_by, disk_error, stopping
 from oarlock.runtime.node_state import NodeState
-from oarlock.runtime.startup.crash_recovery import drop_states
 from oarlock.runtime.startup.log_summary import LogSummary, read_log_summary
 from oarlock.storage.errors import Corrupt
 from oarlock.storage.identity import FreezeRecord
@@ -136,8 +135,6 @@ async def unfreeze(node: NodeState, lifecycle: Lifecycle, request_id: str) -> No
             raise RequestError("frozen_by_another", why, retryable=False)
         await stop_participating(node, lifecycle)
         try:
-            # The state file is only a cache, and it is trusted only after a clean stop (rule 21, state file reuse).
-            await asyncio.to_thread(drop_states, node.directory)
             await node.identity_writer.update(frozen=None)
         except OSError as e:
             raise disk_error("the member is still frozen because of a disk error", e) from e

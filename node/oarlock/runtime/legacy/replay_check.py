@@ -25,6 +25,7 @@ from oarlock.machine.errors import CannotApply, WrongState
 from oarlock.machine.interface import ContentSummary, StateMachine, StateSummary, Trees
 from oarlock.machine.verify import StateReport, inspect
 from oarlock.raft.types import Entry, EntryKind, SnapshotMeta
+from oarlock.storage.checkpoint_record import Checkpoint
 
 JOB_ENTRIES = 256
 
@@ -39,7 +40,9 @@ def activation_index(machine: StateMachine, entries: Sequence[Entry]) -> int | N
     return next((e.index for e in raises if msgspec.msgpack.decode(e.data) >= machine.executes_since), None)
 
 
-def has_legacy_calls(machine: StateMachine, snapshot: SnapshotMeta | None, entries: Sequence[Entry]) -> bool:
+def has_legacy_calls(
+    machine: StateMachine, snapshot: Checkpoint | SnapshotMeta | None, entries: Sequence[Entry]
+) -> bool:
     """Returns True if replaying `entries` on top of `snapshot` may execute the user's commands or migrations again."""
     if (snapshot.cluster_version if snapshot is not None else 0) >= machine.executes_since:
         return False

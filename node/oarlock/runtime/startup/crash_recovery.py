@@ -1,11 +1,13 @@
 """Recovers a member's log, snapshot and state from its data directory at startup.
 
-Only the snapshot and the log are authoritative. The state file is a cache, which is reused after a clean stop and
-rebuilt otherwise. The recovered log and snapshot are durable. All functions block, so they run in a thread while the
-event loop responds to probes. A marker is a log record that means "the log restarts at this snapshot".
+The state starts from the last checkpoint. Without a usable checkpoint, it is rebuilt from a snapshot. Everything that
+is recovered is durable. All functions block, so they run in a thread while the event loop responds to probes. A marker
+is a log record that means "the log restarts at this snapshot".
+
+The recorded state file is deleted only if a verified snapshot and the log can rebuild it.
 
 See safety rules 2 (torn tail or corruption), 3 (no silent truncation), 4 (rewrite after recovery), 18 (snapshot
-installation) and 21 (state file reuse).
+installation), 21 (state file reuse) and 46 (checkpoints).
 """
 
 from __future__ import annotations
@@ -20,20 +22,31 @@ from typing import BinaryIO, NamedTuple
 
 from oarlock import system
 from oarlock.event_logging import log
+from oarlock.machine import meta_page
 from oarlock.machine.environment import Environment
-from oarlock.machine.errors import StateOutOfSpace, out_of_space
+from oarlock.machine.errors import DAMAGE_ERRORS, CannotApply, StateDamaged, StateOutOfSpace, out_of_space
 from oarlock.machine.interface import StateMachine
 from oarlock.machine.map_size import map_bytes
-from oarlock.raft.types import NOBODY, Entry, HardState, SnapshotMeta
+from oarlock.raft.log import base_of
+from oarlock.raft.types import NOBODY, Entry, HardState, LogBase, SnapshotMeta
+from oarlock.runtime.checkpoints.durable_state import (
+    DurableState,
+    check_file,
+    is_live_copy,
+    open_checkpoint,
+    truncate_to_checkpoint,
+)
 from oarlock.runtime.disk_space import ballast_fits
 from oarlock.runtime.legacy import replay_check
 from oarlock.runtime.space_reserve import reserve_space
 from oarlock.runtime.startup import restore_staging
 from oarlock.storage import errors as storage_errors
+from oarlock.storage.checkpoint_record import COPIES, Checkpoint, read_checkpoint
 from oarlock.storage.directory import DataDirectory
 from oarlock.storage.errors import Corrupt
 from oarlock.storage.frame import Frame
 from oarlock.storage.recovery import RecoveredLog as LogRecovered
+from oarlock.storage.recovery import scan
 from oarlock.storage.snapshots import SnapshotStore
 from oarlock.storage.wal import Wal, random_nonce
 
@@ -41,68 +54,103 @@ COPY_CHUNK_BYTES = 1 << 20
 TRIAL_STATE = "trial.mdb"  # the temporary state file for the trial replay of calls from before cluster version 3
 
 
+Base = Checkpoint | SnapshotMeta
+"""A state from which the log continues."""
+
+
 @dataclass(slots=True)
 class StartupState:
     wal: Wal
     store: SnapshotStore
+    base: Base | None
     snapshot: SnapshotMeta | None
     hard_state: HardState
     entries: tuple[Entry, ...]
     environment: Environment
+    durable_state: DurableState
     cut_bytes: int
     reused_state: bool
+    free_bytes: int
+    damage: str = ""  # If this is set, the state at `base` is lost, and `environment` is an empty placeholder.
+
+    @property
+    def log_base(self) -> LogBase:
+        base = self.base
+        return base_of(None) if base is None else LogBase(base.index, base.term, base.time_ms, base.placed)
 
     def close(self) -> None:
         """Closes the state and the log after an aborted startup."""
+        self.durable_state.close()
         self.environment.close()
         self.wal.close()
 
 
 class OpenedLog(NamedTuple):
-    """A member's log and snapshot, from which its state can always be rebuilt.
+    """A member's log, and the checkpoint or verified snapshot that it continues from (`base`).
 
-    `snapshot` is the intact snapshot that the log continues from, and `entries` are the entries after it.
+    `entries` are the entries after `base`. `snapshot` is the newest snapshot that the log continues from. If it is not
+    the base, it has not been verified, and it can be older or newer than the base.
     """
 
     wal: Wal
     log: LogRecovered
     store: SnapshotStore
+    base: Base | None
     snapshot: SnapshotMeta | None
     entries: tuple[Entry, ...]
     is_restoring: bool = False  # The snapshot is a restored backup, and the log has no marker for it yet.
 
     @property
     def base_index(self) -> int:
-        return self.snapshot.index if self.snapshot is not None else 0
+        return self.base.index if self.base is not None else 0
 
     @property
     def last_index(self) -> int:
         return self.entries[-1].index if self.entries else self.base_index
 
+    def without_checkpoint(self) -> OpenedLog | None:
+        """Returns the same log with a verified snapshot as its base, or None if the state cannot be rebuilt."""
+        if not isinstance(self.base, Checkpoint):
+            return self
+        try:
+            snapshot = _find_base_snapshot(self.store, self.log.marker, self.log.entries)
+        except Corrupt:
+            return None
+        return self._replace(base=snapshot, snapshot=snapshot, entries=entries_after(snapshot, self.log.entries))
+
+
+class _OpenedState(NamedTuple):
+    opened: OpenedLog
+    environment: Environment
+    is_reused: bool
+    damage: str = ""
+
 
 def open_log(directory: DataDirectory, segment_bytes: int, new_nonce: Callable[[], bytes] = random_nonce) -> OpenedLog:
-    """Opens the log and the snapshots. Raises the same errors as `recover`."""
+    """Opens the log and the snapshots, but not the state file. Raises the same errors as `recover`."""
     files = directory.files
+    record = read_checkpoint(directory.state, files)
     store = SnapshotStore(directory.snapshots, files)
     store.discard_partial()
     is_restoring = restore_staging.finish_or_discard(directory, store)
     try:
         wal, log = Wal.open(directory.wal, files, segment_bytes=segment_bytes, new_nonce=new_nonce)
     except storage_errors.OutOfSpace:
-        if not directory.stopped_cleanly:
-            drop_states(directory)  # The state would be rebuilt anyway, and nothing else can free space for the log.
+        if not directory.stopped_cleanly and not directory.ballast.reserved_bytes():
+            _free_space_for_log(directory, store, record)
         raise
     try:
         if directory.identity.cluster_id is not None and not wal.is_initialized:
             raise Corrupt("this member belongs to a cluster, but its log is missing")  # Its votes are lost too.
-        snapshot = _find_base_snapshot(store, log.marker, log.entries)
-        if is_restoring and snapshot is None:
+        base = _find_base(store, record, log)
+        if is_restoring and base is None:
             raise Corrupt("the snapshot that the restore created is damaged or missing; repeat the restore")
+        snapshot = _newest_in_log(store, log) if isinstance(base, Checkpoint) else base
     except BaseException:
         wal.close()
         raise
     is_restoring = is_restoring and log.marker is None and not log.entries
-    return OpenedLog(wal, log, store, snapshot, entries_after(snapshot, log.entries), is_restoring)
+    return OpenedLog(wal, log, store, base, snapshot, entries_after(base, log.entries), is_restoring)
 
 
 def recover(
@@ -114,36 +162,107 @@ def recover(
 ) -> StartupState:
     """Opens the log, the snapshots and the state, and reserves the ballast before the member accepts any write.
 
-    Raises Corrupt if the log is damaged or missing, or if every snapshot is damaged. Raises OutOfSpace, StateOutOfSpace
-    or OSError for failures that do not indicate damaged data.
+    Raises Corrupt if the log is damaged or missing, or if it continues from neither a checkpoint nor an intact
+    snapshot. Raises OutOfSpace, StateOutOfSpace or OSError for failures that do not indicate damaged data.
 
     Before cluster version 3, the log of a custom state machine stored command calls, which every member executed.
     To rebuild the state, this function may have to execute such calls again. It raises CannotApply if the rebuilt state
     differs from the state that the member had before it stopped.
     """
     opened = open_log(directory, segment_bytes, new_nonce)
-    wal, log, store, snapshot, entries, _ = opened
-    base_index, last_index = opened.base_index, opened.last_index
     with contextlib.ExitStack() as cleanup:
-        cleanup.callback(wal.close)
-        environment, reused = _open_state(directory, machine, store, snapshot, entries)
+        cleanup.callback(opened.wal.close)
+        durable_state = DurableState(directory)
+        cleanup.callback(durable_state.close)
+        opened, environment, reused, damage = _open_state(directory, machine, opened, durable_state)
         cleanup.callback(environment.close)
-        commit = min(max(log.hard_state.commit, base_index, environment.applied.index), last_index)
+        wal, log, store, base, snapshot, entries, _ = opened
+        known_index = max(opened.base_index, environment.applied.index, snapshot.index if snapshot is not None else 0)
+        commit = min(max(log.hard_state.commit, known_index), opened.last_index)
         term, vote = log.hard_state.term, log.hard_state.vote
         if snapshot is not None and snapshot.term > term:  # The snapshot was stored before its term was written.
             term, vote = snapshot.term, NOBODY
         hard_state = HardState(term, vote, commit)
-        if snapshot is not None and (opened.is_restoring or not _log_continues_from(snapshot, log)):
+        if snapshot is not None and (opened.is_restoring or not continues_from(snapshot, log)):
             # The snapshot was published, but the process exited before its marker was durable. Without the marker, the
             # next append would leave a gap in the log, or follow entries that conflict with the snapshot.
             wal.append([Frame(hard_state, (), snapshot)])
-        with contextlib.suppress(OSError):  # Housekeeping tries again, and reports the failure.
+        if durable_state.record is None:
+            durable_state.checkpoint()
+        with contextlib.suppress(OSError, *DAMAGE_ERRORS):  # Housekeeping tries again, and reports the failure.
             if ballast_bytes and ballast_fits(
                 directory.free_bytes(), ballast_bytes, segment_bytes, environment.page_usage().copy
             ):
                 reserve_space(directory.ballast, environment.path, ballast_bytes)
+        free_bytes = directory.free_bytes()
         cleanup.pop_all()
-    return StartupState(wal, store, snapshot, hard_state, entries, environment, log.cut_bytes, reused)
+    return StartupState(
+        wal=wal,
+        store=store,
+        base=base,
+        snapshot=snapshot,
+        hard_state=hard_state,
+        entries=entries,
+        environment=environment,
+        durable_state=durable_state,
+        cut_bytes=log.cut_bytes,
+        reused_state=reused,
+        free_bytes=free_bytes,
+        damage=damage,
+    )
+
+
+def _free_space_for_log(directory: DataDirectory, store: SnapshotStore, record: Checkpoint | None) -> None:
+    """Deletes as much of the state as can be rebuilt, because nothing else can free space for the log."""
+    if not directory.files.exists(directory.wal):
+        return
+    recovered = scan(directory.wal, directory.files).recovered
+    try:
+        _find_covering_snapshot(store, record, recovered)
+    except Corrupt:
+        if record is not None:
+            durable_state = DurableState(directory)
+            durable_state.resume(record)
+            drop_states(directory, keep=directory.state / record.file)
+            with contextlib.suppress(StateDamaged):
+                truncate_to_checkpoint(directory, record)
+    else:
+        DurableState(directory).erase()
+        drop_states(directory)
+
+
+def _find_base(store: SnapshotStore, record: Checkpoint | None, log: LogRecovered) -> Base | None:
+    """Returns the checkpoint if the log continues from it, and a verified snapshot otherwise.
+
+    A received snapshot whose marker is still missing takes precedence, so that its installation is completed.
+    """
+    if record is None or not continues_from(record, log):
+        return _find_covering_snapshot(store, record, log)
+    for meta in reversed(store.metas()):
+        if meta.index > record.index and not continues_from(meta, log) and _is_intact(store, meta):
+            return meta
+    return record
+
+
+def _find_covering_snapshot(store: SnapshotStore, record: Checkpoint | None, log: LogRecovered) -> SnapshotMeta | None:
+    """Works like `_find_base_snapshot`, but also raises Corrupt if the result would lose entries that `record` has."""
+    snapshot = _find_base_snapshot(store, log.marker, log.entries)
+    if record is not None and not continues_from(record, log) and (snapshot is None or snapshot.index < record.index):
+        raise Corrupt(f"the log lacks entry {record.index}, which was durable when the last checkpoint was taken")
+    return snapshot
+
+
+def _newest_in_log(store: SnapshotStore, log: LogRecovered) -> SnapshotMeta | None:
+    return next((meta for meta in reversed(store.metas()) if continues_from(meta, log)), None)
+
+
+def _is_intact(store: SnapshotStore, meta: SnapshotMeta) -> bool:
+    """Reads the whole snapshot, and marks it as damaged if its digest is wrong."""
+    if not store.verify(meta):
+        log.error("snapshot_damaged", index=meta.index, term=meta.term, effect="the snapshot will not be used")
+        store.mark_damaged(meta)
+        return False
+    return True
 
 
 def _find_base_snapshot(
@@ -154,9 +273,7 @@ def _find_base_snapshot(
     A damaged snapshot is marked as damaged and skipped.
     """
     for meta in reversed(store.metas()):
-        if not store.verify(meta):
-            log.error("snapshot_damaged", index=meta.index, term=meta.term, effect="the snapshot will not be used")
-            store.mark_damaged(meta)
+        if not _is_intact(store, meta):
             continue
         if marker is not None and meta.index < marker.index:
             break  # The log restarts after a later snapshot, so it cannot continue from this snapshot.
@@ -170,7 +287,7 @@ def _find_base_snapshot(
     return None
 
 
-def entries_after(snapshot: SnapshotMeta | None, entries: tuple[Entry, ...]) -> tuple[Entry, ...]:
+def entries_after(snapshot: Base | None, entries: tuple[Entry, ...]) -> tuple[Entry, ...]:
     """Returns the entries after the snapshot. The result is empty if the log conflicts with the snapshot."""
     if snapshot is None:
         return entries
@@ -180,38 +297,114 @@ def entries_after(snapshot: SnapshotMeta | None, entries: tuple[Entry, ...]) -> 
     return tuple(e for e in entries if e.index > snapshot.index)
 
 
-def _log_continues_from(snapshot: SnapshotMeta, log: LogRecovered) -> bool:
-    """Returns whether the log on disk already continues from the snapshot, so that no snapshot marker is needed."""
-    if log.marker is not None and log.marker.index == snapshot.index:
-        return True
+def continues_from(base: Base, log: LogRecovered) -> bool:
+    """Returns whether the log on disk contains the last entry of `base`, or starts directly after it."""
+    if log.marker is not None and base.index <= log.marker.index:
+        return (base.index, base.term) == (log.marker.index, log.marker.term)
     if not log.entries:
-        return log.marker is None
-    offset = snapshot.index - log.entries[0].index
-    if offset < 0:
-        return True  # The log starts directly after the snapshot.
-    return offset < len(log.entries) and log.entries[offset].term == snapshot.term
+        return False
+    offset = base.index - log.entries[0].index
+    return offset == -1 or (0 <= offset < len(log.entries) and log.entries[offset].term == base.term)
 
 
 def _open_state(
-    directory: DataDirectory,
-    machine: StateMachine,
-    store: SnapshotStore,
-    snapshot: SnapshotMeta | None,
-    entries: tuple[Entry, ...],
-) -> tuple[Environment, bool]:
-    current = newest_state(directory)
-    if current is not None and _is_reusable(directory, current) and _is_confirmed_by_log(current, snapshot, entries):
+    directory: DataDirectory, machine: StateMachine, opened: OpenedLog, durable_state: DurableState
+) -> _OpenedState:
+    """Opens the state at the checkpoint, or rebuilds it. See safety rule 21 (state file reuse)."""
+    record = opened.base
+    if not isinstance(record, Checkpoint):
+        return _open_without_checkpoint(directory, machine, opened, durable_state)
+    path = directory.state / record.file
+    try:
+        meta_page.check_engine()
+        check_file(directory, record)
+        why = _why_rebuild(directory, machine, record, opened.entries)
+        if not why or (fallback := opened.without_checkpoint()) is None:
+            durable_state.resume(record)
+            drop_states(directory, keep=path)
+            with contextlib.ExitStack() as cleanup:
+                environment = open_checkpoint(directory, record, machine)
+                cleanup.callback(environment.close)
+                durable_state.follow(environment)
+                durable_state.check_layout()
+                cleanup.pop_all()
+            return _OpenedState(opened._replace(snapshot=_newest_in_log(opened.store, opened.log)), environment, True)
+    except meta_page.UnknownLayout as error:
+        why = str(error)
+        if (fallback := opened.without_checkpoint()) is None:
+            raise CannotApply(
+                f"{why}, and this member has no snapshot to start from. Its data is intact; start it with the version"
+                " of the Python package lmdb that Oarlock requires"
+            ) from error
+    except StateDamaged as error:
+        why = error.reason
+        if (fallback := opened.without_checkpoint()) is None:
+            durable_state.resume(record)
+            drop_states(directory, keep=path)
+            placeholder = _open_unrecorded(directory.state / f"state-{_number(path) + 1}.mdb", machine, durable_state)
+            return _OpenedState(opened._replace(snapshot=None), placeholder, False, why)
+    log.warning("checkpoint_not_used", why=why, effect="the state is rebuilt from a snapshot and the log")
+    return _open_without_checkpoint(directory, machine, fallback, durable_state)
+
+
+def _why_rebuild(
+    directory: DataDirectory, machine: StateMachine, record: Checkpoint, entries: tuple[Entry, ...]
+) -> str:
+    """Returns why a rebuilt state would be better than the checkpoint, or "" if the checkpoint should be used."""
+    if machine.executes_since and not record.is_final and replay_check.has_legacy_calls(machine, record, entries):
+        # Rolling the file back would destroy the results that the replay must be compared with.
+        return f"the replay of calls from before cluster version {machine.executes_since} must be checked"
+    if is_live_copy(directory, record):
+        return "the state file may have been copied while its member was running"
+    if _is_oversized(directory.state / record.file):
+        return "the state file takes more than half of the available address space"
+    return ""
+
+
+def _open_without_checkpoint(
+    directory: DataDirectory, machine: StateMachine, opened: OpenedLog, durable_state: DurableState
+) -> _OpenedState:
+    """Reuses the state file after the clean stop of an earlier release, and builds a new state file otherwise."""
+    store, snapshot, entries = opened.store, opened.snapshot, opened.entries
+    record = read_checkpoint(directory.state, directory.files)
+    current = newest_state(directory) if record is None else directory.state / record.file
+    is_clean = directory.stopped_cleanly and record is None
+    if (
+        current is not None
+        and is_clean
+        and not _is_oversized(current)
+        and _is_confirmed_by_log(current, snapshot, entries)
+    ):
         drop_states(directory, keep=current)
-        return Environment.open(current, machine), True
+        environment = _open_unrecorded(current, machine, durable_state)
+        directory.forget_clean_stop()
+        return _OpenedState(opened, environment, True)
     if machine.executes_since and replay_check.has_legacy_calls(machine, snapshot, entries):
         is_reproduced = current is not None and _is_reproduced(directory, machine, store, snapshot, entries, current)
         if not is_reproduced:
             _reject_retired_calls(machine, store, entries)
+    directory.forget_clean_stop()
     new_path = next_state(directory)
+    durable_state.erase()
     drop_states(directory)  # This comes first, because the copy may need the space.
     if snapshot is not None:
         copy_snapshot(store, snapshot, new_path)
-    return Environment.open(new_path, machine), False
+    return _OpenedState(opened, _open_unrecorded(new_path, machine, durable_state), False)
+
+
+def _open_unrecorded(path: Path, machine: StateMachine, durable_state: DurableState) -> Environment:
+    """Opens a state file that no record names yet, and prepares its checkpoints if the installed LMDB allows them."""
+    durable_state.resume(None)
+    environment = Environment.open(path, machine)
+    try:
+        durable_state.follow(environment)
+        durable_state.check_layout()
+    except meta_page.UnknownLayout as error:
+        log.warning("checkpoints_unsupported", why=str(error), effect="every start rebuilds the state from a snapshot")
+    except BaseException:
+        environment.close()
+        raise
+    return environment
 
 
 def _is_reproduced(
@@ -268,13 +461,9 @@ def _reject_retired_calls(machine: StateMachine, store: SnapshotStore, entries: 
             )
 
 
-def _is_reusable(directory: DataDirectory, state: Path) -> bool:
-    """Returns whether the state file was closed cleanly and is small enough to keep. See rule 21 (state file reuse).
-
-    A state file never shrinks. If it fills more than half of LMDB's memory map, the member rebuilds the file to reclaim
-    space.
-    """
-    return directory.stopped_cleanly and state.stat().st_size <= map_bytes() // 2
+def _is_oversized(state: Path) -> bool:
+    """Returns whether the file fills more than half of LMDB's memory map. A rebuilt file has no free pages."""
+    return state.stat().st_size > map_bytes() // 2
 
 
 def _is_confirmed_by_log(path: Path, snapshot: SnapshotMeta | None, entries: tuple[Entry, ...]) -> bool:
@@ -295,22 +484,6 @@ def _is_confirmed_by_log(path: Path, snapshot: SnapshotMeta | None, entries: tup
     return entries[applied.index - entries[0].index].term == applied.term
 
 
-def sync_state(directory: DataDirectory) -> None:
-    """Syncs the newest state file before a clean stop, so that the next start can reuse it.
-
-    The directory is synced too, because a power loss could otherwise bring back a state file that was replaced. Raises
-    OSError if a sync fails. The caller must not retry after that error.
-    """
-    path, files = newest_state(directory), directory.files
-    assert path is not None, "a running member always has a state file"
-    handle = files.open(path)
-    try:
-        files.sync(handle)
-    finally:
-        files.close(handle)
-    files.sync_directory(path.parent)
-
-
 def newest_state(directory: DataDirectory) -> Path | None:
     return max(_states(directory), key=_number, default=None)
 
@@ -326,11 +499,14 @@ def next_state(directory: DataDirectory) -> Path:
 
 
 def drop_states(directory: DataDirectory, keep: Path | None = None) -> None:
-    """Deletes the state files and any leftovers of interrupted copies. If `keep` is given, that file is kept."""
+    """Deletes the state files and any leftovers of interrupted copies. Only for use at startup.
+
+    The checkpoint record is kept, and so is the file `keep`.
+    """
     if not directory.state.is_dir():
         return
     for path in directory.state.iterdir():
-        if keep is None or not path.name.startswith(keep.name):
+        if path.name not in COPIES and (keep is None or not path.name.startswith(keep.name)):
             path.unlink() if path.is_file() else shutil.rmtree(path)
 
 

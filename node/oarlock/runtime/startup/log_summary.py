@@ -10,12 +10,15 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 
+from oarlock.machine.errors import StateDamaged
 from oarlock.raft.configurations import NOTHING_PLACED, Configurations, placed_in
-from oarlock.raft.types import Entry, HardState, PlacedConfiguration, SnapshotMeta
+from oarlock.raft.types import Entry, HardState, PlacedConfiguration
+from oarlock.runtime.checkpoints.durable_state import check_file
 from oarlock.runtime.errors import disabled_by
 from oarlock.runtime.startup import restore_staging
-from oarlock.runtime.startup.crash_recovery import entries_after, open_log
+from oarlock.runtime.startup.crash_recovery import Base, entries_after, open_log
 from oarlock.storage import log_dump
+from oarlock.storage.checkpoint_record import Checkpoint, read_checkpoint
 from oarlock.storage.directory import DataDirectory
 from oarlock.storage.errors import Corrupt, NewerFormat
 from oarlock.storage.recovery import scan
@@ -40,7 +43,13 @@ def read_log_summary(directory: DataDirectory, segment_bytes: int, new_nonce: Ca
     """Recovers the log and summarizes it. Raises the same errors as `crash_recovery.recover`."""
     opened = open_log(directory, segment_bytes, new_nonce)
     opened.wal.close()
-    return summarize_log(opened.snapshot, opened.log.hard_state, opened.entries)
+    if isinstance(opened.base, Checkpoint):
+        try:
+            check_file(directory, opened.base)
+        except StateDamaged as error:
+            if opened.without_checkpoint() is None:
+                raise Corrupt(f"the state cannot be rebuilt ({error.reason})") from error
+    return summarize_log(opened.base, opened.log.hard_state, opened.entries)
 
 
 def peek_log_summary(directory: DataDirectory) -> LogSummary:
@@ -49,10 +58,13 @@ def peek_log_summary(directory: DataDirectory) -> LogSummary:
     If the log cannot be read, the result contains the error and the latest readable configuration. Raises OSError.
     """
     files = directory.files
-    snapshot = restore_staging.pending_meta(directory) or max(
+    snapshot: Base | None = restore_staging.pending_meta(directory) or max(
         readable_metas(directory.snapshots, files), key=lambda meta: meta.index, default=None
     )
     try:
+        record = read_checkpoint(directory.state, files)
+        if record is not None and (snapshot is None or snapshot.index < record.index):
+            snapshot = record
         log_scan = scan(directory.wal, files) if files.exists(directory.wal) else None
         if log_scan is None or not log_scan.segments:
             raise Corrupt("this member belongs to a cluster, but its log is missing")
@@ -66,7 +78,7 @@ def peek_log_summary(directory: DataDirectory) -> LogSummary:
     return summarize_log(snapshot, log.hard_state, entries_after(snapshot, log.entries))
 
 
-def _salvage_configurations(directory: DataDirectory, snapshot: SnapshotMeta | None) -> tuple[PlacedConfiguration, ...]:
+def _salvage_configurations(directory: DataDirectory, snapshot: Base | None) -> tuple[PlacedConfiguration, ...]:
     configurations = [snapshot.placed] if snapshot is not None else []
     with suppress(Corrupt, NewerFormat, FileNotFoundError):
         for _, _, frame in log_dump.scan(directory.wal, directory.files):
@@ -74,8 +86,8 @@ def _salvage_configurations(directory: DataDirectory, snapshot: SnapshotMeta | N
     return (max(configurations, key=lambda placed: (placed.term, placed.index)),) if configurations else ()
 
 
-def summarize_log(snapshot: SnapshotMeta | None, hard_state: HardState, entries: Sequence[Entry]) -> LogSummary:
-    """Builds the summary from a snapshot and the `entries` that follow it."""
+def summarize_log(snapshot: Base | None, hard_state: HardState, entries: Sequence[Entry]) -> LogSummary:
+    """Builds the summary from a snapshot or a checkpoint, and the `entries` that follow it."""
     base_index = snapshot.index if snapshot is not None else 0
     last_index = entries[-1].index if entries else base_index
     commit = min(max(hard_state.commit, base_index), last_index)

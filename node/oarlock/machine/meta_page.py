@@ -1,0 +1,81 @@
+"""Reads and restores LMDB's meta pages. No other module knows their layout.
+
+The first two pages of an LMDB file are meta pages. Transaction N writes the roots of its trees to page N % 2, and LMDB
+opens the file at the higher of the two transactions. Restoring an earlier meta page therefore rolls the file back,
+provided that none of that transaction's pages has been overwritten. See safety rule 46 (checkpoints).
+
+Invariants:
+* Only the layout of LMDB 1.0 on 64-bit hosts is accepted.
+* A page is accepted only if its fields agree with LMDB's public API.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Callable
+from typing import NamedTuple
+
+import lmdb
+
+ENGINE = (1, 0)
+_MAGIC, _DATA_VERSION = 0xBEEFC0DE, 3
+_LAYOUT = struct.Struct("=Q16sII16sI76sQQQQ")
+
+
+class UnknownLayout(Exception):
+    """The installed LMDB does not write the meta page that this module expects."""
+
+
+class _Fields(NamedTuple):
+    page_number: int
+    header: bytes
+    magic: int
+    data_version: int
+    mapping: bytes
+    page_bytes: int
+    trees: bytes
+    main_entries: int
+    main_root: int
+    last_page: int
+    transaction: int
+
+
+def check_engine() -> None:
+    """Raises UnknownLayout unless the installed LMDB is a version whose layout is known."""
+    version, bits = lmdb.version(lib_version=1), 8 * struct.calcsize("P")
+    if version[:2] != ENGINE or bits != 64:
+        raise UnknownLayout(
+            f"checkpoints need LMDB {ENGINE[0]}.{ENGINE[1]} on a 64-bit host, but this is LMDB"
+            f" {version[0]}.{version[1]} on a {bits}-bit host"
+        )
+
+
+def capture(env: lmdb.Environment, read: Callable[[int, int], bytes]) -> bytes:
+    """Returns the used part of the meta page of the last transaction that `env` has committed.
+
+    `read(length, offset)` reads the file. Raises UnknownLayout.
+    """
+    check_engine()
+    main, info = env.stat(), env.info()
+    slot = info["last_txnid"] % 2
+    page = read(main["psize"], slot * main["psize"])
+    fields = _Fields._make(_LAYOUT.unpack_from(page))
+    expected = fields._replace(
+        page_number=slot,
+        magic=_MAGIC,
+        data_version=_DATA_VERSION,
+        page_bytes=main["psize"],
+        main_entries=main["entries"],
+        last_page=info["last_pgno"],
+        transaction=info["last_txnid"],
+    )
+    if fields != expected:
+        raise UnknownLayout(f"LMDB's meta page contains {fields}, but {expected} was expected")
+    return page[: _LAYOUT.size]
+
+
+def restored_pages(captured: bytes) -> bytes:
+    """Returns the first two pages of a file that opens at the transaction whose meta page is `captured`."""
+    fields = _Fields._make(_LAYOUT.unpack(captured))
+    older = fields._replace(page_number=1 - fields.page_number, transaction=fields.transaction - 1)
+    return b"".join(_LAYOUT.pack(*page).ljust(fields.page_bytes, b"\0") for page in sorted((fields, older)))

@@ -1,0 +1,266 @@
+"""Takes the checkpoints of a running member, and deletes state files. See safety rule 46 (checkpoints).
+
+Invariants:
+* One checkpoint runs at a time. It either completes or the member halts, even if its caller is canceled.
+* A record is stored only after the member's own log is durable up to the record's index.
+* A state file is never deleted while a copy of the record may name it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Protocol, TypeVar
+
+from oarlock.event_logging import log
+from oarlock.machine.command import Result
+from oarlock.machine.environment import Environment
+from oarlock.machine.errors import StateOutOfSpace, is_damage, out_of_space
+from oarlock.raft.core import Core
+from oarlock.raft.types import Entry
+from oarlock.runtime.checkpoints import schedule
+from oarlock.runtime.checkpoints.durable_state import DurableState
+from oarlock.runtime.errors import stopping, thread_failure_as_os_error
+from oarlock.runtime.injected_dependencies import Host
+from oarlock.runtime.integrity.monitor import Integrity
+from oarlock.runtime.metrics import Counters
+from oarlock.runtime.settings import NodeSettings
+from oarlock.storage.checkpoint_record import Checkpoint
+from oarlock.storage.directory import DataDirectory
+from oarlock.storage.errors import is_full_disk
+
+T = TypeVar("T")
+
+LOG_POLL_SECONDS = 0.005
+RETRY_SECONDS = 0.5  # the interval between attempts while the host lacks disk space or threads
+PACE_SECONDS = 1.0  # the longest time for which a sweep delays the other housekeeping tasks to wait for a checkpoint
+
+
+class CheckpointerOwner(Protocol):
+    """The part of the driver that Checkpointer uses."""
+
+    settings: NodeSettings
+    host: Host
+    metrics: Counters
+    directory: DataDirectory
+    integrity: Integrity
+    halted: bool
+
+    @property
+    def core(self) -> Core: ...
+    def checkpoint_ended(self) -> None: ...
+    def checkpoint_failed(self, error: Exception) -> None: ...
+
+
+class Checkpointer:
+    def __init__(self, owner: CheckpointerOwner, state: DurableState, free_bytes: int) -> None:
+        self._owner, self._state = owner, state
+        self._thread = ThreadPoolExecutor(1, thread_name_prefix="checkpoint")
+        self._lock = asyncio.Lock()
+        self._tasks: set[asyncio.Task[bool]] = set()
+        self._interval = schedule.interval_bytes(owner.settings.checkpoint_bytes, free_bytes)
+        self._work_bytes = 0
+        self._last_logged = (0, 0)  # the term and index of the last entry that the log has reported as durable
+        # The next three fields describe the moment at which the last completed checkpoint began.
+        self._durable_progress = self._progress()
+        self._durable_spare_bytes: int | None = None
+        self._durable_at = owner.host.monotonic()
+
+    @property
+    def durable(self) -> Checkpoint | None:
+        """The last durable record, or None if the state is still empty or checkpoints are not supported."""
+        return self._state.record
+
+    @property
+    def backlog_bytes(self) -> int:
+        return schedule.backlog_bytes(self._durable_progress, self._progress())
+
+    def is_behind(self) -> bool:
+        """Returns whether writes to the state must wait for the checkpoint in progress, to limit the file's growth."""
+        return bool(self._tasks) and schedule.is_behind(self.backlog_bytes, self._interval)
+
+    def reusable_bytes(self, spare_bytes: int) -> int:
+        """Estimates how much of the state file's free space is not pinned."""
+        if self.durable is None:
+            return spare_bytes
+        before = spare_bytes if self._durable_spare_bytes is None else self._durable_spare_bytes
+        return max(0, min(spare_bytes, before - self.backlog_bytes))
+
+    # -- scheduling -------------------------------------------------------------------------------------------------
+
+    def applied(self, entries: Sequence[Entry], results: Sequence[Sequence[Result]]) -> None:
+        for entry, commands in zip(entries, results, strict=True):
+            self._work_bytes += len(entry.data) + (len(commands) or 1) * schedule.COMMAND_BYTES
+        self._start_if_due()
+
+    def sweep(self, step: Callable[[], bool]) -> bool:
+        """Runs and counts one step of the sweep, unless it must wait. Returns whether another step should follow."""
+        if self.is_behind():
+            return False
+        has_more = step()
+        self._work_bytes += has_more * schedule.SWEEP_STEP_BYTES
+        self._start_if_due()
+        return has_more
+
+    async def pace(self) -> None:
+        """Yields to the event loop between two steps of the sweep, and waits for a checkpoint that is behind."""
+        await asyncio.sleep(0)
+        if self.is_behind():
+            await asyncio.wait(self._tasks, timeout=PACE_SECONDS)
+
+    def tick(self, free_bytes: int, *, is_low: bool) -> None:
+        """Adapts the interval to the free space, and starts a checkpoint if one is due. Called once a second."""
+        self._interval = schedule.interval_bytes(self._owner.settings.checkpoint_bytes, free_bytes)
+        self._start_if_due(is_urgent=is_low)
+
+    def logged(self, entries: Sequence[Entry]) -> None:
+        """Notes entries that became durable after the halt, when the Raft core no longer tracks that."""
+        if entries:
+            self._last_logged = entries[-1].term, entries[-1].index
+
+    def _start_if_due(self, *, is_urgent: bool = False) -> None:
+        owner, environment = self._owner, self._state.environment
+        if self._tasks or owner.halted or environment is None or not environment.applied.index:
+            return
+        max_seconds = 0.0 if is_urgent else owner.settings.checkpoint_seconds
+        if schedule.is_due(self.backlog_bytes, self._interval, owner.host.monotonic() - self._durable_at, max_seconds):
+            self._start(None)
+
+    def _progress(self) -> schedule.Progress:
+        environment = self._state.environment
+        if environment is None:
+            return schedule.Progress(0, 0, 0)
+        return schedule.Progress(*environment.write_position, self._work_bytes)
+
+    # -- checkpoints ------------------------------------------------------------------------------------------------
+
+    async def take(self) -> None:
+        """Takes a checkpoint of everything that is applied. Raises RequestError if the member halts."""
+        if not await asyncio.shield(self._start(None)):
+            raise stopping()
+
+    async def adopt(self, environment: Environment) -> None:
+        """Makes another open state file the recorded one. Raises RequestError if the member halts.
+
+        All later checkpoints are of `environment`, so the caller must switch to it.
+        """
+        previous, open_name = self.durable, self._state.name
+        if not await asyncio.shield(self._start(environment)):
+            raise stopping()
+        if previous is not None and previous.file != open_name:  # This file was too damaged to be opened.
+            await self.delete_state(self._owner.directory.state / previous.file)
+
+    def _start(self, successor: Environment | None) -> asyncio.Task[bool]:
+        task = asyncio.get_running_loop().create_task(self._run(successor))
+        self._tasks.add(task)
+        return task
+
+    async def _run(self, successor: Environment | None) -> bool:
+        """Returns whether the checkpoint has completed."""
+        task, is_complete = asyncio.current_task(), True
+        try:
+            async with self._lock:
+                await self._checkpoint(successor)
+        except Exception as error:
+            if is_damage(error) and successor is None:
+                self._owner.integrity.report(error)
+            elif not self._owner.halted:
+                self._owner.checkpoint_failed(error)
+            is_complete = False
+        finally:
+            self._tasks.discard(task)
+        if is_complete:
+            self._start_if_due()
+        self._owner.checkpoint_ended()
+        return is_complete
+
+    async def _checkpoint(self, successor: Environment | None) -> None:
+        owner, state = self._owner, self._state
+        self._check_running()
+        environment = successor or state.environment
+        if environment is None or state.environment is None or not environment.applied.index:
+            return
+        if successor is not None:
+            await self._in_thread(state.follow, successor)
+        with contextlib.suppress(StateOutOfSpace):  # A checkpoint of the previous commit can free the missing space.
+            environment.flush()
+        progress, spare_bytes, started_at = self._progress(), environment.page_usage().spare, owner.host.monotonic()
+        if successor is not None:
+            self._durable_progress = progress  # The counters of the previous file cannot be compared with these.
+        record = state.begin()
+        await self._in_thread(state.sync, record)
+        while owner.core.durable_index < record.index:
+            self._check_running()
+            await asyncio.sleep(LOG_POLL_SECONDS)
+        await self._in_thread(state.store, record)
+        state.finish(record)
+        self._durable_progress, self._durable_spare_bytes, self._durable_at = progress, spare_bytes, started_at
+        owner.metrics.checkpoint_seconds.observe(owner.host.monotonic() - started_at)
+
+    def _check_running(self) -> None:
+        if self._owner.halted:
+            raise stopping()
+
+    async def _in_thread(self, step: Callable[[T], None], argument: T) -> None:
+        """Runs a step, and repeats it while a resource is exhausted.
+
+        Overwriting the record needs free space on a copy-on-write file system.
+        """
+        has_warned = False
+        while True:
+            try:
+                with thread_failure_as_os_error():
+                    result = asyncio.get_running_loop().run_in_executor(self._thread, step, argument)
+                return await result
+            except OSError as error:
+                if not out_of_space(error) or self._owner.halted:
+                    raise
+                if not has_warned:
+                    has_warned = True
+                    log.warning("checkpoint_delayed", why=str(error), effect="writes may have to wait")
+                if is_full_disk(error):
+                    await asyncio.get_running_loop().run_in_executor(
+                        self._thread, self._owner.directory.ballast.release
+                    )
+            await asyncio.sleep(RETRY_SECONDS)
+
+    async def close(self, environment: Environment) -> None:
+        """Takes the last checkpoint of the member's current state. The log's thread must have stopped."""
+        state = self._state
+        await asyncio.gather(*self._tasks)
+        try:
+            if state.environment is environment and environment.applied.index:
+                environment.flush()
+                record = state.begin(is_final=True)
+                term, index = self._last_logged
+                if self._owner.core.durable_index >= record.index or (term == record.term and index >= record.index):
+                    await self._in_thread(state.sync, record)
+                    await self._in_thread(state.store, record)
+                    state.finish(record)
+        except Exception as error:
+            log.error("state_not_synced", why=str(error), effect="the next start uses the previous checkpoint")
+        await asyncio.to_thread(self._thread.shutdown)
+        state.close()
+
+    # -- deleting ---------------------------------------------------------------------------------------------------
+
+    async def delete_state(self, path: Path) -> None:
+        """Deletes a closed state file and its side files, unless the record may name it. Errors are only logged."""
+        async with self._lock:  # A canceled caller's `adopt` may still be running.
+            record, followed = self.durable, self._state.name
+        if path.name == followed or (record is not None and path.name == record.file):
+            return
+        try:
+            with thread_failure_as_os_error():
+                await asyncio.to_thread(self._delete, path)
+        except OSError as error:
+            log.warning(
+                "old_states_not_deleted", why=str(error), effect="the old state files use disk space until a restart"
+            )
+
+    def _delete(self, path: Path) -> None:
+        for file in sorted(path.parent.glob(f"{path.name}*"), reverse=True):
+            self._owner.host.files.unlink_gradually(file)

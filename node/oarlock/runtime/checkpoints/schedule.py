@@ -1,0 +1,46 @@
+"""Decides when a checkpoint is due, and when applying must wait for one. The functions are pure.
+
+LMDB cannot reuse the pages that were freed since the last checkpoint, so every page that it writes reaches the disk.
+Frequent checkpoints therefore add few writes. They keep the syncs, the growth of the file and the replay small.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+# LMDB does not count the pages that it writes, so these figures estimate them.
+COMMIT_BYTES = 32 << 10
+COMMAND_BYTES = 1 << 10
+SWEEP_STEP_BYTES = 256 << 10
+
+# Scattered small writes change several times as many pages as estimated, and several intervals can be pinned at once.
+# An interval is therefore at most the free space divided by this number.
+FREE_SPACE_DIVISOR = 64
+MAX_INTERVALS = 3  # Applying waits while more than this many intervals are not durable.
+
+
+class Progress(NamedTuple):
+    """Counters that grow as a state file is written."""
+
+    commits: int
+    file_bytes: int
+    work_bytes: int  # the applied log, plus the estimates for commands and sweep steps
+
+
+def backlog_bytes(durable: Progress, now: Progress) -> int:
+    """Estimates the bytes that were written since the last checkpoint. The result is 0 only if nothing has changed."""
+    estimate = (now.commits - durable.commits) * COMMIT_BYTES + now.work_bytes - durable.work_bytes
+    return max(estimate, now.file_bytes - durable.file_bytes)
+
+
+def interval_bytes(max_bytes: int, free_bytes: int) -> int:
+    """Returns the backlog at which a checkpoint is due. On a full disk, every transaction gets a checkpoint."""
+    return max(0, min(max_bytes, free_bytes // FREE_SPACE_DIVISOR))
+
+
+def is_due(backlog: int, interval: int, age_seconds: float, max_seconds: float) -> bool:
+    return backlog > 0 and (backlog >= interval or age_seconds >= max_seconds)
+
+
+def is_behind(backlog: int, interval: int) -> bool:
+    return backlog > MAX_INTERVALS * interval
