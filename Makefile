@@ -8,7 +8,7 @@ export OARLOCK_ROTATION := $(ROTATION)
 endif
 SHELL := /bin/bash
 
-.PHONY: help venv lock format format-console screenshots check docs test rotation test-long sim mutants demo kube kube-plan kube-clean bench image clean
+.PHONY: help venv lock format format-console screenshots check docs test rotation test-long sim mutants demo kube kube-plan kube-clean bench bench-large image clean
 .DEFAULT_GOAL := help
 
 help: ## List the targets
@@ -67,7 +67,7 @@ endif
 rotation: ## Print the simulation seeds and the Kubernetes scenario that CI runs for this commit, or for ROTATION=N
 	@$(PYTHON) -m tools.ci.rotation
 
-test-long: .venv/ready ## Run long tests and record their results in the manual: PART=e2e|chaos|alerts|etcd|kubernetes|mutants, or PART=soak HOURS=N
+test-long: .venv/ready ## Run long tests and record their results in the manual: PART=e2e|chaos|alerts|etcd|kubernetes|large-store|mutants, or PART=soak HOURS=N
 	@$(BIN)/python -m tools.ci.long $(PART) $(HOURS) $(if $(FIXED),--fixed)
 
 SEEDS ?= 20
@@ -98,6 +98,12 @@ bench: .venv/ready ## Benchmark Oarlock and etcd, and update docs/concepts/perfo
 	@$(BIN)/python -m tools.ci.run --prepare bench
 	@status=0; $(BIN)/python -m benchmarks || status=1; for part in etcd_api coordination machines; do \
 	  $(BIN)/python -m benchmarks.$$part --write docs/concepts/performance.md || status=1; done; exit $$status
+
+GB ?= 3
+bench-large: .venv/ready ## Benchmark a store of GB=N gigabytes and a slow disk, and update docs/concepts/performance.md (requires root, Go and an idle host)
+	@$(BIN)/python -m tools.ci.run --prepare bench
+	@status=0; for parts in "large small --gb $(GB)" "small --limited-disk"; do \
+	  $(BIN)/python -m benchmarks.large_store $$parts --write docs/concepts/performance.md || status=1; done; exit $$status
 
 image: .venv/ready ## Build the member and operator images as OCI archives, without a registry (requires root)
 	@for target in node operator; do $(BIN)/python tools/images/build.py $$target; done

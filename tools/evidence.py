@@ -32,6 +32,8 @@ Each result applies only to the commit that it names. `git log COMMIT..` lists w
   Patroni, CoreDNS and the client libraries for Java and Node.js.
 * **kubernetes** runs Kubernetes with Oarlock as its store. It includes Kubernetes' integration tests, fault
   injection, a migration from etcd, and a load test of one hour.
+* **large-store** gives three voters 5 GB of data and 1 GiB of memory each. Under load, it kills the leader, replaces a
+  member and takes a backup, which it restores after deleting the cluster.
 * **mutants** introduces known bugs into the sources, one at a time, and checks that the tests detect each of them.
 * **soak** runs complete clusters in the simulator, with new random faults in each run.
 

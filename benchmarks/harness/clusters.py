@@ -90,6 +90,7 @@ class Oarlock:
 
 class Etcd:
     dialect = EtcdDialect()
+    options: tuple[str, ...] = ("--quota-backend-bytes", str(8 << 30))
 
     def __init__(self, program: Program, root: pathlib.Path, members: int) -> None:
         self.names = NAMES[:members]
@@ -108,7 +109,7 @@ class Etcd:
         peer, client = f"http://127.0.0.1:{self._peers[name]}", self.url(name)
         initial = ",".join(f"{other}=http://127.0.0.1:{port}" for other, port in self._peers.items())
         command = [str(self._program.path), "--name", name, "--data-dir", str(self.directory(name))]
-        command += ["--initial-cluster", initial, "--quota-backend-bytes", str(8 << 30)]
+        command += ["--initial-cluster", initial, *self.options]
         command += ["--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer]
         command += ["--listen-client-urls", client, "--advertise-client-urls", client]
         command += ["--heartbeat-interval", str(HEARTBEAT_MS), "--election-timeout", str(ELECTION_MS)]
@@ -158,10 +159,10 @@ def cluster_factories(etcds: tuple[Program, ...]) -> dict[str, ClusterFactory]:
 
 
 @contextlib.asynccontextmanager
-async def running(make: ClusterFactory, members: int = 3) -> AsyncIterator[System]:
+async def running(make: ClusterFactory, members: int = 3, parent: pathlib.Path = DATA) -> AsyncIterator[System]:
     """Runs a new cluster with an empty store. If the block fails, the logs are copied to `FAILED_LOGS`."""
     DATA.mkdir(parents=True, exist_ok=True)
-    with tempfile.TemporaryDirectory(dir=DATA) as root:
+    with tempfile.TemporaryDirectory(dir=parent) as root:
         system = make(pathlib.Path(root), members)
         try:
             await system.begin()

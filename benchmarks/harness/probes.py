@@ -20,15 +20,15 @@ def client(timeout: float = 2) -> httpx.AsyncClient:
     return httpx.AsyncClient(trust_env=False, timeout=timeout, limits=httpx.Limits(max_connections=None))
 
 
-async def accepts(system: System, name: str) -> float:
+async def accepts(system: System, name: str, every_seconds: float = EVERY_SECONDS) -> float:
     """Returns the monotonic time at which the member first acknowledges a put.
 
-    A new put is sent every 50 ms without waiting for earlier puts, because a member may hold a request for seconds."""
+    Each put is sent without waiting for earlier puts, because a member may hold a request for seconds."""
     tries: set[asyncio.Task[float | None]] = set()
     try:
         while True:
             tries.add(asyncio.create_task(_try(system, name)))
-            await asyncio.sleep(EVERY_SECONDS)
+            await asyncio.sleep(every_seconds)
             over = {one for one in tries if one.done()}
             if good := [at for one in over if (at := one.result()) is not None]:
                 return min(good)

@@ -55,7 +55,7 @@ KUBERNETES = {  # Each of these files tests a Kubernetes whose store is Oarlock.
 KUBERNETES_PACKAGES = tiers.ROOT / "tests/etcd/kubernetes/integration.toml"
 PERMISSIONS_CHECK = "rights"  # This step reads the audit logs of all e2e scenarios, and is not counted as one of them.
 IN_BACKGROUND = ("one hour",)  # These scenarios mostly wait, so they run while the others do.
-PARTS = ("e2e", "chaos", "alerts", "etcd", "kubernetes", "mutants", "soak")
+PARTS = ("e2e", "chaos", "alerts", "etcd", "kubernetes", "large-store", "mutants", "soak")
 ETCD_WORKERS = str(2 * int(tiers.CORES))  # With more, the tests that have tight time limits lack processor time.
 
 
@@ -67,6 +67,8 @@ def scenarios(part: str, hours: float, earlier: Mapping[str, Result]) -> Scenari
         return {**tested, **built, PERMISSIONS_CHECK: check_permissions}
     if part == "chaos":
         return {name: partial(pytest, part, name, f"tests/chaos/test_{name}.py") for name in CHAOS}
+    if part == "large-store":
+        return {"three voters": large_store}
     if part == "alerts":
         return {"every alert": alerts}
     if part == "etcd":
@@ -239,6 +241,13 @@ def alerts() -> Result:
     tests = ("tests/alerts/scenarios.py", *sorted(set(ELSEWHERE.values())))
     result = pytest("alerts", "faults", "-n", "4", "--dist", "worksteal", *tests)
     return {**result, "counts": {"faults": len(result["tests"])}}
+
+
+def large_store() -> Result:
+    """The recorded result must be that of the full size, even if the caller's environment selects a smaller one."""
+    sizes = {"OARLOCK_TEST_STORE_GB": "5", "OARLOCK_TEST_MEMORY_MIB": "1024"}
+    result = pytest("large-store", "three voters", "tests/chaos/large_store.py", **sizes)
+    return {**result, "counts": {"GB of data": int(sizes["OARLOCK_TEST_STORE_GB"])}}
 
 
 def etcd_scenarios() -> dict[str, tuple[str, ...]]:

@@ -11,6 +11,7 @@ import (
 	"flag"
 	"fmt"
 	"log"
+	"maps"
 	"os"
 	"slices"
 	"sync"
@@ -25,7 +26,8 @@ var (
 	total       = flag.Int("total", 0, "the number of requests, or of values for fill and list")
 	duration    = flag.Duration("duration", 0, "send requests for this long, instead of a total number")
 	valueBytes  = flag.Int("val-size", 256, "the size of each value")
-	keys        = flag.Int("key-space-size", 1, "the number of keys that put writes to")
+	keys        = flag.Int("key-space-size", 1, "the number of keys that put writes to, or the number of objects")
+	seed        = flag.Uint64("seed", 0, "selects the objects that are overwritten")
 	watchers    = flag.Int("watchers", 1, "the number of watchers")
 	pageSize    = flag.Int64("page-size", 500, "the number of values in a page of list")
 	caFile      = flag.String("cacert", "", "the CA certificate of kube-apiserver")
@@ -40,12 +42,21 @@ var workloads = map[string]func(){
 	"list":            list,
 	"configmaps":      createConfigMaps,
 	"first-write":     firstWrite,
+
+	"fill-objects":      fillObjects,
+	"overwrite-objects": overwriteObjects,
+	"delete-objects":    deleteObjects,
+	"read-objects":      readObjects,
+	"count-objects":     countObjects,
+	"object-traffic":    objectTraffic,
+	"compact":           compact,
+	"defragment":        defragment,
 }
 
 func main() {
 	log.SetFlags(0)
 	if len(os.Args) < 2 || workloads[os.Args[1]] == nil {
-		log.Fatal("usage: load put|compare-and-put|watch|fill|list|configmaps|first-write [FLAG...]")
+		log.Fatal("usage: load WORKLOAD [FLAG...], with one of the workloads ", slices.Sorted(maps.Keys(workloads)))
 	}
 	check(flag.CommandLine.Parse(os.Args[2:]))
 	if *endpoints == "" {

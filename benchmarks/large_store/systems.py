@@ -1,0 +1,58 @@
+"""Configures the systems that the large-store benchmark compares."""
+
+from __future__ import annotations
+
+import functools
+import pathlib
+import subprocess
+
+from benchmarks import programs
+from benchmarks.harness.clusters import DATA, ClusterFactory, Etcd, Oarlock, compile_sources, python
+from tests.support import releases
+from tools.cache import made_once
+
+CHECKOUT, ETCD, RELEASE = "oarlock", "etcd", "0.3.0"
+TITLES = {CHECKOUT: "Oarlock", ETCD: "etcd 3.6", RELEASE: "Oarlock 0.3.0"}
+LOOP_TIMER = pathlib.Path(__file__).parents[1] / "harness/loop_timer.py"
+
+
+class LargeEtcd(Etcd):
+    """etcd limits its log by the number of entries, so its defaults are divided by the 32 puts of a transaction."""
+
+    options = (f"--quota-backend-bytes={128 << 30}", "--snapshot-count=312", "--snapshot-catchup-entries=156")
+
+
+def large(name: str, iterations: pathlib.Path) -> ClusterFactory:
+    """Returns the factory for a large store. Oarlock records its event loop iterations in the file `iterations`."""
+    if name == ETCD:
+        return functools.partial(LargeEtcd, programs.Program(TITLES[ETCD], programs.build()))
+    command = [*_python(name, "OARLOCK_RETAIN_SNAPSHOTS=never"), str(LOOP_TIMER), str(iterations)]
+    return _oarlock(command, "--keep-revisions=all")
+
+
+def small(name: str) -> ClusterFactory:
+    """Returns the factory for this checkout or the release, with the default settings."""
+    return _oarlock(_python(name))
+
+
+def _oarlock(command: list[str], *options: str) -> ClusterFactory:
+    def make(root: pathlib.Path, members: int) -> Oarlock:
+        system = Oarlock(root, members)
+        system.cluster.python = command
+        system.cluster.options += options
+        return system
+
+    return make
+
+
+def _python(name: str, *variables: str) -> list[str]:
+    *environment, interpreter = python()  # The command ends with `env VARIABLE... INTERPRETER`.
+    if name == CHECKOUT:
+        compile_sources()
+        return [*environment, *variables, interpreter]
+    sources = DATA / f"release-{releases.V0_3_0}"
+    with made_once(sources) as partial:
+        if partial:
+            releases.extract(releases.V0_3_0, partial, "node")
+            subprocess.run([*python(), "-m", "compileall", "-q", partial], check=True)
+    return [*environment, f"PYTHONPATH={sources}/node", interpreter]
