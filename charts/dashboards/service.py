@@ -31,9 +31,17 @@ def disk() -> list[Panel]:
             Query(rate(m("oarlock_wal_written_bytes_total")), "{{pod}}"),
         ),
         graph(
+            "Log reads",
+            "Entries per second that each member reads from its Raft log on disk, and failed reads. Normal: zero, "
+            "except while a member catches up. A failed read indicates a damaged disk.",
+            "ops",
+            Query(rate(m("oarlock_wal_read_entries_total")), "{{pod}}"),
+            Query(rate(m("oarlock_wal_read_failures_total")), "{{pod}} failed"),
+        ),
+        graph(
             "Log size",
-            "Size of each member's Raft log on disk. Normal: a sawtooth pattern, because old segments are deleted "
-            "after each snapshot. If the log grows for hours, snapshots are failing (see 'Snapshots'), or a snapshot "
+            "Size of each member's Raft log on disk. Normal: up to 256 MiB, plus the log that retained snapshots "
+            "need. If the log grows for hours, checkpoints or snapshots are failing (see 'Snapshots'), or a snapshot "
             "transfer or a slow peer still needs the segments.",
             "bytes",
             Query(gauge("oarlock_wal_bytes"), "{{pod}}"),

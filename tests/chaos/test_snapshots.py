@@ -35,7 +35,7 @@ async def test_long_isolated_member_catches_up_despite_an_interrupted_snapshot(
     tmp_path: pathlib.Path, how: str
 ) -> None:
     with Network(*THREE) as network:
-        async with trial(tmp_path, *THREE, network=network) as t:
+        async with trial(tmp_path, *THREE, network=network, options=["--log-tail-mib", "0"]) as t:
             leader = await t.leader()
             away = t.others(leader)[0]
             links = between([away], t.others(away))

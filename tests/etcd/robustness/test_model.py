@@ -15,7 +15,7 @@ from tests.etcd.robustness.persisted import CommittedLog, Json
 from tests.support.process_cluster import ProcessCluster
 
 # The model knows only the compactions that clients request. Frequent snapshots make a restart rebuild from a snapshot.
-OPTIONS = ("--keep-revisions", "all", "--snapshot-entries", "200")
+OPTIONS = ("--keep-revisions", "all", "--snapshot-entries", "200", "--log-tail-mib", "0")
 VALID = dict.fromkeys(("assumptions", "linearization", "watch", "serializable"), "Success")
 PROFILES = ("etcd", "kubernetes")
 

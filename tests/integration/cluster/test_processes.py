@@ -116,7 +116,7 @@ async def test_scaling_through_3_5_3_1_3_members_under_load_loses_no_writes(tmp_
 @pytest.mark.slow
 async def test_snapshot_transfer_and_replacement_of_a_wiped_member_lose_no_writes(tmp_path: pathlib.Path) -> None:
     names = ("a", "b", "c")
-    async with cluster(tmp_path, *names) as running:
+    async with cluster(tmp_path, *names, options=["--log-tail-mib", "0"]) as running:
         load = load_of(running, *names)
         async with load.running():
             leader = await running.leader()

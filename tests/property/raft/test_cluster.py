@@ -11,6 +11,7 @@ import pickle
 import random
 from collections import Counter
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 from itertools import combinations
 
 import pytest
@@ -63,9 +64,9 @@ MUST_HAPPEN = (
 class Chaos:
     """The fault phase of one run."""
 
-    def __init__(self, seed: int) -> None:
+    def __init__(self, seed: int, options: Options = OPTIONS) -> None:
         self.rng = random.Random(seed)
-        self.cluster = CoreCluster("abc", seed=seed, options=OPTIONS, eager=False)
+        self.cluster = CoreCluster("abc", seed=seed, options=options, eager=False)
         self.spare = list("defghijk")
         self.context = 0
         self.acknowledged: list[tuple[int, int]] = []
@@ -300,6 +301,41 @@ class Chaos:
                 self.refused(error)
 
 
+class DiskChaos(Chaos):
+    """Also drops entries from memory, deletes snapshots, and completes reads from disk late, out of order or never."""
+
+    def __init__(self, seed: int) -> None:
+        super().__init__(seed, replace(OPTIONS, max_delivered_bytes=600))
+
+    def persist(self) -> None:
+        super().persist()
+        cluster, rng = self.cluster, self.rng
+        for node in self.up():
+            if rng.random() < 0.1:
+                cluster.input(node, lambda core: core.trim_memory(rng.choice((0, 500)), rng.choice((0, 2000))))
+            if node.log_reads and rng.random() < 0.2:
+                request = rng.choice(node.log_reads)
+                cluster.counts["log read outlived its leader"] += bool(request.peer and not node.core.peers)
+                cluster.read_log(node, request, damaged=bool(request.peer) and rng.random() < 0.05)
+
+    def snapshot(self) -> None:
+        for node in self.up():
+            provide_snapshot(self.cluster, node)
+            if self.rng.random() < 0.1 and (meta := self.cluster.take_snapshot(node.id)):
+                if self.rng.random() < 0.5:  # The core learns of the deleted segments only when a read fails.
+                    node.disk.entries = [entry for entry in node.disk.entries if entry.index > meta.index]
+                if self.rng.random() < 0.5:  # The snapshot on the test's disk now stands for a checkpoint.
+                    node.core.snapshot_deleted(meta)
+
+
+def provide_snapshot(cluster: CoreCluster, node: Node) -> None:
+    if node.core.needs_snapshot:
+        cluster.counts["snapshot needed"] += 1
+        meta = cluster.take_snapshot(node.id) or node.disk.snapshot
+        if meta is not None and meta.index <= node.core.applied_index:
+            node.core.snapshot_taken(meta)
+
+
 def end_faults(cluster: CoreCluster) -> None:
     cluster.cut.clear()
     cluster.eager = True
@@ -322,6 +358,7 @@ def comes_true(cluster: CoreCluster, nodes: Sequence[Node], wanted: Callable[[],
         for node in nodes:
             if node.fetching is not None:
                 cluster.finish_fetch(node.id)
+            provide_snapshot(cluster, node)
         if wanted():
             return True
     return False
@@ -406,6 +443,23 @@ def test_random_clusters_keep_every_invariant_and_converge() -> None:
     missing = [what for what in MUST_HAPPEN if not counts[what]]
     assert not missing, f"never happened: {missing}; {counts}"
     assert counts["acknowledged"] > 10 * SEEDS, counts
+
+
+def test_random_clusters_that_read_from_disk_keep_every_invariant_and_converge() -> None:
+    """Rule 48 (log tail)."""
+    counts: Counter[str] = Counter()
+    for seed in range(SEEDS // 5):
+        chaos = DiskChaos(seed)
+        try:
+            chaos.run()
+            converge(chaos)
+        except BaseException as error:
+            error.add_note(f"seed {seed}")
+            raise
+        counts.update(chaos.cluster.counts)
+    reads = ("for a peer", "for the state machine", "failed", "outlived its leader")
+    wanted = (*(f"log read {kind}" for kind in reads), "snapshot needed", "snapshot installed", "truncated")
+    assert all(counts[what] for what in wanted), counts
 
 
 def smallest_majorities(cluster: CoreCluster) -> list[tuple[NodeId, ...]]:

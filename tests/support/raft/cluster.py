@@ -18,8 +18,9 @@ from tests.support.raft.reference_quorum import has_majorities
 
 from oarlock.raft.configurations import NOTHING_PLACED, encode, placed_of
 from oarlock.raft.core import Core
-from oarlock.raft.effects import PersistToken, Ready
+from oarlock.raft.effects import LogRead, PersistToken, Ready
 from oarlock.raft.errors import InvariantViolated
+from oarlock.raft.log import batch_of
 from oarlock.raft.messages import (
     Append,
     AppendReply,
@@ -125,6 +126,7 @@ class Node:
         self.disk = disk
         self.frames: deque[Frame] = deque()
         self.to_apply: deque[Entry | SnapshotMeta] = deque()
+        self.log_reads: list[LogRead] = []
         self.machine = Machine()
         self.fetching: tuple[NodeId, SnapshotMeta] | None = None
         self.up = True
@@ -186,6 +188,7 @@ class CoreCluster:
         self.counts["frames lost"] += max(0, len(node.frames) - written)
         node.frames.clear()
         node.to_apply.clear()
+        node.log_reads.clear()
         node.fetching = None
         node.up = False
         self.witness.forget(id)
@@ -267,6 +270,8 @@ class CoreCluster:
                 self.persist(node)
             elif node.to_apply:
                 self.apply(node)
+            elif node.log_reads:
+                self.read_log(node, node.log_reads[0])
             else:
                 return
 
@@ -287,6 +292,7 @@ class CoreCluster:
             node.to_apply.clear()
             node.to_apply.append(ready.install)
         node.to_apply.extend(ready.committed)
+        node.log_reads.extend(ready.log_reads)
         for read in ready.reads:
             self.answer(node.id, read.context, read.index)
         if ready.fetch is not None:
@@ -303,6 +309,22 @@ class CoreCluster:
         for message in frame.promises:
             self.post(message)
         self.input(node, lambda core: core.persisted(frame.token, self.now))
+
+    def read_log(self, node: Node, request: LogRead, *, damaged: bool = False) -> None:
+        """Completes a read with whatever the disk holds at the requested indexes now."""
+        node.log_reads.remove(request)
+        stored = [entry for entry in node.disk.entries if request.first <= entry.index <= request.last]
+        if stored and stored[0].index == request.first and not damaged:
+            self.counts["log read for a peer" if request.peer else "log read for the state machine"] += 1
+            self.input(node, lambda core: core.log_read(request, batch_of(stored, 0, request.max_bytes), self.now))
+            return
+
+        def fail(core: Core) -> None:
+            if not core.log_read_failed(request, stored[0].index if stored else request.last + 1, self.now):
+                raise InvariantViolated(f"{node.id} cannot read entry {request.first}, which it must apply")
+
+        self.counts["log read failed"] += 1
+        self.input(node, fail)
 
     def apply(self, node: Node) -> None:
         what, machine = node.to_apply.popleft(), node.machine

@@ -95,6 +95,7 @@ def _check_role(core: Core, state: RaftState) -> None:
             for peer in core.peers.values():
                 _require(0 <= peer.match < peer.next <= core.last_index + 1, "match < next <= last + 1", core)
                 _require(peer.inflight_bytes == sum(size for _, size in peer.inflight), "the window adds up", core)
+                _require(len(peer.inflight) <= core.options.max_inflight_appends, "the window has a limit", core)
                 _require(
                     peer.state is ProgressState.REPLICATE or not peer.inflight, "only a pipeline has a window", core
                 )

@@ -159,6 +159,18 @@ async def test_enospc_is_not_permanent(monkeypatch: pytest.MonkeyPatch) -> None:
     await bench.thread.close()
 
 
+async def test_call_that_frees_space_runs_while_a_write_waits_for_space() -> None:
+    """Rule 48 (log tail): the log that is kept for peers must be deletable on a full disk."""
+    bench = Bench()
+    bench.full = True
+    bench.thread.step([submission(1)])
+    assert bench.thread.waits_for_space
+    freed = bench.thread.call(lambda _: setattr(bench, "full", False), frees_space=True)
+    bench.thread.step(())
+    assert not bench.thread.waits_for_space
+    await freed
+
+
 async def test_lack_of_space_for_the_next_segment_is_reported_once() -> None:
     """Rule 5: what is written still fits, the next segment does not. Each write used to say "space" and then "full"."""
     bench = Bench()

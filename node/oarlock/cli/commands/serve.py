@@ -232,6 +232,15 @@ def serve(
             " last snapshot's size if that is larger.",
         ),
     ] = SETTINGS.snapshot_wal_bytes >> 20,
+    log_tail_mib: Annotated[
+        int,
+        typer.Option(
+            envvar="OARLOCK_LOG_TAIL_MIB",
+            min=0,
+            help="Keep the last ten minutes of the log on disk, up to this many MiB, so that a member that was away"
+            " can catch up without a snapshot. With 0, such a member receives a snapshot where possible.",
+        ),
+    ] = SETTINGS.log_tail_bytes >> 20,
     retain_snapshots: Annotated[
         RetainSnapshots,
         typer.Option(
@@ -411,6 +420,7 @@ def serve(
             retain_snapshots=retain_snapshots,
             snapshot_entries=snapshot_entries,
             snapshot_wal_bytes=snapshot_wal_mib << 20,
+            log_tail_bytes=log_tail_mib << 20,
             command_timeout_seconds=command_timeout,
             keep_revisions=parse_keep_revisions(keep_revisions),
             watch_progress_seconds=watch_progress_ms / 1000,
