@@ -90,15 +90,21 @@ def snapshots() -> list[Panel]:
         ),
         graph(
             "Entries since the last snapshot",
-            "Log entries that each member has applied since its last snapshot, and may have to replay after a crash. "
+            "Log entries since the last snapshot, for the members that retain snapshots. "
             "Normal: a sawtooth pattern. If the value grows for hours, snapshots are failing.",
             "short",
-            Query(by_pod(f"{m('oarlock_raft_applied_index')} - {m('oarlock_snapshot_last_index')}"), "{{pod}}"),
+            Query(
+                by_pod(
+                    f"{m('oarlock_raft_applied_index')} - {m('oarlock_snapshot_last_index')}"
+                    f" unless {m('oarlock_snapshots_retained')} == 0"
+                ),
+                "{{pod}}",
+            ),
         ),
         graph(
             "Snapshot size",
             "Size of each member's latest snapshot. Normal: it grows and shrinks with the data. The volume needs "
-            "space for two snapshots in addition to the log and the store.",
+            "space for one more snapshot, in addition to the retained snapshots, the log and the store.",
             "bytes",
             Query(gauge("oarlock_snapshot_bytes"), "{{pod}}"),
         ),

@@ -24,6 +24,7 @@ from pydantic import BaseModel, ValidationError
 from oarlock.tls import TlsError, client_context, load_pair, pem
 from oarlock.tls.ca import issue
 from oarlock.wire import admin_models, auth_models
+from oarlock.wire.copy_time import copy_seconds
 from oarlock.wire.problem import Problem
 from oarlock.wire.recovery_steps import AdminCall
 
@@ -31,9 +32,6 @@ from . import names
 from .state.observed import Endpoint
 
 _Response = TypeVar("_Response", bound=BaseModel)
-
-COPY_TIMEOUT = httpx.Timeout(300.0, connect=5.0)
-"""The timeout for each chunk of a snapshot download. The member takes the snapshot before it sends the first chunk."""
 
 MAX_TLS_CLIENTS = 1000
 CLIENT_CERTIFICATE_DAYS = 2  # validity of the operator's client certificate, which is reissued every day
@@ -124,7 +122,7 @@ class MemberClient:
         return await self._call("POST", "access", endpoint, auth_models.AuthResponse, request)
 
     @asynccontextmanager
-    async def snapshot_file(self, endpoint: Endpoint) -> AsyncIterator[httpx.Response]:
+    async def snapshot_file(self, endpoint: Endpoint, state_bytes: int) -> AsyncIterator[httpx.Response]:
         """Yields a response that streams a fresh snapshot. Raises MemberError if the request fails.
 
         A member that runs an older version does not serve snapshots on its peer port. For such a member, the request
@@ -135,11 +133,12 @@ class MemberClient:
             (names.PEER_PORT, "/admin/snapshot", headers),
             (names.CLIENT_PORT, "/v1/snapshot?fresh=true", {}),
         )
+        timeout = httpx.Timeout(copy_seconds(state_bytes), connect=5.0)  # The member first copies its state.
         for port, path, sent in routes:
             url, extensions = url_of(endpoint, port), _build_extensions(endpoint)
             try:
                 async with client.stream(
-                    "GET", url + path, headers=sent, timeout=COPY_TIMEOUT, extensions=extensions
+                    "GET", url + path, headers=sent, timeout=timeout, extensions=extensions
                 ) as response:
                     if response.status_code == 405 and port == names.PEER_PORT:
                         continue

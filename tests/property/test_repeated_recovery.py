@@ -24,7 +24,7 @@ from oarlock.machine.restore import restore
 from oarlock.raft.types import Configuration
 from oarlock.runtime.node import Node
 from oarlock.runtime.replica.state_hash_comparison import CHECKPOINT_ENTRIES
-from oarlock.runtime.snapshots.snapshotter import MAX_READERS
+from oarlock.runtime.snapshots.transfers import MAX_READERS
 from oarlock.wire.auth_models import AuthRequest
 
 

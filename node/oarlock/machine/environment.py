@@ -23,7 +23,7 @@ import math
 import os
 import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from pathlib import Path
 from typing import NamedTuple
 
@@ -361,12 +361,13 @@ class Environment:
         with convert_space_errors, self._env.begin(write=True) as txn:
             yield self._own, Trees(txn, self._named)
 
-    def copy_to(self, path: Path) -> StateContent:
+    def copy_to(self, path: Path, relay: AbstractContextManager[int] | None = None) -> StateContent:
         """Writes a compact copy of the last committed state to `path`, which must not exist. The copy is not synced.
 
         The snapshot thread calls this method. LMDB releases the GIL and copies from its own read transaction, so writes
         continue in the meantime. The returned `StateContent` is read from the new file, so it describes exactly what
-        was copied. Call `flush` first, on the event loop.
+        was copied. Call `flush` first, on the event loop. If `relay` is given, LMDB writes to the descriptor that it
+        yields, and the relay must write the file.
 
         Raises EnvironmentClosed or StateOutOfSpace. Before raising StateOutOfSpace, it deletes the partial copy.
         """
@@ -380,7 +381,8 @@ class Environment:
                 # until the data is on disk.
                 handle = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
                 try:
-                    self._env.copyfd(handle, compact=True)
+                    with relay or nullcontext(handle) as target:
+                        self._env.copyfd(target, compact=True)
                 finally:
                     os.close(handle)
                 return contents(path)

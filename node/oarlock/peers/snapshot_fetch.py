@@ -54,8 +54,11 @@ async def fetch_file(
     on_progress: Callable[[int], None],
     options: PeerOptions,
     counters: PeerCounters,
+    pace: Callable[[int], Awaitable[None]] | None = None,
 ) -> None:
     """Downloads the snapshot `meta` to `destination`. After each write, `on_progress` receives the file's size.
+
+    `pace` is awaited with the size of each write, and can slow the download down.
 
     When this function returns, the file is closed and its digest has been verified. This function does not sync the
     file to disk, because the snapshot store does that before it publishes the file. Raises SnapshotFetchFailed, or
@@ -76,6 +79,8 @@ async def fetch_file(
             if piece:
                 await loop.run_in_executor(None, _write_all, descriptor, piece, stored_bytes)
                 stored_bytes += len(piece)
+                if pace is not None:
+                    await pace(len(piece))
                 progress_at = loop.time()
                 counters.snapshot_bytes_received += len(piece)
                 on_progress(stored_bytes)

@@ -320,13 +320,18 @@ class Transport:
         return False
 
     async def fetch_snapshot(
-        self, source: Member, meta: SnapshotMeta, destination: Path, on_progress: Callable[[int], None] = _noop
+        self,
+        source: Member,
+        meta: SnapshotMeta,
+        destination: Path,
+        on_progress: Callable[[int], None] = _noop,
+        pace: Callable[[int], Awaitable[None]] | None = None,
     ) -> None:
         """Downloads a snapshot with `fetch_file`. Raises SnapshotFetchFailed, or OSError if the local disk fails."""
         handshake = self.handshake_for(source.id, HandshakeKind.SNAPSHOT)
         candidates = self._peer_addresses(source).all(self._extra_urls)
         await fetch_file(
-            self.client, candidates, handshake, meta, destination, on_progress, self.options, self.counters
+            self.client, candidates, handshake, meta, destination, on_progress, self.options, self.counters, pace
         )
 
     # --- called by links (incoming.LinkOwner) -----------------------------------------------------------------------

@@ -7,7 +7,8 @@ Invariants:
 * If the free space exceeds the threshold `low_space_bytes`, the disk is never reported as low on space.
 * A member keeps an older snapshot, and the part of the log before the newest snapshot. These files are a reserve that
   can be deleted when the disk is full. They are deleted only if the disk will then have enough space for the next
-  snapshot, or if the deletion leads to a smaller snapshot (see `Snapshotter.run_schedule`).
+  snapshot, or if the deletion leads to a smaller snapshot (see snapshots/schedule.py). This applies only while the
+  member retains snapshots (rule 47, snapshot policy).
 """
 
 from __future__ import annotations
@@ -17,6 +18,7 @@ from typing import NamedTuple
 
 SLACK_BYTES = 1 << 20  # added to a snapshot's size for directory entries, its meta file and concurrent writes
 STATE_SHARE = 8  # See `state_budget`.
+STATE_SHARE_WITHOUT_SNAPSHOTS = 4
 
 
 def is_low(free_bytes: int, spare_bytes: int, needed_bytes: int, low_space_bytes: int, *, was_low: bool) -> bool:
@@ -40,24 +42,26 @@ def ballast_fits(free_bytes: int, ballast_bytes: int, segment_bytes: int, copy_b
     """Returns whether a new ballast would leave enough space for a log segment and for a snapshot of `copy_bytes`.
 
     A member that is low on space needs its ballast most, but it also needs those two files to free any space.
+    `copy_bytes` is 0 for a member that retains no snapshots.
     """
     return free_bytes >= ballast_bytes + segment_bytes + copy_bytes + SLACK_BYTES
 
 
-def state_budget(free_bytes: int, own_bytes: int, low_space_bytes: int) -> int:
+def state_budget(free_bytes: int, own_bytes: int, low_space_bytes: int, *, retains: bool = True) -> int:
     """Returns this member's state budget: the largest state size that still leaves disk space for a long history.
 
     If the state grows beyond this budget, the leader compacts all history older than five minutes. Without that
     compaction, the history could make the state file (which never shrinks) or the snapshots outgrow the volume.
 
-    The sizing guide recommends a volume of five times the state size plus about three times `low_space_bytes`. This
-    function solves that formula for the state size, but with the larger factor STATE_SHARE instead of five. The larger
-    factor leaves space for the writes that arrive before the history has been deleted.
+    The sizing guide recommends a volume of five times the data if the member `retains` snapshots, and three times
+    otherwise, plus a fixed amount. This function solves those formulas for the state size, but with larger factors,
+    which leave space for the writes that arrive before the history has been deleted.
 
-    The function treats `free_bytes + own_bytes` as the size of the volume. `own_bytes` is the size of the state file
-    and the log, and does not include the existing snapshots.
+    The function treats `free_bytes + own_bytes` as the size of the volume. `own_bytes` is the size of the state file,
+    the log and any temporary snapshots. It does not include retained snapshots.
     """
-    return max(0, free_bytes + own_bytes - 3 * low_space_bytes) // STATE_SHARE
+    share = STATE_SHARE if retains else STATE_SHARE_WITHOUT_SNAPSHOTS
+    return max(0, free_bytes + own_bytes - 3 * low_space_bytes) // share
 
 
 class SpaceFigures(NamedTuple):

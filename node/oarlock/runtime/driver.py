@@ -50,6 +50,7 @@ from oarlock.runtime.replica.replica import Replica
 from oarlock.runtime.replica.state_hash_comparison import job_length
 from oarlock.runtime.replica.types import IterationWork, ReadWaiter, ReplicaLimits, ResultWaiter
 from oarlock.runtime.settings import NodeSettings
+from oarlock.runtime.snapshots.fetcher import Pace
 from oarlock.runtime.snapshots.snapshotter import Snapshotter
 from oarlock.runtime.snapshots.state_repair import StateRepair
 from oarlock.runtime.startup.crash_recovery import StartupState, next_state
@@ -58,6 +59,7 @@ from oarlock.runtime.wal_thread import Durable, Submission
 from oarlock.storage.directory import DataDirectory
 from oarlock.storage.errors import Corrupt
 from oarlock.storage.frame import Frame
+from oarlock.storage.segment import RAISED_FORMAT_VERSION
 from oarlock.storage.stored_entries import part_in_memory
 from oarlock.storage.wal import Wal
 
@@ -100,7 +102,12 @@ class Driver:
         self.started_at = self.now()
         self.replay_target = recovered.hard_state.commit
         self.cut_bytes = recovered.cut_bytes
-        self.snapshots: Snapshotter = Snapshotter(self, recovered.store, recovered.snapshot)
+        self.snapshots: Snapshotter = Snapshotter(
+            self,
+            recovered.store,
+            recovered.snapshot,
+            is_format_raised=recovered.wal.format_version >= RAISED_FORMAT_VERSION,
+        )
         self.integrity: Integrity = Integrity(self)
         self.state_repair = StateRepair(self)
         self._leader_requests = LeaderRequests(self, machine.leader_state())
@@ -308,6 +315,8 @@ class Driver:
             self._applier.run()
 
     def maintain(self, pinned: int | None) -> bool:
+        if self.snapshots.copier.is_reading:  # No freed page could be reused, so the sweep would enlarge the file.
+            return False
         limits = MaintenanceLimits(pinned, self.replica.reports.low_on_space)
         return not self.halted and self.checkpoints.sweep(lambda: self._applier.maintain(limits))
 
@@ -584,8 +593,8 @@ class Driver:
             self.snapshot_refused(meta, f"the address of {source} is not known")
             return
 
-        async def transfer(destination: Path) -> None:
-            await self._transport.fetch_snapshot(Member(source, url, ""), meta, destination)
+        async def transfer(destination: Path, pace: Pace) -> None:
+            await self._transport.fetch_snapshot(Member(source, url, ""), meta, destination, pace=pace)
 
         self.snapshots.fetch(source, meta, transfer)
 

@@ -20,7 +20,7 @@ from oarlock.runtime.driver import Driver
 from oarlock.runtime.errors import RequestError
 from oarlock.runtime.node_state import DiskUsage, NodeState, ReportedProblems
 from oarlock.runtime.replica.state_hash_comparison import DivergenceFinding
-from oarlock.runtime.snapshots.snapshotter import LogBytes
+from oarlock.runtime.snapshots.schedule import LogBytes
 from oarlock.runtime.space_reserve import reserve_space
 from oarlock.runtime.status import why_version_waits
 from oarlock.storage.wal import Wal
@@ -138,13 +138,16 @@ async def _manage_disk_space(node: NodeState, driver: Driver) -> None:
         )
 
 
+def _next_snapshot_bytes(driver: Driver) -> int:
+    """Returns the space that the member needs in order to truncate its log."""
+    return driver.environment.page_usage().copy if driver.snapshots.retains else 0
+
+
 def _can_spare_ballast(driver: Driver, free_bytes: int) -> bool:
     if driver.disk_full or driver.core.awaited_snapshot is not None:  # The log or the download needs the space.
         return False
     settings = driver.settings
-    return ballast_fits(
-        free_bytes, settings.ballast_bytes, settings.segment_bytes, driver.environment.page_usage().copy
-    )
+    return ballast_fits(free_bytes, settings.ballast_bytes, settings.segment_bytes, _next_snapshot_bytes(driver))
 
 
 async def _snapshot_and_compact(disk: DiskUsage, driver: Driver) -> None:
@@ -154,10 +157,9 @@ async def _snapshot_and_compact(disk: DiskUsage, driver: Driver) -> None:
 
     def measure(wal: Wal) -> tuple[int, LogBytes]:
         before = wal.releasable_bytes(snapshot_index)
-        return wal.bytes(), LogBytes(wal.bytes_since(snapshot_index), before, wal.releasable_bytes(applied) - before)
+        return wal.bytes(), LogBytes(wal.bytes_since, before, wal.releasable_bytes(applied) - before)
 
     disk.wal_bytes, log_bytes = driver.inspect_log(measure)
-    driver.snapshots.expire_pins(disk.wal_bytes)
     driver.snapshots.run_schedule(log_bytes, disk.free_bytes, accepts_puts=not driver.replica.reports.low_on_space)
 
 
@@ -211,7 +213,7 @@ def _update_space_flags(driver: Driver, disk_bytes: int, address_bytes: int) -> 
     If a member has run into a full disk, it counts as low on space regardless of what the file system reports.
     """
     settings, reports, pages = driver.settings, driver.replica.reports, driver.environment.page_usage()
-    low_space_bytes, needed = settings.low_space_bytes, 2 * settings.segment_bytes + pages.copy
+    low_space_bytes, needed = settings.low_space_bytes, 2 * settings.segment_bytes + _next_snapshot_bytes(driver)
     is_blocked = driver.disk_full or bool(driver.applying_blocked) or driver.maintenance_blocked
     spare = driver.checkpoints.reusable_bytes(pages.spare)
     low = is_blocked or is_low(disk_bytes, spare, needed, low_space_bytes, was_low=reports.low_on_space)
@@ -238,7 +240,11 @@ def _set_state_budget(disk: DiskUsage, driver: Driver) -> None:
     """
     reports, pages = driver.replica.reports, driver.environment.page_usage()
     file_bytes = pages.copy + pages.spare
-    on_disk = state_budget(disk.free_bytes, file_bytes + disk.wal_bytes, driver.settings.low_space_bytes)
+    snapshots, own_bytes = driver.snapshots, file_bytes + disk.wal_bytes
+    if not snapshots.retains:  # A backup must not cost the cluster its history.
+        own_bytes += sum(meta.size_bytes for meta in snapshots.inventory.metas)
+        own_bytes += pages.copy if snapshots.is_taking or snapshots.copier.is_busy else 0
+    on_disk = state_budget(disk.free_bytes, own_bytes, driver.settings.low_space_bytes, retains=snapshots.retains)
     in_address_space = (file_bytes + driver.environment.free_bytes) // 2
     reports.state_budget = 0 if reports.low_on_space or reports.low_on_address_space else min(on_disk, in_address_space)
 

@@ -37,6 +37,8 @@ T = TypeVar("T")
 class _Snapshots(Protocol):
     def keep_from(self) -> int | None: ...
     def take_in_background(self) -> None: ...
+    @property
+    def retains(self) -> bool: ...
 
 
 class LogTailOwner(Protocol):
@@ -257,7 +259,7 @@ class LogTail:
     async def maintain(self, free_bytes: int) -> None:
         """Adapts the log to the free disk space, and checks the log that a retained snapshot needs."""
         driver = self._driver
-        retains_snapshots = driver.snapshots.keep_from() is not None
+        retains_snapshots = driver.snapshots.retains
         copy_bytes = driver.environment.page_usage().copy if retains_snapshots else 0
         self._spare_bytes = spare_bytes(free_bytes, self._wal.bytes(), 2 * driver.settings.low_space_bytes + copy_bytes)
         self.release()

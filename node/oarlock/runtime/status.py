@@ -82,6 +82,9 @@ class NodeStatus:
     storage: StorageStatus
     snapshot: SnapshotMeta | None
     snapshot_failure: str | None
+    retains_snapshots: bool
+    taking_snapshot: bool
+    state_bytes: int
     pod_uid: str | None
     volume_uid: str | None
     access_rights: bool
@@ -149,7 +152,10 @@ def status_of(node: NodeState) -> NodeStatus:
             quarantines=node.disk.quarantines,
             quarantines_known=node.disk.quarantines_known,
         ),
-        snapshot=snapshots.newest if snapshots is not None else None,
+        snapshot=snapshots.newest or snapshots.inventory.expired if snapshots is not None else None,
+        retains_snapshots=snapshots is None or snapshots.retains,
+        taking_snapshot=snapshots is not None and snapshots.is_taking,
+        state_bytes=snapshots.state_bytes if snapshots is not None else 0,
         snapshot_failure=snapshots.failure if snapshots is not None else None,
         pod_uid=(node.settings.pod_uid if node.participation.copied_from else None)
         or identity.pod_uid,  # A copy does not write its Pod UID to the identity file, so the setting is used.

@@ -6,7 +6,7 @@ Invariants:
 * Snapshots are ordered numerically by term and index, never by name.
 * A damaged snapshot is renamed, and does not count as one of the snapshots to keep. It therefore never displaces a
   valid snapshot.
-* The two newest snapshots are kept, and so is any snapshot that a caller has protected with `pin` (safety rule 19,
+* Pruning keeps the two newest snapshots, and any snapshot that a caller has protected with `pin` (safety rule 19,
   snapshot retention).
 
 The methods of SnapshotStore may block and must be called from the snapshot thread. The exceptions are `pin`, `unpin`
@@ -19,7 +19,7 @@ import hashlib
 import re
 import threading
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 import msgspec
@@ -38,6 +38,7 @@ META_FILE = "meta"
 _MAGIC = b"OarM"
 _NAME = re.compile(r"(\d+)-(\d+)")
 _PARTIAL = "partial-"
+_LOCAL = f"{_PARTIAL}local"
 _DAMAGED = "damaged-"
 _meta_decoder = msgspec.msgpack.Decoder(SnapshotMeta)
 
@@ -126,6 +127,10 @@ def _order(meta: SnapshotMeta) -> tuple[int, int]:
     return meta.term, meta.index
 
 
+def _staging_name(meta: SnapshotMeta) -> str:
+    return f"{_PARTIAL}{meta.term}-{meta.index}-{meta.digest[:16]}"
+
+
 class SnapshotStore:
     """The snapshots in `directory`, which is created if it does not exist. Methods raise OSError if the disk fails."""
 
@@ -188,12 +193,28 @@ class SnapshotStore:
     def staging(self, meta: SnapshotMeta) -> Path:
         """Returns the path at which to write a snapshot before it is published.
 
-        An interrupted download can resume at the same path. For a local snapshot, `meta.digest` is "" because the
-        digest is not known yet.
+        An interrupted download can resume at the same path.
         """
-        directory = self._directory / f"{_PARTIAL}{meta.term}-{meta.index}-{meta.digest[:16] or 'local'}"
+        directory = self._directory / _staging_name(meta)
         self._files.mkdir(directory)
         return directory / STATE_FILE
+
+    def local_staging(self) -> Path:
+        """Returns the path at which to write a snapshot of the local state, after deleting any interrupted copy."""
+        self.discard_local()
+        self._files.mkdir(self._directory / _LOCAL)
+        return self._directory / _LOCAL / STATE_FILE
+
+    def discard_local(self) -> None:
+        if self._files.exists(self._directory / _LOCAL):
+            remove_tree(self._files, self._directory / _LOCAL)
+
+    def discard_downloads(self, resumed: SnapshotMeta | None = None) -> None:
+        """Deletes all partial downloads except that of the snapshot `resumed`."""
+        kept = (_LOCAL, _staging_name(resumed) if resumed is not None else "")
+        for name in self._files.listdir(self._directory):
+            if name.startswith(_PARTIAL) and name not in kept:
+                remove_tree(self._files, self._directory / name)
 
     def publish(self, path: Path, meta: SnapshotMeta) -> SnapshotMeta:
         """Durably publishes the staged file at `path` as a snapshot, and prunes all but the two newest snapshots.
@@ -269,14 +290,28 @@ class SnapshotStore:
             names = [self._directory_of(meta).name for meta in deleted]
             if len(metas) >= kept:
                 names += self.damaged()
-            # Rename first, so that a crash during the deletion cannot leave a published snapshot without its file.
-            for name in names:
-                self._files.rename(self._directory / name, self._directory / f"{_PARTIAL}discarded-{name}")
+            self._unpublish(names)
+        self._remove_unpublished(names)
+        return deleted
+
+    def delete(self, metas: Sequence[SnapshotMeta]) -> None:
+        """Durably deletes these snapshots and all damaged ones, even if none remains (rule 47, snapshot policy)."""
+        names = [self._directory_of(meta).name for meta in self.metas() if meta in metas] + self.damaged()
+        self._unpublish(names)
+        if not names:  # An earlier attempt may have failed after the renaming.
+            self._files.sync_directory(self._directory)
+        self._remove_unpublished(names)
+
+    def _unpublish(self, names: Sequence[str]) -> None:
+        # Rename first, so that a crash during the deletion cannot leave a published snapshot without its file.
+        for name in names:
+            self._files.rename(self._directory / name, self._directory / f"{_PARTIAL}discarded-{name}")
+
+    def _remove_unpublished(self, names: Sequence[str]) -> None:
         if names:
             self._files.sync_directory(self._directory)
         for name in names:
             remove_tree(self._files, self._directory / f"{_PARTIAL}discarded-{name}")
-        return deleted
 
     def discard_partial(self) -> None:
         """Deletes the remains of unfinished copies, downloads and deletions.

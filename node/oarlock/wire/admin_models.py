@@ -374,6 +374,9 @@ class StatusResponse(_Response):
     replay: ReplayModel | None = None
     storage: StorageModel
     snapshot: SnapshotModel | None = None
+    retains_snapshots: bool = True  # If false, `snapshot` may describe a temporary snapshot that has been deleted.
+    taking_snapshot: bool = False
+    state_bytes: int = 0  # The size of a snapshot taken now. Older versions report 0.
     pod_uid: str | None = None
     volume_uid: str | None = None
     class_version: int = 0  # The active version of a custom state machine, or 0 for the key-value store.

@@ -30,6 +30,7 @@ class ClientStatusResponse(_Response):
     commit_index: int
     applied_index: int
     revision: int
+    state_bytes: int = 0  # The size of a snapshot taken now. Older versions report 0.
 
 
 class ClusterMember(_Response):

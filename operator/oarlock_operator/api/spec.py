@@ -569,8 +569,9 @@ class Spec(Model):
         Snapshots | None,
         RECORDED,
         Field(
-            description="Triggers for additional snapshots. Regardless of this field, each member takes snapshots "
-            "automatically as its log grows."
+            description="Triggers for additional snapshots. Regardless of this field, each member truncates "
+            "its log automatically. A member that does not retain snapshots (see `retainSnapshots`) deletes each "
+            "additional snapshot after two minutes."
         ),
     ] = None
     auth: Annotated[

@@ -54,6 +54,9 @@ class LastSnapshot(Model):
             "by the value of the oarlock.dev/snapshot-now annotation."
         ),
     ] = ""
+    pending_request: Annotated[
+        str | None, Field(description="The request for which this member is still taking a snapshot.")
+    ] = None
 
 
 class MemberStatus(Model):

@@ -15,11 +15,14 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 
+from oarlock.wire.copy_time import copy_seconds
+
 from .. import names
 from ..api.backup import BackupSpec, ClusterName
 from ..api.base import Manifest
 from ..api.destination import Destination
 from ..api.status import FinalBackupStatus
+from ..quantities import evaluate_quantity
 from ..resources import pvc
 from ..resources.common import is_owned
 from ..state.observed import Cluster
@@ -218,6 +221,12 @@ def _start_backup(backups: list[Backup], cluster: Cluster, now: datetime) -> Bac
     return CreateObject(build_final_backup(cluster, backups[-1].uid if backups else ""))
 
 
+def _choose_deadline_seconds(cluster: Cluster) -> int:
+    """Returns between an hour and a week. A state that can be copied takes at most half of its volume."""
+    seconds = copy_seconds(int(evaluate_quantity(cluster.spec.storage.size)) // 2)
+    return min(max(3600, int(seconds)), 7 * 24 * 3600)
+
+
 def build_final_backup(cluster: Cluster, before: str = "") -> Manifest:
     """Returns the manifest of the final RaftBackup.
 
@@ -231,6 +240,7 @@ def build_final_backup(cluster: Cluster, before: str = "") -> Manifest:
         cluster=ClusterName(name=cluster.name),
         destination=Destination(persistent_volume_claim=desired.persistent_volume_claim, s3=desired.s3),
         service_account_name=desired.service_account_name,
+        active_deadline_seconds=_choose_deadline_seconds(cluster),
     )
     return {
         "apiVersion": names.API_VERSION,

@@ -21,6 +21,7 @@ from __future__ import annotations
 
 import asyncio
 import secrets
+from contextlib import suppress
 from datetime import UTC, datetime
 
 from oarlock.tls.ca import KeyPair, issue, new_ca
@@ -234,6 +235,9 @@ async def try_snapshot(action: TakeSnapshot, world: ObservedState, members: Memb
     try:
         response = await members.snapshot(world.endpoint(action.pod))
     except MemberError as error:
+        with suppress(MemberError):  # A large state takes longer than a reconcile may wait.
+            if error.code == "unreachable" and (await members.status(world.endpoint(action.pod))).taking_snapshot:
+                return SnapshotAttempt(action.node_id, action.request, is_in_progress=True)
         return SnapshotAttempt(action.node_id, action.request, failure=error.why)
     return SnapshotAttempt(action.node_id, action.request, response.index)
 

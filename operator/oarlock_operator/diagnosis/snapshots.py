@@ -17,6 +17,7 @@ from ..api.status import LastSnapshot
 from ..state.observed import Cluster, ObservedState, SnapshotAttempt
 from .diagnose import Diagnosis, iter_statuses
 
+FAILURE_SECONDS = 120.0  # longer than the delay before the operator repeats a failed request
 REQUEST_LENGTH = 128
 
 
@@ -77,6 +78,12 @@ def compute_age(record: LastSnapshot, now: float) -> float:
 
 def _record_observation(before: LastSnapshot | None, status: StatusResponse, now: float) -> LastSnapshot | None:
     snapshot = status.snapshot
+    if before is not None and before.pending_request and not status.taking_snapshot:
+        has_succeeded = snapshot is not None and snapshot.index > before.index
+        request = before.pending_request if has_succeeded else before.request
+        before = before.model_copy(update={"request": request, "pending_request": None})
+    if before is not None and before.failure and _has_forgotten_failure(before, status, now):
+        before = before.model_copy(update={"failure": "", "request": ""})
     if snapshot is None:
         return before
     failure = _trim_clause(snapshot.failure or "")
@@ -88,7 +95,16 @@ def _record_observation(before: LastSnapshot | None, status: StatusResponse, now
     return before  # The first failure message is kept until a snapshot succeeds.
 
 
+def _has_forgotten_failure(record: LastSnapshot, status: StatusResponse, now: float) -> bool:
+    """Returns whether a failure is over, on a member that may never take the snapshot that would clear it."""
+    is_reported = status.snapshot is not None and bool(status.snapshot.failure)
+    return not status.retains_snapshots and not is_reported and compute_age(record, now) > FAILURE_SECONDS
+
+
 def _record_attempt(before: LastSnapshot | None, attempt: SnapshotAttempt, now: float) -> LastSnapshot:
+    if attempt.is_in_progress:
+        record = before or LastSnapshot(time=_format_timestamp(now))
+        return record.model_copy(update={"pending_request": attempt.request or None})
     request = attempt.request or (before.request if before is not None else "")
     if attempt.failure:
         index = before.index if before is not None else 0

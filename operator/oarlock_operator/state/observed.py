@@ -228,6 +228,7 @@ class SnapshotAttempt:
     request: str  # the value of the annotation that requested the snapshot; empty if `spec.snapshots` triggered it
     index: int = 0
     failure: str = ""
+    is_in_progress: bool = False  # The request timed out, but the member is still taking the snapshot.
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,11 +8,13 @@ and the delay before the next reconcile.
 
 from __future__ import annotations
 
+import math
 import re
 from collections.abc import Hashable, Sequence
 from dataclasses import dataclass, replace
 
 from oarlock.wire.admin_models import State
+from oarlock.wire.copy_time import copy_seconds
 
 from .. import names
 from ..api.status import NO_LASTING_EFFECT
@@ -25,7 +27,7 @@ from .conditions import ConditionValue, report_progressing
 
 STUCK, PODS_REFUSED = "Stuck", "PodsRefused"
 STUCK_SECONDS = 300.0
-COPYING_SECONDS = 3600.0  # the limit while a member copies or replays data; the operator cannot see that progress
+COPYING_SECONDS = 3600.0  # the lowest limit while a member copies or replays data, whose progress is not visible
 # How long to wait before reporting that a Pod was rejected. A Pod is briefly missing during every restart, and the
 # StatefulSet's warning event may be old.
 REFUSED_SECONDS = 10.0
@@ -155,14 +157,26 @@ def _choose_deadline_seconds(world: ObservedState, diagnosis: Diagnosis, conditi
         status.state is State.REPLAYING or (status.node_id in peers and peers[status.node_id].progress == "snapshot")
         for _, status in iter_statuses(world)
     )
-    if copying or condition.reason in ("Restoring", "Migrating"):
-        return COPYING_SECONDS
+    # A leader that retains no snapshots must take one before a new member can start its download.
+    preparing = leader is not None and leader.status is not None and leader.status.taking_snapshot
+    if copying or (preparing and condition.reason == "CatchingUp") or condition.reason in ("Restoring", "Migrating"):
+        return max(
+            [
+                COPYING_SECONDS,
+                *(_round_to_hours(copy_seconds(status.state_bytes)) for _, status in iter_statuses(world)),
+            ]
+        )
     spec = world.cluster.spec
     # STUCK_SECONDS already allows for the default DNS cache.
     pause_seconds = max(
         spec.min_ready_seconds if condition.reason == "RollingUpdate" else 0, spec.dns_cache_seconds or 0
     )
     return STUCK_SECONDS + pause_seconds
+
+
+def _round_to_hours(seconds: float) -> float:
+    """Rounds a limit up, so that the message that names it does not change with every write."""
+    return math.ceil(seconds / 3600) * 3600.0
 
 
 def _inherited_seconds(world: ObservedState, diagnosis: Diagnosis, condition: ConditionValue) -> float:

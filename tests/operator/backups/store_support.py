@@ -47,7 +47,7 @@ class Members:
         return SimpleNamespace(index=7, term=1)
 
     @contextlib.asynccontextmanager
-    async def snapshot_file(self, endpoint: Endpoint) -> AsyncIterator[Any]:
+    async def snapshot_file(self, endpoint: Endpoint, state_bytes: int) -> AsyncIterator[Any]:
         data = self.snapshots[endpoint.ip]
 
         async def parts(size: int) -> AsyncIterator[bytes]:

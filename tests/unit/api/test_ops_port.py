@@ -17,7 +17,7 @@ from oarlock.api.http.limits import Limits
 from oarlock.api.prometheus import Exposition
 from oarlock.raft.state import Role
 from oarlock.runtime.metrics import FAST_SECONDS, Histogram
-from oarlock.runtime.snapshots.snapshotter import MAX_READERS
+from oarlock.runtime.snapshots.transfers import MAX_READERS
 
 NAMES = {
     "oarlock_raft_term": "gauge",

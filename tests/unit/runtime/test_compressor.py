@@ -11,7 +11,7 @@ from tests.unit.runtime.support import rot
 from oarlock.kv import KvMachine
 from oarlock.runtime import node as node_module
 from oarlock.runtime.housekeeping import run_housekeeping
-from oarlock.runtime.snapshots import paced_sync, snapshotter
+from oarlock.runtime.snapshots import paced_sync, schedule
 from oarlock.storage.filesystem import RealFiles
 from oarlock.storage.wal import Wal
 
@@ -75,7 +75,7 @@ async def test_space_planning_uses_the_compressed_size_of_the_older_snapshot(tmp
         await keep_house(member)
         monkeypatch.setattr(RealFiles, "free_bytes", lambda *_: 0)
         rooms = []
-        monkeypatch.setattr(snapshotter, "next_step", lambda room, **_: rooms.append(room))
+        monkeypatch.setattr(schedule, "next_step", lambda room, **_: rooms.append(room) or schedule.SpaceAction.NOTHING)
         monkeypatch.setattr(Wal, "releasable_bytes", lambda *_: 0)
         await keep_house(member)
         (file,) = tmp_path.glob("snapshots/*/*.zst")
@@ -97,7 +97,7 @@ async def test_snapshot_found_damaged_during_compression_is_quarantined(tmp_path
         snapshots = member.node.driver.snapshots
         rot(snapshots.file_for(older.digest))
         await keep_house(member)
-        await until(member.node, lambda: snapshots.damaged)
+        await until(member.node, lambda: snapshots.inventory.damaged)
         assert files(tmp_path) == ["state.mdb"]
 
 

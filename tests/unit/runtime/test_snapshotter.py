@@ -13,6 +13,7 @@ from typing import Any
 import pytest
 from tests.support.counter_machine import CounterMachine
 from tests.support.node_control import snapshot_tasks
+from tests.support.snapshot_owner import FakeDriver
 from tests.support.waiting import async_wait_until
 from tests.unit.runtime.support import apply, entries, rot
 
@@ -20,42 +21,15 @@ from oarlock.api.http.errors import to_problem
 from oarlock.machine.environment import Environment
 from oarlock.raft.types import SnapshotMeta
 from oarlock.runtime.errors import RequestError
-from oarlock.runtime.event_history import EventHistory
 from oarlock.runtime.injected_dependencies import Host
-from oarlock.runtime.metrics import Counters
 from oarlock.runtime.snapshots import snapshotter
-from oarlock.runtime.snapshots.snapshotter import MAX_READERS, PIN_CAP_BYTES, PIN_SECONDS, Snapshotter, is_snapshot_due
+from oarlock.runtime.snapshots.schedule import PIN_CAP_BYTES
+from oarlock.runtime.snapshots.snapshotter import Snapshotter
+from oarlock.runtime.snapshots.transfers import MAX_READERS, PIN_SECONDS
 from oarlock.storage.filesystem import RealFiles
 from oarlock.storage.snapshots import SnapshotStore
 
 PATIENCE = 10.0
-
-
-class Core:
-    durable_index = 1_000_000
-
-
-class FakeDriver:
-    """What a Snapshotter asks of its driver, and tells it."""
-
-    def __init__(self, environment: Environment) -> None:
-        self.environment = environment
-        self.host = Host()
-        self.core = Core()
-        self.metrics = Counters()
-        self.history = EventHistory(self.host.monotonic, 0)
-        self.published: list[int] = []
-        self.fetched: list[int] = []
-        self.refused: list[int] = []
-
-    def snapshot_published(self, meta: SnapshotMeta) -> None:
-        self.published.append(meta.index)
-
-    def snapshot_fetched(self, meta: SnapshotMeta) -> None:
-        self.fetched.append(meta.index)
-
-    def snapshot_refused(self, meta: SnapshotMeta, why: str) -> None:
-        self.refused.append(meta.index)
 
 
 class Bench:
@@ -94,17 +68,6 @@ async def bench(tmp_path: Path) -> Any:
     await made.end()
 
 
-def test_snapshot_is_due_by_log_size_or_entry_count() -> None:
-    """Rule 20: the log since the last exceeds max(bound, a quarter of the last), or there are so many entries."""
-    last = SnapshotMeta(1, 1, 0, None, 0, 4000, "")  # type: ignore[arg-type]
-    assert not is_snapshot_due(501, 0, None, 500, 10)
-    assert is_snapshot_due(501, 1, None, 500, 10)
-    assert not is_snapshot_due(500, 9, None, 500, 10)
-    assert is_snapshot_due(0, 10, None, 500, 10)
-    assert not is_snapshot_due(1000, 1, last, 500, 10)
-    assert is_snapshot_due(1001, 1, last, 500, 10)
-
-
 async def test_download_gets_a_retryable_429_when_file_descriptors_run_out(
     bench: Bench, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -119,7 +82,7 @@ async def test_download_gets_a_retryable_429_when_file_descriptors_run_out(
             async with bench.snapshots.opened_newest(fresh=False):
                 pass
     assert (refused.value.code, to_problem(refused.value).status, refused.value.retryable) == ("overloaded", 429, True)
-    assert bench.snapshots.readers == 0
+    assert bench.snapshots.downloads.readers == 0
     async with bench.snapshots.opened_newest(fresh=False) as (meta, _):
         assert meta.index == 3
 
@@ -183,7 +146,6 @@ async def test_two_snapshots_and_the_log_since_the_older_one_are_kept(bench: Ben
     assert bench.snapshots.keep_from() == 5
     bench.snapshots.record_transfer("peer", newest.digest)
     assert bench.snapshots.keep_from() == 5
-    assert bench.snapshots.oldest_pin(7) == 7
 
 
 async def test_compaction_waits_for_inflight_snapshot(bench: Bench) -> None:
@@ -197,22 +159,22 @@ async def test_compaction_waits_for_inflight_snapshot(bench: Bench) -> None:
         await bench.take(index)
     assert bench.snapshots.file_for(first.digest) is not None
     assert bench.store.verify(first)
-    assert bench.snapshots.keep_from() == bench.snapshots.oldest_pin(9) == 3
+    assert bench.snapshots.keep_from() == 3
     now += PIN_SECONDS - 1
     bench.snapshots.record_transfer("peer", first.digest)  # progress
     now += PIN_SECONDS - 1
-    bench.snapshots.expire_pins(0)
-    assert bench.snapshots.oldest_pin(9) == 3
+    bench.snapshots.pins.expire(now, lambda _: 0, {}, 1)
+    assert bench.snapshots.pins.metas == [first]
     now += 2
-    bench.snapshots.expire_pins(0)
-    assert bench.snapshots.oldest_pin(9) == 9
+    bench.snapshots.pins.expire(now, lambda _: 0, {}, 1)
+    assert bench.snapshots.pins.metas == []
     await bench.take(10)
     assert bench.snapshots.file_for(first.digest) is None
 
     held = bench.store.metas()[0]
     bench.snapshots.record_transfer("peer", held.digest)
-    bench.snapshots.expire_pins(PIN_CAP_BYTES + 1)
-    assert bench.snapshots.oldest_pin(99) == 99
+    bench.snapshots.pins.expire(now, lambda _: PIN_CAP_BYTES + 1, {}, 1)
+    assert bench.snapshots.pins.metas == []
 
 
 async def test_download_survives_pruning_and_does_not_block_compaction(bench: Bench) -> None:
@@ -224,7 +186,7 @@ async def test_download_survives_pruning_and_does_not_block_compaction(bench: Be
             await bench.take(index)
         assert not bench.store.path(first).exists()
         assert bench.snapshots.keep_from() == 8
-        assert bench.snapshots.oldest_pin(9) == 9
+        assert bench.snapshots.pins.metas == []
         assert hashlib.file_digest(file, "sha256").hexdigest() == meta.digest
     assert file.closed
 
@@ -238,17 +200,17 @@ async def test_readers_are_bounded(bench: Bench) -> None:
         with pytest.raises(RequestError, match="downloading snapshots") as rejection:
             await stack.enter_async_context(bench.snapshots.opened_newest(fresh=False))
         assert (rejection.value.code, to_problem(rejection.value).status) == ("overloaded", 429)
-    assert bench.snapshots.readers == 0
+    assert bench.snapshots.downloads.readers == 0
     bench.store.path(bench.snapshots.newest).unlink()
     with pytest.raises(FileNotFoundError):
         await AsyncExitStack().enter_async_context(bench.snapshots.opened_newest(fresh=False))
-    assert bench.snapshots.readers == 0
+    assert bench.snapshots.downloads.readers == 0
 
 
 async def test_advertised_snapshot_digest_matches_the_file_on_disk(bench: Bench) -> None:
     """A sound snapshot of the same place is kept, so its digest counts: a follower asks for the file by digest."""
     present = await bench.take(3)
-    bench.snapshots.newest = None  # as if it had been fetched and not been needed
+    bench.snapshots.inventory.newest = None  # as if it had been fetched and not been needed
     again = await bench.snapshots._take()
     assert bench.snapshots.newest == again
     assert bench.snapshots.file_for(again.digest) == bench.store.path(present)
@@ -262,7 +224,7 @@ async def test_intact_snapshot_is_kept_after_a_peer_rejects_it(bench: Bench) -> 
     meta = await bench.take(3)
     bench.snapshots.reverify(meta)
     await until_checked(bench)
-    assert (bench.snapshots.newest, bench.snapshots.damaged, bench.driver.published) == (meta, 0, [3])
+    assert (bench.snapshots.newest, bench.snapshots.inventory.damaged, bench.driver.published) == (meta, 0, [3])
 
 
 async def test_corrupt_snapshot_is_replaced_even_without_new_entries(bench: Bench) -> None:
@@ -288,7 +250,7 @@ async def test_older_snapshot_is_kept_if_the_newest_is_corrupt(bench: Bench) -> 
     rot(bench.store.path(meta))
     await bench.snapshots._delete_older_snapshots(and_take=False)
     assert bench.store.metas() == [older]
-    assert (bench.snapshots.newest, bench.snapshots.damaged) == (older, 1)
+    assert (bench.snapshots.newest, bench.snapshots.inventory.damaged) == (older, 1)
 
 
 async def test_snapshot_is_not_started_without_enough_free_space(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -314,7 +276,7 @@ async def test_corrupt_snapshot_is_quarantined_even_if_its_replacement_fails(
         patch.setattr(Environment, "copy_to", full)
         bench.snapshots.reverify(meta)
         await until_checked(bench)
-    assert (bench.snapshots.newest, bench.snapshots.damaged) == (older, 1)
+    assert (bench.snapshots.newest, bench.snapshots.inventory.damaged) == (older, 1)
     assert bench.snapshots.file_for(meta.digest) is None
     bench.snapshots.reverify(meta)
     await until_checked(bench)
@@ -332,14 +294,14 @@ async def test_local_snapshot_is_fetched_again_only_if_it_is_corrupt(bench: Benc
     content = bench.store.path(meta).read_bytes()
     came = []
 
-    async def transfer(path: Path) -> None:
+    async def transfer(path: Path, pace: object) -> None:
         came.append(path)
         await asyncio.to_thread(path.write_bytes, content)
 
     async def fetched() -> None:
         bench.snapshots.fetch("leader", meta, transfer)
         async with asyncio.timeout(PATIENCE):
-            while bench.snapshots._fetching is not None:  # noqa: ASYNC110
+            while bench.snapshots.fetcher.task is not None:  # noqa: ASYNC110
                 await asyncio.sleep(0)
 
     await fetched()
@@ -357,18 +319,18 @@ async def test_newer_offer_supersedes_a_fetch_and_a_failed_fetch_is_reported(ben
     newer = SnapshotMeta(60, 2, 0, meta.placed, 0, 4, "e" * 64)
     hang = asyncio.Event()
 
-    async def hanging(_: Path) -> None:
+    async def hanging(_: Path, pace: object) -> None:
         await hang.wait()
 
-    async def failing(_: Path) -> None:
+    async def failing(_: Path, pace: object) -> None:
         raise OSError("no")
 
-    async def whole(path: Path) -> None:
+    async def whole(path: Path, pace: object) -> None:
         await asyncio.to_thread(path.write_bytes, b"file")
 
     async def settled() -> None:
         async with asyncio.timeout(PATIENCE):
-            while bench.snapshots._fetching is not None:  # noqa: ASYNC110
+            while bench.snapshots.fetcher.task is not None:  # noqa: ASYNC110
                 await asyncio.sleep(0)
 
     bench.snapshots.fetch("leader", offer, hanging)

@@ -93,6 +93,9 @@ def status_response(
             quarantines_known=storage.quarantines_known,
         ),
         snapshot=_snapshot_model(status),
+        retains_snapshots=status.retains_snapshots,
+        taking_snapshot=status.taking_snapshot,
+        state_bytes=status.state_bytes,
         pod_uid=status.pod_uid,
         volume_uid=status.volume_uid,
         class_version=status.class_version,
@@ -151,6 +154,7 @@ def events_response(node: Node) -> EventsResponse:
 def client_status_response(status: NodeStatus) -> ClientStatusResponse:
     """Returns the status for clients, which contains no information about disks or peers."""
     return ClientStatusResponse(
+        state_bytes=status.state_bytes,
         state=State(status.state),
         reason=status.reason,
         cluster_id=status.cluster_id,

@@ -348,7 +348,7 @@ MEMBER_METRICS: Mapping[Section, Sequence[Metric[Scrape]]] = {
         Metric(
             "oarlock_snapshot_bytes",
             "gauge",
-            "Size of the member's latest snapshot.",
+            "Size of the member's latest snapshot, even if that was temporary and has been deleted.",
             read=lambda scrape: scrape.status.snapshot.size_bytes if scrape.status.snapshot else 0,
         ),
         Metric(
@@ -359,18 +359,25 @@ MEMBER_METRICS: Mapping[Section, Sequence[Metric[Scrape]]] = {
             read=lambda scrape: scrape.status.snapshot.index if scrape.status.snapshot else 0,
         ),
         Metric(
+            "oarlock_snapshots_retained",
+            "gauge",
+            "1 if the member retains snapshots, and 0 if it takes only temporary snapshots for peers and clients.",
+            unit="0 or 1",
+            read=lambda scrape: int(scrape.status.retains_snapshots),
+        ),
+        Metric(
             "oarlock_snapshots_damaged",
             "gauge",
             "Number of snapshots that were found damaged on disk and are kept for inspection.",
             unit="snapshots",
-            read=lambda scrape: scrape.driver.snapshots.damaged if scrape.driver else 0,
+            read=lambda scrape: scrape.driver.snapshots.inventory.damaged if scrape.driver else 0,
         ),
         Metric(
             "oarlock_snapshot_readers",
             "gauge",
             "Number of clients that are downloading a snapshot. The limit is 4.",
             unit="clients",
-            read=lambda scrape: scrape.driver.snapshots.readers if scrape.driver else 0,
+            read=lambda scrape: scrape.driver.snapshots.downloads.readers if scrape.driver else 0,
         ),
     ),
     Section.HTTP: (

@@ -73,7 +73,7 @@ def bootstrap(
     timeout: Annotated[
         float | None,
         typer.Option(
-            help="Timeout for the whole command, in seconds.", min=1.0, show_default="30, or 3600 with --from"
+            help="Timeout for the whole command, in seconds.", min=1.0, show_default="30, or a day with --from"
         ),
     ] = None,
     output: OutputOption = Output.TEXT,
@@ -111,7 +111,7 @@ def bootstrap(
     if jump != DEFAULT_JUMP and (backup is None or keep_revision):
         reason = "--bump-revision and --min-revision require --from, and cannot be combined with --keep-revision"
         raise CommandError(reason, USAGE)
-    admin = connect_admin([url], token_file, timeout or (30.0 if backup is None else 3600.0))
+    admin = connect_admin([url], token_file, timeout or (30.0 if backup is None else 86_400.0))
     body = {"request_id": request, "cluster_id": cluster_id, "min_voters": min_voters}
     if backup is None:
         response = admin.post(

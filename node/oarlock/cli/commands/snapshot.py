@@ -25,11 +25,9 @@ from oarlock.cli.safe_text import table
 from oarlock.client.command_client import TEMPORARY
 from oarlock.client.diagnostics import CONNECT_SECONDS, call_error, check_port, connect_failed, no_response, problem_of
 from oarlock.errors import WrongEndpoint
+from oarlock.wire.copy_time import MIN_SECONDS, copy_seconds
 
 app = typer.Typer(help="Save, inspect and export backups.", no_args_is_help=True)
-
-# The timeout for the first byte. It is long, because the member may first copy a large store.
-FIRST_BYTE_SECONDS = 300.0
 
 
 @app.callback()
@@ -62,7 +60,8 @@ def save(
         ),
     ] = None,
     last: Annotated[
-        bool, typer.Option("--last", help="Save the member's most recent snapshot instead of taking a new one.")
+        bool,
+        typer.Option("--last", help="Save the member's most recent snapshot, and take a new one only if it has none."),
     ] = False,
     scratch_dir: Annotated[
         Path | None,
@@ -96,9 +95,9 @@ def save(
             raise CommandError("--peer and --endpoint cannot be combined: give only one of them", USAGE)
         if token_file is None:
             raise CommandError("--peer requires the cluster token: give its file with --token-file", USAGE)
-        admin = connect_admin(peer, token_file, FIRST_BYTE_SECONDS)
+        admin = connect_admin(peer, token_file, MIN_SECONDS)
         with admin.client as http, checked_download(file, scratch_dir) as out:
-            http.timeout = httpx.Timeout(FIRST_BYTE_SECONDS, connect=CONNECT_SECONDS)
+            http.timeout = httpx.Timeout(MIN_SECONDS, connect=CONNECT_SECONDS)
             path = "/admin/snapshot" + ("?fresh=false" if last else "")
             size, index = _fetch(http, admin.urls, path, out, admin.check)
     else:
@@ -106,7 +105,7 @@ def save(
             raise CommandError("--token-file applies only to a peer URL: give that URL with --peer", USAGE)
         with connect(endpoint, client_token) as client, checked_download(file, scratch_dir) as out:
             urls, path = client.ordered_urls(), "/v1/snapshot" + ("" if last else "?fresh=true")
-            with client.connection(FIRST_BYTE_SECONDS) as http:
+            with client.connection(MIN_SECONDS) as http:
                 size, index = _fetch(http, urls, path, out, _check_client_port)
     saved = f"saved {size} bytes to {file} (the state at log index {index})"
     is_unchecked = out.result.verdict == "unchecked"
@@ -201,7 +200,8 @@ def _fetch(
     for number, url in enumerate(urls):
         has_next = number + 1 < len(urls)
         try:
-            with client.stream("GET", url + path) as response:
+            timeout = _download_timeout(client, f"{url}{path.partition('/snapshot')[0]}/status")
+            with client.stream("GET", url + path, timeout=timeout) as response:
                 if response.status_code != 200:
                     response.read()
                     if response.status_code in TEMPORARY and has_next:
@@ -218,6 +218,15 @@ def _fetch(
             if not has_next:  # `_receive` handles errors after the first byte, so nothing has been written yet.
                 raise no_response(url, e) from None
     raise AssertionError("the attempt with the last URL always returns or raises")
+
+
+def _download_timeout(client: httpx.Client, status_url: str) -> httpx.Timeout:
+    """Returns a timeout that lets the member copy its state before the first byte. Raises httpx.HTTPError."""
+    try:
+        state_bytes = int(client.get(status_url).json()["state_bytes"])
+    except (ValueError, LookupError, TypeError):  # The member is older, or the download will report the error.
+        state_bytes = 0
+    return httpx.Timeout(copy_seconds(state_bytes), connect=client.timeout.connect)
 
 
 def _receive(response: httpx.Response, out: CheckedDownload) -> int:

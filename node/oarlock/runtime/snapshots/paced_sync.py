@@ -1,20 +1,44 @@
-"""Flushes a state file to disk at a limited rate, right after the file has been copied from a snapshot.
+"""Writes large files to disk gradually. See safety rule 20 (snapshot scheduling).
 
-Otherwise the kernel would write the whole file in one burst about 30 seconds later, and every sync of the log would
-wait behind it. This module does not make the file durable, and correctness does not depend on it. See safety rule 21
-(state file reuse).
+Otherwise the kernel would write a whole file in one burst, and every sync of the log would wait behind it. Until then,
+the unwritten pages would also count toward the member's memory limit.
 """
 
 from __future__ import annotations
 
 import asyncio
+import time
+from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
 
+from oarlock.runtime.injected_dependencies import Host
 from oarlock.storage.filesystem import FileSystem
 
 BYTES_PER_SECOND = 64 << 20  # a rate that a disk can sustain without delaying writes to the log
 STEP_BYTES = 4 << 20
+PACED_STEP_BYTES = 2 << 20  # A sync of the log may have to wait behind this much data, or 17 ms at 125 MB/s.
+MAX_PAUSE_SECONDS = 0.5
+
+
+def write_paced(path: Path, chunks: Iterable[bytes], host: Host) -> None:
+    """Writes a file, and syncs and pauses after each chunk. Blocks. After an OSError, the file must be discarded."""
+    with path.open("wb") as file:
+        for chunk in chunks:
+            file.write(chunk)
+            file.flush()
+            time.sleep(timed_sync(path, host))
+
+
+def timed_sync(path: Path, host: Host) -> float:
+    """Syncs a file, and returns the pause in seconds that leaves half of the disk's time to others, at any speed."""
+    handle = host.files.open(path)
+    try:
+        started_at = host.monotonic()
+        host.files.sync(handle)
+        return min(host.monotonic() - started_at, MAX_PAUSE_SECONDS)
+    finally:
+        host.files.close(handle)
 
 
 async def write_back(path: Path, size_bytes: int, files: FileSystem) -> None:

@@ -47,6 +47,7 @@ from oarlock.storage.errors import Corrupt
 from oarlock.storage.frame import Frame
 from oarlock.storage.recovery import RecoveredLog as LogRecovered
 from oarlock.storage.recovery import scan
+from oarlock.storage.segment import RAISED_FORMAT_VERSION
 from oarlock.storage.snapshots import SnapshotStore
 from oarlock.storage.wal import Wal, random_nonce
 
@@ -190,8 +191,12 @@ def recover(
         if durable_state.record is None:
             durable_state.checkpoint()
         with contextlib.suppress(OSError, *DAMAGE_ERRORS):  # Housekeeping tries again, and reports the failure.
+            needs_snapshots = wal.format_version < RAISED_FORMAT_VERSION or snapshot is not None
             if ballast_bytes and ballast_fits(
-                directory.free_bytes(), ballast_bytes, segment_bytes, environment.page_usage().copy
+                directory.free_bytes(),
+                ballast_bytes,
+                segment_bytes,
+                environment.page_usage().copy if needs_snapshots else 0,
             ):
                 reserve_space(directory.ballast, environment.path, ballast_bytes)
         free_bytes = directory.free_bytes()

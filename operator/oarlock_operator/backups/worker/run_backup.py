@@ -1,7 +1,7 @@
 """Takes one backup: it copies a member's snapshot to the store, and verifies that it can be restored.
 
 * The snapshot includes every write that was already committed when the Job contacted the leader. If possible, the
-  snapshot comes from a follower. If a member's snapshot cannot be restored, the next member is tried.
+  snapshot comes from a follower. If a member's snapshot fails or cannot be restored, the next member is tried.
 * The snapshot is written and verified before the manifest is written. If an attempt is killed, it therefore leaves no
   manifest, and its directory does not count as a backup. The next attempt deletes the leftover files if the credentials
   permit that.
@@ -56,12 +56,12 @@ async def take_backup(
     """Takes the backup and returns its manifest. Raises AttemptFailed, MemberError or StoreError."""
     if (existing := await _find_intact_backup(order, store)) is not None:
         return existing
-    damaged: dict[str, AttemptFailed] = {}
+    failed: dict[str, AttemptFailed | MemberError] = {}
     while True:
         await _delete_leftovers(order, store)
-        source = await choose_source(members, endpoints, avoid=damaged)
-        if source.status.node_id in damaged:
-            raise damaged[source.status.node_id]
+        source = await choose_source(members, endpoints, avoid=failed)
+        if source.status.node_id in failed:
+            raise failed[source.status.node_id]
         try:
             backup_manifest = await _take_from(order, source, members, store, now, progress)
             break
@@ -69,7 +69,12 @@ async def take_backup(
             if error.reason != NOT_RESTORABLE:
                 raise
             log.warning("backup_source_damaged", why=str(error))
-            damaged[source.status.node_id] = error
+            failed[source.status.node_id] = error
+        except MemberError as error:
+            if error.code not in ("snapshot_failed", "out_of_space"):
+                raise
+            failed[source.status.node_id] = error
+    damaged = [node_id for node_id, cause in failed.items() if isinstance(cause, AttemptFailed)]
     backup_manifest = backup_manifest.model_copy(update={"damaged_sources": tuple(damaged)})
     _check_no_divergence(await _query_leader(members, endpoints))  # The members may have diverged during the copy.
     with suppress(ObjectExists):  # Another Pod of this Job may still be running, and may have written the manifest.
@@ -146,7 +151,7 @@ async def _copy_snapshot(
     progress: Callable[[int, int], None],
 ) -> BackupManifest:
     digest, sent, broken = hashlib.sha256(), 0, None
-    async with members.snapshot_file(source.endpoint) as response:
+    async with members.snapshot_file(source.endpoint, source.status.state_bytes) as response:
         headers = response.headers
         size, index = int(headers["content-length"]), int(headers["oarlock-snapshot-index"])
         if index < source.least_index:

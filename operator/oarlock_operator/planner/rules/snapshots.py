@@ -33,6 +33,8 @@ def plan_snapshot(world: ObservedState, diagnosis: Diagnosis, wait: Wait) -> Tak
         for observation, status in iter_statuses(world)
         if status.node_id in diagnosis.participating
     ]
+    if any(status.taking_snapshot for _, status in taking_part):
+        return None
     snapshots = collect_records(world)
     for observation, status in sorted(taking_part, key=lambda pair: (pair[1].role is Role.LEADER, pair[0].pod.ordinal)):
         record = snapshots.get(status.node_id)
@@ -42,7 +44,7 @@ def plan_snapshot(world: ObservedState, diagnosis: Diagnosis, wait: Wait) -> Tak
         request = read_request(world.cluster)
         if _is_requested(request, record, world.cluster):
             return TakeSnapshot(observation.pod, status.node_id, request, f"a snapshot was requested ({request})", wait)
-        if why := _explain_due(world.cluster, status, since):
+        if why := _explain_due(world.cluster, status, record, since):
             return TakeSnapshot(observation.pod, status.node_id, "", why, wait)
     return None
 
@@ -53,10 +55,12 @@ def _is_requested(request: str, record: LastSnapshot | None, cluster: Cluster) -
     return record is None or record.request != request or bool(record.failure)
 
 
-def _explain_due(cluster: Cluster, status: StatusResponse, since: float) -> str:
+def _explain_due(cluster: Cluster, status: StatusResponse, record: LastSnapshot | None, since: float) -> str:
     """Returns why a snapshot is due under `spec.snapshots`, or an empty string. `since` is the last snapshot's age."""
     desired = cluster.spec.snapshots
-    new = status.applied_index - (status.snapshot.index if status.snapshot is not None else 0)
+    # After a restart, a member no longer reports a temporary snapshot that it has deleted.
+    last = status.snapshot or (None if status.retains_snapshots else record)
+    new = status.applied_index - (last.index if last is not None else 0)
     if desired is None or new <= 0:
         return ""
     if desired.entries is not None and new >= desired.entries and since >= SPACING_SECONDS:

@@ -1,0 +1,161 @@
+"""Members that rely on their checkpoints, and take snapshots only on demand. See safety rule 47 (snapshot policy)."""
+
+from __future__ import annotations
+
+from contextlib import AbstractContextManager
+from dataclasses import replace
+from typing import Any
+
+import pytest
+from tests.simulation.infrastructure.process import Process
+from tests.simulation.scripted import ScriptedCluster, running_cluster
+
+from oarlock.kv import get
+from oarlock.runtime.driver import Driver
+from oarlock.runtime.settings import RetainSnapshots
+
+LIFETIME = 3.0
+VALUE = b"v" * 3000
+
+
+def started(size: int = 3, **settings: Any) -> AbstractContextManager[ScriptedCluster]:
+    defaults = {"retain_snapshots": RetainSnapshots.NEVER, "temporary_snapshot_seconds": LIFETIME}
+    return running_cluster(1, size, **defaults | settings)
+
+
+def driver(member: Process) -> Driver:
+    assert member.node is not None
+    return member.node.active_driver()
+
+
+def files(member: Process) -> list[str]:
+    return member.disk.listdir(member.disk.root / "snapshots")
+
+
+def write(cluster: ScriptedCluster, prefix: str, count: int = 40) -> None:
+    for number in range(count):
+        assert cluster.call(cluster.leader, "PUT", f"/v1/kv/{prefix}{number}", VALUE).status == 201
+
+
+def has(member: Process, key: str) -> bool:
+    if member.state is None:
+        return False
+    with member.state.reader() as trees:
+        return get(trees, key.encode()) is not None
+
+
+def wait_until_released(cluster: ScriptedCluster) -> None:
+    for member in cluster.members:
+        snapshots = driver(member).snapshots
+        cluster.until(lambda: snapshots.keep_from() is None and not snapshots.retains, 90)  # noqa: B023
+        assert files(member) == []
+
+
+def restart(cluster: ScriptedCluster, member: Process, **settings: Any) -> None:
+    member.kill(power=True)
+    member.settings.update(settings)
+    member.start()
+    cluster.until(lambda: member.node is not None and member.node.ready)
+
+
+def test_log_is_truncated_without_snapshots_even_after_a_restart() -> None:
+    with started(1) as cluster:
+        member = cluster.leader
+        write(cluster, "a")
+        wait_until_released(cluster)
+        assert driver(member).inspect_log(lambda wal: wal.format_version) == 2
+        restart(cluster, member)
+        before = driver(member).core.last_index
+        write(cluster, "b", 70)
+        cluster.until(lambda: driver(member).log_tail.stored_from > before)
+        assert driver(member).metrics.snapshots_taken == 0
+        restart(cluster, member)
+        assert has(member, "a0")
+        assert has(member, "b69")
+
+
+@pytest.mark.parametrize("paced_copy_bytes", [1 << 30, 0], ids=["small", "large"])
+def test_lagging_member_gets_one_temporary_snapshot(paced_copy_bytes: int) -> None:
+    with started(paced_copy_bytes=paced_copy_bytes) as cluster:
+        write(cluster, "a")
+        wait_until_released(cluster)
+        leader, lost = cluster.leader, cluster.followers[0]
+        taken = driver(leader).metrics.snapshots_taken
+        lost.kill(power=True)
+        write(cluster, "b")
+        cluster.sleep(7)
+        assert driver(leader).metrics.snapshots_taken == taken, "an absent member needs no snapshot"
+        lost.start()
+        cluster.until(lambda: has(lost, "b39"))
+        assert driver(lost).metrics.snapshots_installed == 1
+        wait_until_released(cluster)
+        assert driver(leader).metrics.snapshots_taken == taken + 1
+        restart(cluster, lost)
+        assert has(lost, "a0")
+        assert has(lost, "b39")
+
+
+def test_snapshot_stays_until_a_checkpoint_covers_it_and_is_still_reported_afterward() -> None:
+    with started(1) as cluster:
+        member = cluster.leader
+        write(cluster, "a")
+        wait_until_released(cluster)
+        driver(member).settings = replace(driver(member).settings, checkpoint_seconds=1000)
+        cluster.on(member, lambda _: driver(member).checkpoints.take())
+        cluster.call(member, "PUT", "/v1/kv/b", b"")
+        meta = cluster.on(member, lambda node: node.take_snapshot())
+        cluster.sleep(2 * LIFETIME)
+        assert driver(member).snapshots.keep_from() == meta.index
+        cluster.on(member, lambda _: driver(member).checkpoints.take())
+        wait_until_released(cluster)
+        status = member.node.status()
+        assert (status.snapshot, status.snapshot_failure, status.retains_snapshots) == (meta, None, False)
+        assert driver(member).core.snapshot is None
+
+
+def test_repeated_requests_for_the_last_snapshot_do_not_keep_it_forever() -> None:
+    with started(1) as cluster:
+        write(cluster, "a")
+        wait_until_released(cluster)
+        indices = set()
+        for second in range(10):
+            write(cluster, f"b{second}", 1)
+            indices.add(cluster.on(cluster.leader, lambda node: node.finished_snapshot()).index)
+            cluster.sleep(1)
+        assert 1 < len(indices) < 5
+
+
+def test_member_that_retains_again_takes_a_snapshot_without_a_write() -> None:
+    with started(1) as cluster:
+        member = cluster.leader
+        write(cluster, "a")
+        wait_until_released(cluster)
+        restart(
+            cluster, member, retain_snapshots=RetainSnapshots.AUTO, snapshot_entries=9999, snapshot_wal_bytes=1 << 30
+        )
+        cluster.until(lambda: driver(member).snapshots.newest, 3)
+        cluster.sleep(3 * LIFETIME)
+        assert len(files(member)) == 1
+        restart(cluster, member, retain_snapshots=RetainSnapshots.NEVER)
+        wait_until_released(cluster)
+
+
+def test_automatic_policy_follows_the_size_of_the_state() -> None:
+    with started(retain_snapshots=RetainSnapshots.AUTO, retain_below_bytes=120_000) as cluster:
+        assert driver(cluster.leader).snapshots.retains
+        write(cluster, "a", 50)
+        wait_until_released(cluster)
+        for number in range(50):
+            cluster.call(cluster.leader, "DELETE", f"/v1/kv/a{number}")
+        cluster.until(
+            lambda: all(driver(one).snapshots.retains and driver(one).snapshots.newest for one in cluster.members)
+        )
+
+
+def test_log_format_is_not_raised_before_the_state_is_verified(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("oarlock.runtime.integrity.monitor.Integrity.is_verified", False)
+    with started(1) as cluster:
+        write(cluster, "a")
+        cluster.sleep(4 * LIFETIME)
+        assert files(cluster.leader)
+        assert driver(cluster.leader).inspect_log(lambda wal: wal.format_version) == 1
