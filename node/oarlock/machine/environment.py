@@ -72,7 +72,7 @@ class StateContent(NamedTuple):
 class PageUsage(NamedTuple):
     """The space usage of the state file, in bytes."""
 
-    spare: int  # The size of the free pages. The file never shrinks, but new writes use these pages first.
+    spare: int  # The size of the free pages. New writes use them first, and a defragmentation removes them.
     copy: int  # The size of the file that `copy_to` would write.
     sweeping: bool  # True if maintenance is due, which will free more pages.
 
@@ -109,6 +109,7 @@ class Environment:
         self._job: ApplyJob | None = None
         self.pending = SharedTransaction(env, self._replay)
         self._before_pending = self._committed
+        self.lineage = object()  # A defragmented copy inherits this object, because it has the same history.
         self.shared: Trees | None = None  # see `share_reader`
         self._thread_readers: set[ThreadReader] = set()
         self._lock = threading.Lock()  # Guards the next two fields, because copies run in the snapshot thread.
@@ -396,13 +397,21 @@ class Environment:
             if should_close:
                 self._env.close()
 
-    def close(self) -> None:
-        """Discards uncommitted changes and closes the file. If a copy is in progress, the file closes after it."""
+    @property
+    def has_thread_readers(self) -> bool:
+        return bool(self._thread_readers)
+
+    def end_transactions(self) -> None:
+        """Discards uncommitted changes, and closes the views of other threads. Any thread may then call `close`."""
         if self._job is not None:
             self._job.abort()
         self.pending.discard()
         for reader in list(self._thread_readers):
             reader.close()
+
+    def close(self) -> None:
+        """Discards uncommitted changes and closes the file. If a copy is in progress, the file closes after it."""
+        self.end_transactions()
         with self._lock:
             if self._closing:
                 return

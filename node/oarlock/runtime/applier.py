@@ -17,8 +17,8 @@ from __future__ import annotations
 import asyncio
 import time
 from collections import deque
-from collections.abc import Awaitable, Callable, Sequence
-from contextlib import suppress
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import asynccontextmanager, suppress
 from typing import NamedTuple
 
 import lmdb
@@ -41,11 +41,11 @@ JOB_BYTES = 256 << 10
 """No more entries are added to a transaction once its entries have this many bytes.
 
 LMDB copies each page that a transaction changes. If the writes are scattered across many keys, one transaction for a
-whole backlog would copy most pages. The state file never shrinks, so it would permanently grow by twice the size of the
-B-tree that holds the keys.
+whole backlog would copy most pages. The state file would then grow by twice the size of the B-tree that holds the keys.
 """
 FLUSH_SECONDS = 0.1  # the longest time for which jobs share a transaction
 MAINTAIN_SECONDS = 0.003
+PAUSE_POLL_SECONDS = 0.002
 NO_SPACE_SECONDS = 0.5  # the interval between retries while out of space; see rule 5 (disk failures and full disks)
 
 
@@ -60,7 +60,7 @@ class Applier:
     """Applies queued entries and snapshots in order.
 
     `on_applied(entries, results, seconds)` is called after each finished job. `swap(meta)` opens a snapshot as
-    the new state (an LMDB environment), and `delete_old_states` deletes the files of the previous states.
+    the new state (an LMDB environment), and `retire(previous)` closes and deletes the previous state.
     """
 
     def __init__(
@@ -69,7 +69,7 @@ class Applier:
         loop: asyncio.AbstractEventLoop,
         on_applied: Callable[[Sequence[Entry], Sequence[Sequence[Result]], float], None],
         swap: Callable[[SnapshotMeta], Awaitable[Environment]],
-        delete_old_states: Callable[[], Awaitable[None]],
+        retire: Callable[[Environment], Awaitable[None]],
         on_swapped: Callable[[SnapshotMeta], None],
         on_failure: Callable[[BaseException], None],
         work_clock: Callable[[], float] = time.perf_counter,
@@ -78,7 +78,7 @@ class Applier:
         self._loop = loop
         self._work_clock = work_clock
         self._on_applied, self._on_failure = on_applied, on_failure
-        self._swap, self._delete_old_states, self._on_swapped = swap, delete_old_states, on_swapped
+        self._swap, self._retire, self._on_swapped = swap, retire, on_swapped
         self._queue: deque[list[Entry] | StateSwap] = deque()
         self._job: ApplyJob | None = None
         self._entries: list[Entry] = []
@@ -88,7 +88,8 @@ class Applier:
         self._next_run: asyncio.Handle | None = None  # the scheduled call of `_run`
         self._is_delayed = False  # whether `_next_run` is a delayed call, which `run` may bring forward
         self._slice_seconds = SLICE_SECONDS
-        self._closed = False
+        self._closed = self._is_paused = False
+        self._pause_lock = asyncio.Lock()
         self._flush_timer: asyncio.Handle | None = None
         self.may_share: Callable[[], bool] = lambda: False  # whether a job may be acknowledged before LMDB commits it
         self.is_held: Callable[[], bool] = lambda: False  # No job starts while this is true. Call `resume` afterward.
@@ -199,7 +200,7 @@ class Applier:
         """Whether nothing can be applied right now."""
         if self._job is not None:
             return False
-        if self._swap_task is not None or not self._queue or self.is_held():
+        if self._swap_task is not None or not self._queue or self._is_paused or self.is_held():
             return True
         head = self._queue[0]
         return isinstance(head, StateSwap) and head.has_marker and not self._durable_markers
@@ -212,7 +213,7 @@ class Applier:
         history.
         """
         only_delayed = self._is_delayed and self._job is None and self._swap_task is None
-        if not (self.idle or only_delayed) or self._closed:
+        if not (self.idle or only_delayed) or self._is_paused or self._closed:
             return False
         try:
             has_more = self.environment.maintain(MAINTAIN_SECONDS, self._work_clock, limits)
@@ -221,6 +222,38 @@ class Applier:
             return False
         self.no_space_to_maintain = False
         return has_more
+
+    @property
+    def is_swapping(self) -> bool:
+        """Whether a snapshot is replacing the state, or is queued to do so."""
+        return self._swap_task is not None or any(isinstance(item, StateSwap) for item in self._queue)
+
+    @asynccontextmanager
+    async def paused(self) -> AsyncIterator[None]:
+        """Waits for the job or swap in progress. The state then stays unchanged, unless the block calls `switch`."""
+        async with self._pause_lock:
+            self._is_paused = True
+            try:
+                while (self._job is not None or self._swap_task is not None) and not self._closed:  # noqa: ASYNC110
+                    await asyncio.sleep(PAUSE_POLL_SECONDS)
+                yield
+            finally:
+                self._is_paused = False
+                self.resume()
+
+    def switch(self, environment: Environment) -> Environment:
+        """Makes `environment` the state, and returns the previous state, which the caller must close.
+
+        The new state must not be behind the previous one. Queued entries that it already contains are dropped.
+        """
+        previous, self.environment = self.environment, environment
+        while self._queue and isinstance(head := self._queue[0], list):
+            if rest := [entry for entry in head if entry.index > environment.applied.index]:
+                self._queue[0] = rest
+                break
+            self._queue.popleft()
+        self.out_of_space, self.no_space_to_maintain = "", False
+        return previous
 
     def halt(self) -> None:
         """Permanently stops applying log entries."""
@@ -292,11 +325,9 @@ class Applier:
     async def _run_swap(self, meta: SnapshotMeta) -> None:
         """Replaces the state with a snapshot. The old state is closed last, so readers never see a closed state."""
         try:
-            environment = await self._swap_with_space(meta)
-            previous, self.environment = self.environment, environment
-            previous.close()
+            previous = self.switch(await self._swap_with_space(meta))
             self._on_swapped(meta)
-            await self._delete_old_states()
+            await self._retire(previous)
         except Exception as e:
             if not self._closed:
                 self.halt()

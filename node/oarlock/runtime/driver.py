@@ -33,7 +33,8 @@ from oarlock.raft.messages import Append, AppendReply, Heartbeat, HeartbeatReply
 from oarlock.raft.options import Options
 from oarlock.raft.state import Role
 from oarlock.raft.types import Entry, EntryKind, HardState, LogBase, Member, NodeId, SnapshotMeta
-from oarlock.runtime.applier import JOB_BYTES, SLICE_SECONDS, Applier
+from oarlock.runtime.applier import Applier
+from oarlock.runtime.catch_up import catch_up
 from oarlock.runtime.checkpoints.checkpointer import Checkpointer
 from oarlock.runtime.driver_callbacks import ChangeNotifier, DriverCallbacks
 from oarlock.runtime.errors import OUTDATED, RequestError, StateDiverged, disabled_by, stopping
@@ -47,7 +48,6 @@ from oarlock.runtime.metrics import Counters
 from oarlock.runtime.replica.forwarding import ForwardSlot, PendingWrite, leader_requests_of
 from oarlock.runtime.replica.reads import PendingLeaderRequest
 from oarlock.runtime.replica.replica import Replica
-from oarlock.runtime.replica.state_hash_comparison import job_length
 from oarlock.runtime.replica.types import IterationWork, ReadWaiter, ReplicaLimits, ResultWaiter
 from oarlock.runtime.settings import NodeSettings
 from oarlock.runtime.snapshots.fetcher import Pace
@@ -118,7 +118,7 @@ class Driver:
             self.loop,
             self._on_applied,
             self._open_snapshot_state,
-            self._delete_old_states,
+            self.retire_state,
             self._on_swapped,
             self._apply_failed,
             host.work_clock,
@@ -127,7 +127,6 @@ class Driver:
             self._applier.may_share = lambda: not self.replica.reports.low_on_space
         self.checkpoints: Checkpointer = Checkpointer(self, recovered.durable_state, recovered.free_bytes)
         self._applier.is_held = self.checkpoints.is_behind
-        self._replaced_path = recovered.environment.path  # the state file that the last swap has replaced
         self._wal = host.log_thread(
             recovered.wal, self.loop, self._on_durable, self._wal_failed, self._space_changed, host.work_clock
         )
@@ -529,34 +528,24 @@ class Driver:
         environment = None
         try:
             environment = Environment.open(path, self.machine)
-            await self._catch_up(environment)
+            await catch_up(self, environment, lambda: self.environment.applied.index)
             await self.checkpoints.adopt(environment)
         except Exception:
             if environment is not None:
                 environment.close()
             await self.checkpoints.delete_state(path)
             raise
-        self._replaced_path = self.environment.path
         return environment
 
-    async def _catch_up(self, environment: Environment) -> None:
-        """Applies log entries to the replacement state until it reaches the current state's applied index."""
-        while (first := environment.applied.index + 1) <= (last := self.environment.applied.index):
-            entries = await self.log_tail.read(first, JOB_BYTES)
-            job = environment.begin(entries[: min(last + 1 - first, job_length(first))])
-            while not job.run(SLICE_SECONDS, self.host.work_clock):  # noqa: ASYNC110
-                await asyncio.sleep(0)
-            job.commit()
-            await asyncio.sleep(0)
-            if self.halted:
-                raise stopping()
-
-    async def _delete_old_states(self) -> None:
-        """Deletes the state file that the last swap has replaced.
-
-        A reader that still has an older file open is not affected, because an open file stays readable after deletion.
-        """
-        await self.checkpoints.delete_state(self._replaced_path)
+    async def retire_state(self, environment: Environment) -> None:
+        """Closes and deletes a state that is not in use. Unmapping a large file is slow, so a thread does it."""
+        path = environment.path
+        environment.end_transactions()
+        try:
+            await asyncio.to_thread(environment.close)
+        except RuntimeError:  # No thread could be started.
+            environment.close()
+        await self.checkpoints.delete_state(path)
 
     def _on_swapped(self, meta: SnapshotMeta) -> None:
         if self.halted:

@@ -41,12 +41,12 @@ class PinEnded(RequestError):
 class Pin:
     """Keeps `revision` and all later revisions readable. Release it with `release` or by leaving its `with` block."""
 
-    __slots__ = ("_deadline", "_pins", "environment", "revision")
+    __slots__ = ("_deadline", "_pins", "lineage", "revision")
 
     def __init__(self, pins: Pins, revision: int) -> None:
         self.revision = revision
         self._pins = pins
-        self.environment = pins.environment()
+        self.lineage = pins.environment().lineage
         self._deadline = pins.clock() + MAX_PIN_SECONDS
 
     def __enter__(self) -> Pin:
@@ -70,7 +70,7 @@ class Pin:
     def check(self) -> None:
         """Raises PinEnded if the pin has ended, or another RequestError if the member no longer serves requests."""
         pins = self._pins
-        if pins.environment() is not self.environment:
+        if pins.environment().lineage is not self.lineage:
             raise PinEnded("this member installed a snapshot in the meantime")
         if pins.clock() >= self._deadline:
             raise PinEnded(f"it took longer than {MAX_PIN_SECONDS:g} s")
@@ -88,7 +88,7 @@ class Pin:
             if not optional:
                 raise
             return self._pins.environment().reader()
-        return self.environment.reader(PinnedTrees)
+        return self._pins.environment().reader(PinnedTrees)
 
 
 class Pins:

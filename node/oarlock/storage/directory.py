@@ -62,6 +62,7 @@ class DataDirectory:
         self.path = path
         self.files = files
         self.ballast = Ballast(path / "ballast", files)
+        self.last_state_number = 0  # The highest number that this process has chosen for a state file.
         self._lock = lock
         self.identity = identity  # This mirrors the identity file. Use `save` to change it.
         self._stopped_cleanly = stopped_cleanly

@@ -105,6 +105,10 @@ class Fake:
         self.pending = SimpleNamespace(entries=[], readers=0, must_commit=False)
         self.budgets: list[float] = []
 
+    @property
+    def applied(self) -> Fake:
+        return self
+
     def flush(self) -> None:
         assert self.job is None
 
@@ -148,7 +152,8 @@ class Bench:
         self.next.index = m.index
         return self.next
 
-    async def clear(self) -> None:
+    async def clear(self, previous: Any) -> None:
+        previous.close()
         assert self.applier.environment is self.next
         if self.gate is not None:
             await self.gate.wait()

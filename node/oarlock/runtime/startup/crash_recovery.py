@@ -500,7 +500,9 @@ def next_state(directory: DataDirectory) -> Path:
     installation).
     """
     directory.state.mkdir(mode=0o700, exist_ok=True)
-    return directory.state / f"state-{max(map(_number, _states(directory)), default=0) + 1}.mdb"
+    # A defragmentation may have chosen a name without having created the file yet.
+    directory.last_state_number = max([directory.last_state_number, *map(_number, _states(directory))]) + 1
+    return directory.state / f"state-{directory.last_state_number}.mdb"
 
 
 def drop_states(directory: DataDirectory, keep: Path | None = None) -> None:

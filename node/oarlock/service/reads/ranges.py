@@ -58,7 +58,7 @@ class Ranges:
     def reader(self, revision: int, disconnect: WaitForDisconnect, *, outlasts_pin: bool = False) -> PinnedReader:
         """Returns a reader. While it is open, compaction cannot delete `revision` or any later revision."""
         pin = self._node.pins.hold(revision)
-        self._counts.use_state(pin.environment)
+        self._counts.use_state(pin.lineage)
         return PinnedReader(pin, self._queue, self.sort_memory, disconnect, outlasts_pin=outlasts_pin)
 
     def select(self, view: View, query: RangeQuery) -> Selection:
