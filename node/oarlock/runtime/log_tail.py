@@ -30,6 +30,8 @@ from oarlock.storage.errors import Corrupt, LogDamaged, LogUnavailable
 from oarlock.storage.wal import Wal
 
 RETRY_SECONDS = 0.5  # the delay after the kernel has denied a thread or memory
+SILENT_PEER_SECONDS = 60.0  # how long the log beyond the usual limits is kept for a peer that has stopped responding
+SNAPSHOT_RETRY_SECONDS = 60.0  # the interval between attempts to replace a snapshot whose log is damaged
 
 T = TypeVar("T")
 
@@ -83,6 +85,7 @@ class LogTail:
         self._last_entry = (0, driver.now())  # the cluster time of the last entry, and when that entry was first seen
         self._trim_above_bytes = driver.settings.trailing_bytes
         self._is_trim_scheduled = False
+        self._next_snapshot_at = driver.now()
         self._intact_from = 0  # the index after the last entry that may be affected by known damage
 
     # -- reading ----------------------------------------------------------------------------------------------------
@@ -247,7 +250,11 @@ class LogTail:
         since_ms = time_ms + int((driver.now() - seen_at - settings.log_tail_seconds) * 1000)
         index = wal.tail_start(min(settings.log_tail_bytes, self._spare_bytes), since_ms)
         # A peer that is catching up keeps its part of the log, as long as that is cheaper than a copy of the state.
-        positions = [max(core.peers[id].match, core.peers[id].snapshot) for id, up in core.contacts().items() if up]
+        positions = [
+            max(peer.match, peer.snapshot)
+            for peer in core.peers.values()
+            if peer.contact_at is not None and driver.now() - peer.contact_at < SILENT_PEER_SECONDS
+        ]
         if any(position < index for position in positions):
             limit = min(settings.log_tail_bytes + driver.environment.page_usage().copy, self._spare_bytes)
             oldest = max(wal.tail_start(limit, 0), self.first_index - 1)
@@ -272,7 +279,8 @@ class LogTail:
         core, index = driver.core, self._wal.index
         first = core.snapshot.index + 1 if core.snapshot is not None else 1
         if first < self._intact_from:
-            if core.applied_index + 1 >= self._intact_from:
+            if core.applied_index + 1 >= self._intact_from and driver.now() >= self._next_snapshot_at:
+                self._next_snapshot_at = driver.now() + SNAPSHOT_RETRY_SECONDS
                 driver.snapshots.take_in_background()
         elif index.must_extend(first):
             with suppress(LogUnavailable):  # The damage has been reported.

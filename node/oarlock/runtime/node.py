@@ -270,7 +270,13 @@ class Node(NodeState):
     async def _recover_in_thread(self) -> StartupState:
         settings = self.settings
         return await asyncio.to_thread(
-            recover, self.directory, self.machine, settings.segment_bytes, self.host.nonce, settings.ballast_bytes
+            recover,
+            self.directory,
+            self.machine,
+            settings.segment_bytes,
+            self.host.nonce,
+            settings.ballast_bytes,
+            settings.backlog_bytes,
         )
 
     def notify_changed(self) -> None:

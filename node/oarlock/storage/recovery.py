@@ -27,9 +27,9 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import closing
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from oarlock.raft.log import ENTRY_MEMORY_BYTES
@@ -78,6 +78,14 @@ class RecoveredLog:
     marker: SnapshotMeta | None
     entries: Sequence[Entry]
     cut_bytes: int
+    skipped_from: int | None = None  # The first index of the segments that were not read, if the log continues them.
+    rescan: Callable[[int], LogScan] | None = field(default=None, compare=False)
+
+    def back_to(self, index: int) -> RecoveredLog:
+        """Returns the log with the skipped entries from `index` on, which are checked now. Raises like `scan`."""
+        if self.skipped_from is None or self.rescan is None or self.entries[0].index <= index:
+            return self
+        return replace(self.rescan(index).recovered, cut_bytes=self.cut_bytes)
 
 
 @dataclass(slots=True)
@@ -131,7 +139,14 @@ def scan(directory: Path, files: FileSystem, needed_from: int = 0, memory_bytes:
     if state.last_index is not None:
         hard_state = HardState(hard_state.term, hard_state.vote, min(hard_state.commit, state.last_index))
     return LogScan(
-        recovered=RecoveredLog(hard_state, state.marker, reader.entries(), cut_bytes),
+        recovered=RecoveredLog(
+            hard_state,
+            state.marker,
+            reader.entries(),
+            cut_bytes,
+            skipped_from if skipped and state.marker is None else None,
+            lambda index: scan(directory, files, index, memory_bytes),
+        ),
         segments=[segment for segment in live if segment.sequence <= end.segment],
         outline=state.outline(),
         index=reader.index,
@@ -194,12 +209,22 @@ def _skip(files: FileSystem, live: list[Segment], limits: list[int], needed_from
         segment = live[at]
         if count:
             segment.end, segment.max_index, segment.time_ms = limits[at], first - 1, time_ms
-        with closing(read_frames(files, segment, SEGMENT_HEADER_BYTES, limits[at])) as frames:
-            entry = next((frame.entries[0] for _, frame in frames if frame.entries), None)
+        entry, is_intact = _first_entry(files, segment, limits[at])
         if entry is not None and entry.index <= (first or needed_from):
             count, first, time_ms = count or at, entry.index, entry.time_ms
-    # If the oldest segment shows no entry, it may be damaged. Only indexing it can tell where the log starts.
-    return count, first if count and entry is not None else 0
+    # Damage can hide where the log starts. The log then counts as complete, so that a read finds the damage.
+    return count, first if count and is_intact else 0
+
+
+def _first_entry(files: FileSystem, segment: Segment, limit: int) -> tuple[Entry | None, bool]:
+    """Returns the first entry of a segment, if there is one, and whether all frames that were read are intact."""
+    end = SEGMENT_HEADER_BYTES
+    with closing(read_frames(files, segment, end, limit)) as frames:
+        for header, frame in frames:
+            if frame.entries:
+                return frame.entries[0], True
+            end = header.end.offset
+    return None, end == limit
 
 
 class _LogReader:

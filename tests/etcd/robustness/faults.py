@@ -16,6 +16,7 @@ from tests.etcd.robustness.persisted import CommittedLog
 from tests.support.process_cluster import pause, resume
 
 PROGRESS_REVISIONS = 50
+CHECKPOINTS = "oarlock_checkpoint_seconds_count"
 
 
 @dataclass(frozen=True)
@@ -61,6 +62,13 @@ class Faults:
         assert any(self.network.lost_packets().values()), "the partition affected no packet"
         self.network.heal()
 
+    async def _wait_for_checkpoint(self, name: str) -> None:
+        """Waits for two checkpoints, because the first may have started before this call."""
+        goal = await self.cluster.metric(name, CHECKPOINTS) + 2
+        async with asyncio.timeout(PATIENCE_SECONDS):
+            while await self.cluster.metric(name, CHECKPOINTS) < goal:  # noqa: ASYNC110
+                await asyncio.sleep(0.2)
+
     async def force_snapshot(self, victim: str) -> None:
         """Isolates a member until the others have discarded the entries that it lacks, so it installs a snapshot."""
         members = self.cluster.members
@@ -71,7 +79,8 @@ class Faults:
         for member in others:
             response = await self.cluster.http.post(f"{member.peer_url}/admin/snapshot", timeout=PATIENCE_SECONDS)
             response.raise_for_status()
-        for member in others:  # A running member keeps some entries before its snapshot in memory.
+        await asyncio.gather(*(self._wait_for_checkpoint(name) for name in NAMES if name != victim))
+        for member in others:  # After a restart, only the entries after the checkpoint are in memory.
             member.kill()
             member.start()
         await self.wait_for_progress(without=victim)

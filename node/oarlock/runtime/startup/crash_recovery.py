@@ -15,7 +15,7 @@ from __future__ import annotations
 import contextlib
 import os
 import shutil
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import BinaryIO, NamedTuple
@@ -45,8 +45,8 @@ from oarlock.storage.checkpoint_record import COPIES, Checkpoint, read_checkpoin
 from oarlock.storage.directory import DataDirectory
 from oarlock.storage.errors import Corrupt
 from oarlock.storage.frame import Frame
+from oarlock.storage.recovery import MEMORY_BYTES, scan
 from oarlock.storage.recovery import RecoveredLog as LogRecovered
-from oarlock.storage.recovery import scan
 from oarlock.storage.segment import RAISED_FORMAT_VERSION
 from oarlock.storage.snapshots import SnapshotStore
 from oarlock.storage.wal import Wal, random_nonce
@@ -66,7 +66,7 @@ class StartupState:
     base: Base | None
     snapshot: SnapshotMeta | None
     hard_state: HardState
-    entries: tuple[Entry, ...]
+    entries: Sequence[Entry]
     environment: Environment
     durable_state: DurableState
     cut_bytes: int
@@ -98,7 +98,7 @@ class OpenedLog(NamedTuple):
     store: SnapshotStore
     base: Base | None
     snapshot: SnapshotMeta | None
-    entries: tuple[Entry, ...]
+    entries: Sequence[Entry]
     is_restoring: bool = False  # The snapshot is a restored backup, and the log has no marker for it yet.
 
     @property
@@ -114,10 +114,10 @@ class OpenedLog(NamedTuple):
         if not isinstance(self.base, Checkpoint):
             return self
         try:
-            snapshot = _find_base_snapshot(self.store, self.log.marker, self.log.entries)
+            snapshot, log = _find_base_snapshot(self.store, self.log)
         except Corrupt:
             return None
-        return self._replace(base=snapshot, snapshot=snapshot, entries=entries_after(snapshot, self.log.entries))
+        return self._replace(log=log, base=snapshot, snapshot=snapshot, entries=entries_after(snapshot, log.entries))
 
 
 class _OpenedState(NamedTuple):
@@ -127,7 +127,12 @@ class _OpenedState(NamedTuple):
     damage: str = ""
 
 
-def open_log(directory: DataDirectory, segment_bytes: int, new_nonce: Callable[[], bytes] = random_nonce) -> OpenedLog:
+def open_log(
+    directory: DataDirectory,
+    segment_bytes: int,
+    new_nonce: Callable[[], bytes] = random_nonce,
+    memory_bytes: int = MEMORY_BYTES,
+) -> OpenedLog:
     """Opens the log and the snapshots, but not the state file. Raises the same errors as `recover`."""
     files = directory.files
     record = read_checkpoint(directory.state, files)
@@ -135,7 +140,14 @@ def open_log(directory: DataDirectory, segment_bytes: int, new_nonce: Callable[[
     store.discard_partial()
     is_restoring = restore_staging.finish_or_discard(directory, store)
     try:
-        wal, log = Wal.open(directory.wal, files, segment_bytes=segment_bytes, new_nonce=new_nonce)
+        wal, log = Wal.open(
+            directory.wal,
+            files,
+            segment_bytes=segment_bytes,
+            new_nonce=new_nonce,
+            needed_from=record.index if record is not None else 0,
+            memory_bytes=memory_bytes,
+        )
     except storage_errors.OutOfSpace:
         if not directory.stopped_cleanly and not directory.ballast.reserved_bytes():
             _free_space_for_log(directory, store, record)
@@ -160,6 +172,7 @@ def recover(
     segment_bytes: int,
     new_nonce: Callable[[], bytes] = random_nonce,
     ballast_bytes: int = 0,
+    memory_bytes: int = MEMORY_BYTES,
 ) -> StartupState:
     """Opens the log, the snapshots and the state, and reserves the ballast before the member accepts any write.
 
@@ -170,7 +183,7 @@ def recover(
     To rebuild the state, this function may have to execute such calls again. It raises CannotApply if the rebuilt state
     differs from the state that the member had before it stopped.
     """
-    opened = open_log(directory, segment_bytes, new_nonce)
+    opened = open_log(directory, segment_bytes, new_nonce, memory_bytes)
     with contextlib.ExitStack() as cleanup:
         cleanup.callback(opened.wal.close)
         durable_state = DurableState(directory)
@@ -221,7 +234,7 @@ def _free_space_for_log(directory: DataDirectory, store: SnapshotStore, record: 
     """Deletes as much of the state as can be rebuilt, because nothing else can free space for the log."""
     if not directory.files.exists(directory.wal):
         return
-    recovered = scan(directory.wal, directory.files).recovered
+    recovered = scan(directory.wal, directory.files, record.index if record is not None else 0).recovered
     try:
         _find_covering_snapshot(store, record, recovered)
     except Corrupt:
@@ -251,7 +264,7 @@ def _find_base(store: SnapshotStore, record: Checkpoint | None, log: LogRecovere
 
 def _find_covering_snapshot(store: SnapshotStore, record: Checkpoint | None, log: LogRecovered) -> SnapshotMeta | None:
     """Works like `_find_base_snapshot`, but also raises Corrupt if the result would lose entries that `record` has."""
-    snapshot = _find_base_snapshot(store, log.marker, log.entries)
+    snapshot, _ = _find_base_snapshot(store, log)
     if record is not None and not continues_from(record, log) and (snapshot is None or snapshot.index < record.index):
         raise Corrupt(f"the log lacks entry {record.index}, which was durable when the last checkpoint was taken")
     return snapshot
@@ -270,36 +283,37 @@ def _is_intact(store: SnapshotStore, meta: SnapshotMeta) -> bool:
     return True
 
 
-def _find_base_snapshot(
-    store: SnapshotStore, marker: SnapshotMeta | None, entries: tuple[Entry, ...]
-) -> SnapshotMeta | None:
+def _find_base_snapshot(store: SnapshotStore, log: LogRecovered) -> tuple[SnapshotMeta | None, LogRecovered]:
     """Returns the newest intact snapshot from which the state can be rebuilt without a gap in the log.
 
-    A damaged snapshot is marked as damaged and skipped.
+    Also returns the log, checked back to that snapshot. A damaged snapshot is marked as damaged and skipped.
     """
     for meta in reversed(store.metas()):
         if not _is_intact(store, meta):
             continue
+        log = log.back_to(meta.index)
+        marker, entries = log.marker, log.entries
         if marker is not None and meta.index < marker.index:
             break  # The log restarts after a later snapshot, so it cannot continue from this snapshot.
         if entries and entries[0].index > meta.index + 1:
             break
-        return meta
+        return meta, log
+    log = log.back_to(0)
+    marker, entries = log.marker, log.entries
     if marker is not None or (entries and entries[0].index > 1):
         needed = marker.index if marker is not None else entries[0].index - 1
         cause = ", ".join(store.damaged()) or "no snapshot is recent enough"
         raise Corrupt(f"the log starts after index {needed}, but no intact snapshot covers that index ({cause})")
-    return None
+    return None, log
 
 
-def entries_after(snapshot: Base | None, entries: tuple[Entry, ...]) -> tuple[Entry, ...]:
+def entries_after(snapshot: Base | None, entries: Sequence[Entry]) -> Sequence[Entry]:
     """Returns the entries after the snapshot. The result is empty if the log conflicts with the snapshot."""
-    if snapshot is None:
+    if snapshot is None or not entries or (offset := snapshot.index - entries[0].index) < 0:
         return entries
-    for entry in entries:
-        if entry.index == snapshot.index and entry.term != snapshot.term:
-            return ()
-    return tuple(e for e in entries if e.index > snapshot.index)
+    if offset >= len(entries) or entries[offset].term != snapshot.term:
+        return ()
+    return entries[offset + 1 :]
 
 
 def continues_from(base: Base, log: LogRecovered) -> bool:
@@ -309,6 +323,8 @@ def continues_from(base: Base, log: LogRecovered) -> bool:
     if not log.entries:
         return False
     offset = base.index - log.entries[0].index
+    if offset < -1 and log.skipped_from is not None:  # The skipped entries are committed, so they cannot conflict.
+        return base.index + 1 >= log.skipped_from
     return offset == -1 or (0 <= offset < len(log.entries) and log.entries[offset].term == base.term)
 
 
@@ -352,9 +368,7 @@ def _open_state(
     return _open_without_checkpoint(directory, machine, fallback, durable_state)
 
 
-def _why_rebuild(
-    directory: DataDirectory, machine: StateMachine, record: Checkpoint, entries: tuple[Entry, ...]
-) -> str:
+def _why_rebuild(directory: DataDirectory, machine: StateMachine, record: Checkpoint, entries: Sequence[Entry]) -> str:
     """Returns why a rebuilt state would be better than the checkpoint, or "" if the checkpoint should be used."""
     if machine.executes_since and not record.is_final and replay_check.has_legacy_calls(machine, record, entries):
         # Rolling the file back would destroy the results that the replay must be compared with.
@@ -417,7 +431,7 @@ def _is_reproduced(
     machine: StateMachine,
     store: SnapshotStore,
     snapshot: SnapshotMeta | None,
-    entries: tuple[Entry, ...],
+    entries: Sequence[Entry],
     previous: Path,
 ) -> bool:
     """Replays the log into a temporary state file, and returns True if the result equals the state in `previous`.
@@ -446,7 +460,7 @@ def _is_reproduced(
     return False
 
 
-def _reject_retired_calls(machine: StateMachine, store: SnapshotStore, entries: tuple[Entry, ...]) -> None:
+def _reject_retired_calls(machine: StateMachine, store: SnapshotStore, entries: Sequence[Entry]) -> None:
     """Raises Corrupt if a damaged snapshot would force this member to execute old commands again.
 
     The log holds the commands from before cluster version 3 as calls, which each member executes itself. Without the
@@ -471,7 +485,7 @@ def _is_oversized(state: Path) -> bool:
     return state.stat().st_size > map_bytes() // 2
 
 
-def _is_confirmed_by_log(path: Path, snapshot: SnapshotMeta | None, entries: tuple[Entry, ...]) -> bool:
+def _is_confirmed_by_log(path: Path, snapshot: SnapshotMeta | None, entries: Sequence[Entry]) -> bool:
     """Returns True if the log or the snapshot confirms the last entry that was applied to the state file `path`.
 
     That entry must be in the log, or be the last entry that the snapshot covers. Both its index and its term must

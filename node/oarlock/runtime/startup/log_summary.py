@@ -23,6 +23,7 @@ from oarlock.storage.directory import DataDirectory
 from oarlock.storage.errors import Corrupt, NewerFormat
 from oarlock.storage.recovery import scan
 from oarlock.storage.snapshots import readable_metas
+from oarlock.storage.stored_entries import configurations_in
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,7 +66,8 @@ def peek_log_summary(directory: DataDirectory) -> LogSummary:
         record = read_checkpoint(directory.state, files)
         if record is not None and (snapshot is None or snapshot.index < record.index):
             snapshot = record
-        log_scan = scan(directory.wal, files) if files.exists(directory.wal) else None
+        needed_from = record.index if record is not None else 0
+        log_scan = scan(directory.wal, files, needed_from) if files.exists(directory.wal) else None
         if log_scan is None or not log_scan.segments:
             raise Corrupt("this member belongs to a cluster, but its log is missing")
     except (Corrupt, NewerFormat) as e:
@@ -93,7 +95,7 @@ def summarize_log(snapshot: Base | None, hard_state: HardState, entries: Sequenc
     commit = min(max(hard_state.commit, base_index), last_index)
     last_term = entries[-1].term if entries else snapshot.term if snapshot is not None else 0
     base = snapshot.placed if snapshot is not None else NOTHING_PLACED
-    later = placed_in(entries)
+    later = configurations_in(entries)
     committed = Configurations(base, later).at(commit)
     active = [placed for placed in (base, *later) if placed.index >= committed.index]
     return LogSummary(
