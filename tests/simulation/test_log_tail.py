@@ -10,6 +10,7 @@ from tests.simulation.infrastructure.process import Process
 from tests.simulation.scripted import ScriptedCluster, running_cluster
 
 from oarlock.runtime.driver import Driver
+from oarlock.runtime.log_tail import SILENT_PEER_SECONDS
 
 KIB = 1024
 SETTINGS = {
@@ -74,6 +75,8 @@ def test_returning_member_gets_a_snapshot_only_if_the_log_cannot_be_read(log: st
         assert driver(leader).core.memory_bytes < 6 * KIB
         cover_log(cluster)
         index = driver(leader).core.commit_index
+        if log.startswith("too"):
+            cluster.sleep(SILENT_PEER_SECONDS)
         if log == "damaged":
             damage(leader, 20)
         if log == "skipped at startup":

@@ -18,6 +18,8 @@ from tests.support.releases import RELEASED, V0_2_0, V0_3_0, python
 from tests.support.waiting import async_wait_until
 
 from oarlock.kv import KvMachine
+from oarlock.storage.filesystem import RealFiles
+from oarlock.storage.wal import Wal
 
 LEASES_SINCE, ETCD_SINCE = 2, 4
 HIGHEST_CLUSTER_VERSION = {RELEASED[0]: 1, V0_2_0: 2, V0_3_0: 4}
@@ -174,6 +176,28 @@ async def test_member_downgraded_too_far_reports_outdated_and_keeps_its_data(
         assert (told["state"], "run a newer version" in told["reason"]) == ("Outdated", True), told
         await change(running, "a", [sys.executable])
         assert (await running.status("a"))["node_id"] == told["node_id"]
+
+
+@pytest.mark.slow
+async def test_no_release_touches_the_state_of_a_log_with_format_2(tmp_path: pathlib.Path) -> None:
+    """Rule 47 (snapshot policy): the state file may be the member's only copy of its data."""
+    async with cluster(tmp_path, "a") as running:
+        member = running.members["a"]
+        assert member.stop() == 0
+        wal, _ = Wal.open(member.directory / "wal", RealFiles())
+        wal.raise_format()
+        wal.close()
+        before = {path: path.read_bytes() for path in (member.directory / "state").iterdir()}
+        for release in HIGHEST_CLUSTER_VERSION:
+            member.python = python(release, tmp_path / release)
+            member.start()
+            status = await running.answering("a")
+            assert (status["state"], "format version 2" in status["reason"]) == ("Outdated", True), status
+            assert member.stop() == 0
+            assert {path: path.read_bytes() for path in (member.directory / "state").iterdir()} == before
+        member.python = [sys.executable]
+        member.start()
+        await running.participating("a")
 
 
 @pytest.mark.slow
