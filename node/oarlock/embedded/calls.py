@@ -238,7 +238,7 @@ class Calls:
         bound = bound_arguments(call, arguments, named)
         async with self.read(stale=False) as state:
             try:
-                return call.signature.run(state, bound)
+                return call.run_query(state, bound)
             except (Rejected, VersionNotActive):
                 raise
             except BaseException as error:  # SystemExit would stop the event loop.

@@ -29,7 +29,8 @@ from oarlock.kv.encoding import (
 from oarlock.kv.history import compact_revision
 from oarlock.kv.leases import LEASES, MAX_LEASES, LeaseRecord, list_leases
 from oarlock.kv.metadata import KEYS, REVISIONS, read_metadata
-from oarlock.machine import StateDamaged, Trees
+from oarlock.kv.versions import CHANGES, VERSIONS, PlainRecord, check_digest, meta_of
+from oarlock.machine import Trees
 
 PROGRESS_VERSIONS: Final = 256
 _FIRST_REVISION: Final = 1  # An empty etcd is at this revision.
@@ -86,12 +87,14 @@ def _key_entries(trees: Trees, revisions: Revisions, progress: Progress) -> Iter
     txn, named = trees
     total, revision = txn.stat(named[REVISIONS])["entries"], _FIRST_REVISION
     at_compaction = end_of(revisions.compacted)
-    with txn.cursor(named[REVISIONS]) as changes, txn.cursor(named[KEYS]) as versions:
-        for done, (position, record) in enumerate(changes):
+    with txn.cursor(named[KEYS]) as versions:
+        for done, (position, record) in enumerate(CHANGES.scan(trees)):
             if done % PROGRESS_VERSIONS == 0:
                 progress(done, total)
             revision, number = unpack_revision(position)
-            flags, key = record_key(record)
+            (flags, key), meta = record_key(record), meta_of(trees, position, record)
+            if type(meta) is PlainRecord or type(record) is PlainRecord:
+                check_digest(position, key, meta, record)
             is_compacted = revision < revisions.compacted
             if flags & TOMBSTONE:
                 if not is_compacted:
@@ -99,12 +102,9 @@ def _key_entries(trees: Trees, revisions: Revisions, progress: Progress) -> Iter
                 continue
             escaped = escape(key)
             own_key = escaped + inverted(position)
-            versions.set_range(escaped + at_compaction if is_compacted else own_key)
-            if versions.key() == own_key:
-                message = _key_value(key, record_value(record, key), revision, versions.value())
+            if not is_compacted or VERSIONS.find(trees, versions, escaped + at_compaction)[0] == own_key:
+                message = _key_value(key, record_value(record, key), revision, meta)
                 yield layout.revision_key(revision, number), message
-            elif not is_compacted:
-                raise StateDamaged(f"a version of the key {key!r} is missing")
     if revision < revisions.current:
         # etcd's tools take the revision of a snapshot from its last change, for example for `--bump-revision`. They
         # mark a revision jump with a change of the empty key, which no client can read or watch.

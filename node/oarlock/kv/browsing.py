@@ -23,9 +23,10 @@ from oarlock.kv.encoding import (
     revision_of,
     unescape,
 )
-from oarlock.kv.leases import QUEUES, QueueEntry, queue_of
+from oarlock.kv.leases import QUEUE_ENTRIES, QUEUES, QueueEntry, queue_of
 from oarlock.kv.metadata import KEYS, read_metadata
-from oarlock.kv.query import PAGE_STEPS, value_at
+from oarlock.kv.query import PAGE_STEPS
+from oarlock.kv.versions import VERSIONS, value_at
 from oarlock.machine import Trees
 from oarlock.machine.permissions import Permissions
 
@@ -94,12 +95,12 @@ class PreviewReader:
     def summary(self, trees: Trees, key: bytes, tree_key: bytes, meta: bytes) -> KeySummary:
         """Returns the summary of one version of `key`.
 
-        `tree_key` is that version's LMDB key in the `keys` tree, and `meta` is its LMDB value.
+        `tree_key` is that version's LMDB key in the `keys` tree, and `meta` is its content.
         """
         flags, create_revision, version, _ = META.unpack_from(meta)
         preview = None
         if not flags & TOMBSTONE and self._bytes_left > 0:
-            value = value_at(trees, tree_key, key)
+            value = value_at(trees, tree_key, key, meta)
             self._bytes_left -= len(value)
             preview = Preview(len(value), value[:PREVIEW_BYTES])
         return KeySummary(key, create_revision, revision_of(tree_key), version, lease_of(meta), preview)
@@ -118,9 +119,8 @@ def list_level(trees: Trees, prefix: bytes, start: bytes, limit: int, previews: 
     examined = 0
     deleted_counts: Counter[bytes] = Counter()  # the number of deleted keys in each group
     with trees.txn.cursor(trees.named[KEYS]) as cursor:
-        valid = cursor.set_range(escape(max(prefix, start)))
-        while valid:
-            tree_key, meta = cursor.item()
+        tree_key, meta = VERSIONS.find(trees, cursor, escape(max(prefix, start)))
+        while tree_key:
             key = unescape(tree_key[:-REVISION_BYTES])
             if not key.startswith(prefix):
                 break
@@ -138,7 +138,7 @@ def list_level(trees: Trees, prefix: bytes, start: bytes, limit: int, previews: 
             else:
                 entries.append(previews.summary(trees, key, tree_key, meta))
             examined += 1
-            valid = cursor.set_range(following)
+            tree_key, meta = VERSIONS.find(trees, cursor, following)
     return Level(entries, None, examined)
 
 
@@ -151,16 +151,15 @@ def list_versions(trees: Trees, key: bytes, before: int | None, limit: int) -> l
     floor, escaped, previews = read_metadata(trees).floor, escape(key), PreviewReader()
     changes: list[KeySummary] = []
     with trees.txn.cursor(trees.named[KEYS]) as cursor:
-        oldest = cursor.key() if cursor.set_range(escaped + end_of(floor)) else b""
-        valid = cursor.set_range(escaped if before is None else escaped + end_of(before - 1))
-        while valid and len(changes) < limit:
-            tree_key, meta = cursor.item()
+        oldest, _ = VERSIONS.find(trees, cursor, escaped + end_of(floor))
+        tree_key, meta = VERSIONS.seek(trees, cursor, escaped if before is None else escaped + end_of(before - 1))
+        while tree_key and len(changes) < limit:
             if not tree_key.startswith(escaped):
                 break
             if revision_of(tree_key) <= floor and (tree_key != oldest or meta[0] & TOMBSTONE):
                 break
             changes.append(previews.summary(trees, key, tree_key, meta))
-            valid = cursor.next()
+            tree_key, meta = VERSIONS.next(trees, cursor, tree_key)
     return changes
 
 
@@ -188,14 +187,14 @@ def list_locks(trees: Trees, ranges: Iterable[NameRange], start: bytes, limit: i
     previews = PreviewReader()
     with trees.txn.cursor(trees.named[QUEUES]) as queues, trees.txn.cursor(trees.named[KEYS]) as keys:
         for low, high in ranges:
-            while len(locks) < limit and queues.set_range(escape(max(low, start))):
-                name = unescape(queues.key()[:-_QUEUE_ENTRY_BYTES])
+            while len(locks) < limit and (entry := QUEUE_ENTRIES.find(trees, queues, escape(max(low, start)))[0]):
+                name = unescape(entry[:-_QUEUE_ENTRY_BYTES])
                 if high is not None and name >= high:
                     break
                 holder, *waiters = queue_of(trees, name, MAX_COUNTED_WAITERS + 2)
                 key = queue_key(name, holder.lease)
-                keys.set_range(escape(key))  # Every queue entry has a key, whose newest version sorts first.
-                preview = previews.summary(trees, key, *keys.item()).preview
+                # Every queue entry has a key, whose newest version sorts first.
+                preview = previews.summary(trees, key, *VERSIONS.find(trees, keys, escape(key))).preview
                 locks.append(LockSummary(name, holder, preview, len(waiters)))
                 start = name + b"\0"
     return locks

@@ -42,10 +42,16 @@ from oarlock.kv.encoding import (
     record_key,
     unpack_revision,
 )
-from oarlock.kv.metadata import KEYS, KV, REVISIONS, read_metadata
+from oarlock.kv.metadata import KEYS, KV_RECORDS, REVISIONS, read_metadata
+from oarlock.kv.versions import CHANGES, VERSIONS, WITHOUT_VALUE, PlainRecord, meta_of
 from oarlock.machine import UNCONSTRAINED, MaintenanceLimits, Trees
+from oarlock.machine.checksums import damaged
+from oarlock.machine.records import Cursor
 
 LARGE_REVISION_CHANGES = 256
+STEP_BYTES = 2 << 20
+"""A step of the sweep ends when it has freed this many bytes. LMDB lists the pages that a transaction has freed in one
+record, which needs contiguous pages, and the search for them takes quadratic time in the size of that record."""
 
 _SWEPT = b"swept"
 _FREED = b"freed"
@@ -57,7 +63,7 @@ def sweep_due(trees: Trees, limits: MaintenanceLimits = UNCONSTRAINED) -> bool:
 
 
 def sweep(trees: Trees, should_stop: Callable[[], bool], limits: MaintenanceLimits = UNCONSTRAINED) -> None:
-    """Deletes compacted versions until none remain or `should_stop` returns True.
+    """Deletes compacted versions until none remain, STEP_BYTES are freed, or `should_stop` returns True.
 
     If there is anything to delete, each call makes progress, even if `should_stop` returns True from the start.
     """
@@ -75,7 +81,7 @@ def swept_to(trees: Trees) -> bytes:
 
     The position is a packed revision. A change at or before that position may have been deleted.
     """
-    return trees.txn.get(_SWEPT, pack_revision(0), db=trees.named[KV])
+    return KV_RECORDS.get(trees, _SWEPT) or pack_revision(0)
 
 
 def oldest_intact_revision(trees: Trees) -> int:
@@ -94,7 +100,7 @@ def _freed_to(trees: Trees) -> bytes:
     For each change up to that revision, the preceding version of the key has been deleted. The change itself may
     remain.
     """
-    return max(swept_to(trees), trees.txn.get(_FREED, b"", db=trees.named[KV]))
+    return max(swept_to(trees), KV_RECORDS.get(trees, _FREED) or b"")
 
 
 def _target_revision(trees: Trees, limits: MaintenanceLimits) -> int:
@@ -124,52 +130,81 @@ def _visit_changes(
     record: bytes,
     position: bytes,
     end: bytes,
-    step: Callable[[Trees, bytes, bytes], None],
+    step: Callable[[Trees, bytes, bytes], int],
     should_stop: Callable[[], bool],
 ) -> bool:
     """Calls `step` for each change after `position` up to `end`, until `should_stop` returns True.
+
+    `step` returns the number of bytes that it freed.
 
     Stores the position that was reached under the LMDB key `record`, and returns True if that position is `end`.
     """
     if position >= end:
         return True
-    with trees.txn.cursor(trees.named[REVISIONS]) as cursor:
+    freed_bytes = 0
+    with CHANGES.cursor(trees) as cursor:
         while True:
-            if not cursor.set_range(position + b"\0") or cursor.key() > end:
+            following, change = _change_after(trees, cursor, position)
+            if not following or following > end:
                 position = end
                 break
-            position = cursor.key()
-            step(trees, position, cursor.value())
-            if should_stop():
+            position = following
+            freed_bytes += step(trees, position, change)
+            if should_stop() or freed_bytes >= STEP_BYTES:
                 break
-    trees.txn.put(record, position, db=trees.named[KV])
+    KV_RECORDS.put(trees, record, position)
     return position == end
 
 
-def _discard_change(trees: Trees, position: bytes, change: bytes) -> None:
+def _change_after(trees: Trees, cursor: Cursor, position: bytes) -> tuple[bytes, bytes]:
+    """Returns the position and the record of the next change, without its value, or two empty strings.
+
+    Unlike `CHANGES.find`, this does not read the preceding record, which can be the same large value each time. If
+    damage hides a change, the sweep only deletes less.
+    """
+    if not cursor.set_range(position + b"\0"):
+        return b"", b""
+    following, data = cursor.item()
+    if following <= position:
+        raise damaged(REVISIONS, following, "is out of order")
+    change = CHANGES.read(trees, following, data, WITHOUT_VALUE)
+    if type(change) is PlainRecord:
+        meta_of(trees, following, change)  # A damaged key must not select the versions of a different key.
+    return following, change
+
+
+def _discard_change(trees: Trees, position: bytes, change: bytes) -> int:
     """Deletes the version that a change superseded, and the change itself if it is a tombstone."""
     flags, key = record_key(change)
     escaped = escape(key)
-    _delete_versions(trees, escaped, inverted(position) + b"\0")
+    freed_bytes = _delete_versions(trees, escaped, inverted(position) + b"\0")
     if flags & TOMBSTONE:
         trees.txn.delete(position, db=trees.named[REVISIONS])
-        trees.txn.delete(escaped + inverted(position), db=trees.named[KEYS])
+        VERSIONS.delete(trees, escaped + inverted(position))
+    return freed_bytes
 
 
-def _free_older_versions(trees: Trees, position: bytes, change: bytes) -> None:
+def _free_older_versions(trees: Trees, position: bytes, change: bytes) -> int:
     """Deletes all versions of the changed key from revisions before the revision of `change`."""
     revision, _ = unpack_revision(position)
-    _delete_versions(trees, escape(record_key(change)[1]), end_of(revision - 1))
+    return _delete_versions(trees, escape(record_key(change)[1]), end_of(revision - 1))
 
 
-def _delete_versions(trees: Trees, escaped: bytes, newest: bytes) -> None:
-    """Deletes one version of a key and all older versions.
+def _delete_versions(trees: Trees, escaped: bytes, newest: bytes) -> int:
+    """Deletes one version of a key and all older versions, and returns their size.
 
     `newest` is the newest revision to delete, in the bit-inverted form that the `keys` tree uses. In practice at most
     one version is deleted, because the sweep has already deleted the older versions.
     """
-    txn = trees.txn
-    with txn.cursor(trees.named[KEYS]) as cursor:
-        while cursor.set_range(escaped + newest) and cursor.key().startswith(escaped):
-            txn.delete(inverted(cursor.key()[-REVISION_BYTES:]), db=trees.named[REVISIONS])
-            cursor.delete()
+    freed_bytes = 0
+    with VERSIONS.cursor(trees) as cursor:
+        tree_key, meta = VERSIONS.seek(trees, cursor, escaped + newest)
+        while tree_key.startswith(escaped):
+            position = inverted(tree_key[-REVISION_BYTES:])
+            if type(meta) is PlainRecord and escape(record_key(CHANGES.require(trees, position))[1]) != escaped:
+                raise damaged(KEYS, tree_key, "refers to a change of a different key")
+            freed_bytes += CHANGES.delete(trees, position)
+            cursor.delete()  # This also moves the cursor to the next record.
+            tree_key, data = cursor.item()
+            meta = VERSIONS.read(trees, tree_key, data) if tree_key else b""
+    return freed_bytes

@@ -6,6 +6,8 @@
     kv         "head", "swept"         ->  see metadata.py and compaction.py
     lease...   see leases.py
 
+From cluster version 5 on, `machine/records.py` adds a checksum to each record, and splits large records into pages.
+
 A packed revision has twelve bytes: eight for the store's revision, and four for a sub-revision, which orders the
 changes within one revision. In `keys`, the bits of the packed revision are inverted (written `~revision`), so that the
 newest version of a key sorts first. A single seek therefore finds the newest version. A seek to `escape(key) ~r` finds
@@ -57,6 +59,7 @@ _REVISION = struct.Struct(">QI")
 _ALL_ONES = (1 << 64) - 1
 _SUB_ONES = (1 << 32) - 1
 _RECORD = struct.Struct(">BH")
+RECORD_HEADER_BYTES: Final = _RECORD.size
 _DIGESTED = struct.Struct(">QIQQH")
 _UNSALTED = blake2b(digest_size=DIGEST_BYTES)
 
@@ -180,3 +183,17 @@ def version_digest(
     digest = _UNSALTED.copy()  # Copying is faster than calling the constructor, which parses keyword arguments.
     digest.update(data)
     return digest.digest()
+
+
+def matches_digest(position: bytes, key: bytes, meta: bytes, record: bytes) -> bool:
+    """Returns True if the two records of a version agree with each other and with their `version_digest`.
+
+    The records already contain the digest's input in packed form, so nothing is unpacked.
+    """
+    if not record.startswith(_RECORD.pack(meta[0] & TOMBSTONE, len(key)) + key):
+        return False
+    if meta[0] & TOMBSTONE:
+        return len(record) == _RECORD.size + len(key)
+    digest = blake2b(digest_size=DIGEST_BYTES, salt=meta[META.size :]) if meta[0] else _UNSALTED.copy()
+    digest.update(position + meta[1 : META.size - DIGEST_BYTES] + record[1:])
+    return digest.digest() == meta[META.size - DIGEST_BYTES : META.size]

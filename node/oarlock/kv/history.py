@@ -23,8 +23,9 @@ from oarlock.kv.encoding import (
     revision_of,
     unpack_revision,
 )
-from oarlock.kv.metadata import KEYS, REVISIONS, read_metadata
+from oarlock.kv.metadata import REVISIONS, read_metadata
 from oarlock.kv.query import KeyValue, version_from
+from oarlock.kv.versions import CHANGES, VERSIONS, PlainRecord, check_digest, meta_of
 from oarlock.machine import Trees
 
 PART_BYTES = 1 << 20
@@ -69,27 +70,28 @@ def changes(trees: Trees, revision: int, sub: int, end: int, limit: int) -> tupl
     page: list[KeyChange] = []
     size = 0
     with trees.txn.cursor(trees.named[REVISIONS]) as cursor:
-        valid = cursor.set_range(pack_revision(revision, sub) + b"\0")
-        while valid:
-            main, number = unpack_revision(cursor.key())
+        position, record = CHANGES.seek(trees, cursor, pack_revision(revision, sub) + b"\0")
+        while position:
+            if type(record) is PlainRecord:
+                meta_of(trees, position, record)
+            main, number = unpack_revision(position)
             if main > end:
                 return page, False
             if len(page) >= limit or size > PART_BYTES:
                 return page, True
-            record = cursor.value()
             flags, key = record_key(record)
             page.append(KeyChange(main, number, key, bool(flags & TOMBSTONE), record))
             size += len(record)
-            valid = cursor.next()
+            position, record = CHANGES.next(trees, cursor, position)
     return page, False
 
 
 def item_of(trees: Trees, change: KeyChange) -> KeyValue:
     """Returns the key, the value and the metadata that `change` wrote. The change must be a put."""
-    meta = trees.txn.get(
-        escape(change.key) + inverted(pack_revision(change.revision, change.sub)), db=trees.named[KEYS]
-    )
-    assert meta is not None, "a change in the revisions tree has no record in the keys tree"
+    position = pack_revision(change.revision, change.sub)
+    meta = VERSIONS.require(trees, escape(change.key) + inverted(position))
+    if type(meta) is PlainRecord or type(change.record) is PlainRecord:
+        check_digest(position, change.key, meta, change.record)
     flags, create_revision, version, _ = META.unpack_from(meta)
     value = record_value(change.record, change.key)
     return KeyValue(change.key, value, create_revision, change.revision, version, lease_of(meta) if flags else 0)
@@ -103,9 +105,7 @@ def previous_version(trees: Trees, change: KeyChange) -> KeyValue | None:
 def last_change(trees: Trees, key: bytes) -> tuple[int, bool]:
     """Returns (revision, deleted) for the last change of a key. The revision is 0 if no change is stored."""
     escaped = escape(key)
-    with trees.txn.cursor(trees.named[KEYS]) as cursor:
-        if cursor.set_range(escaped):
-            tree_key, meta = cursor.item()
-            if tree_key.startswith(escaped):
-                return revision_of(tree_key), bool(meta[0] & TOMBSTONE)
+    tree_key, meta = VERSIONS.find(trees, VERSIONS.cursor(trees), escaped)
+    if tree_key.startswith(escaped):
+        return revision_of(tree_key), bool(meta[0] & TOMBSTONE)
     return 0, False

@@ -21,13 +21,16 @@ from __future__ import annotations
 
 import struct
 from hashlib import blake2b
+from itertools import islice
 from typing import Final, NamedTuple
 
 from oarlock.kv.commands import queue_key
 from oarlock.kv.encoding import DIGEST_BYTES, DIGEST_MODULUS, escape, unescape
-from oarlock.kv.metadata import KV
+from oarlock.kv.metadata import KV_RECORDS
 from oarlock.machine import Trees
 from oarlock.machine.permissions import Permissions
+from oarlock.machine.records import RecordTree
+from oarlock.machine.tree_check import running_sum
 
 LEASES = "leases"
 LEASE_ORDER = "lease_order"
@@ -45,6 +48,11 @@ _METADATA = b"leases"
 _METADATA_STRUCT = struct.Struct(f">QQ{DIGEST_BYTES}s")
 _LEASE = struct.Struct(">QQQ?")
 _NUMBER_BYTES = 8
+
+LEASE_RECORDS: Final = RecordTree(LEASES, plain_sizes=(_LEASE.size,))
+ORDERED_LEASES: Final = RecordTree(LEASE_ORDER, plain_sizes=(_NUMBER_BYTES,))
+ATTACHED_KEYS: Final = RecordTree(LEASE_KEYS, plain_sizes=(DIGEST_BYTES, DIGEST_BYTES + _NUMBER_BYTES))
+QUEUE_ENTRIES: Final = RecordTree(QUEUES, plain_sizes=(0,))
 
 
 class LeaseRecord(NamedTuple):
@@ -70,30 +78,25 @@ class QueueEntry(NamedTuple):
 
 def read_lease_metadata(trees: Trees) -> LeaseMetadata | None:
     """Returns the lease metadata, or None if no lease has ever been granted."""
-    data = trees.txn.get(_METADATA, db=trees.named[KV])
+    data = KV_RECORDS.get(trees, _METADATA)
     return None if data is None else LeaseMetadata._make(_METADATA_STRUCT.unpack(data))
 
 
 def lease_digest(trees: Trees) -> bytes:
     """Returns the leases' contribution to the state hash, which is empty until the first lease is granted."""
-    data = trees.txn.get(_METADATA, b"", trees.named[KV])
+    data = KV_RECORDS.get(trees, _METADATA) or b""
     return data[-DIGEST_BYTES:]
 
 
 def get_lease(trees: Trees, lease: int) -> LeaseRecord | None:
-    data = trees.txn.get(pack(lease), db=trees.named[LEASES])
+    data = LEASE_RECORDS.get(trees, pack(lease))
     return None if data is None else LeaseRecord._make(_LEASE.unpack(data))
 
 
 def list_leases(trees: Trees, after: int, limit: int) -> list[tuple[int, LeaseRecord]]:
     """Returns up to `limit` leases with IDs greater than `after`, sorted by ID."""
-    leases: list[tuple[int, LeaseRecord]] = []
-    with trees.txn.cursor(trees.named[LEASES]) as cursor:
-        valid = cursor.set_range(pack(after) + b"\0")
-        while valid and len(leases) < limit:
-            leases.append((unpack(cursor.key()), LeaseRecord._make(_LEASE.unpack(cursor.value()))))
-            valid = cursor.next()
-    return leases
+    records = islice(LEASE_RECORDS.scan(trees, pack(after) + b"\0"), limit)
+    return [(unpack(lease), LeaseRecord._make(_LEASE.unpack(data))) for lease, data in records]
 
 
 def leases_granted_after(trees: Trees, order: int, limit: int) -> list[tuple[int, int]]:
@@ -101,13 +104,8 @@ def leases_granted_after(trees: Trees, order: int, limit: int) -> list[tuple[int
 
     A lease gets the next sequence number each time it is granted.
     """
-    leases: list[tuple[int, int]] = []
-    with trees.txn.cursor(trees.named[LEASE_ORDER]) as cursor:
-        valid = cursor.set_range(pack(order + 1))
-        while valid and len(leases) < limit:
-            leases.append((unpack(cursor.key()), unpack(cursor.value())))
-            valid = cursor.next()
-    return leases
+    records = islice(ORDERED_LEASES.scan(trees, pack(order + 1)), limit)
+    return [(unpack(number), unpack(lease)) for number, lease in records]
 
 
 def may_use_lease(trees: Trees, lease: int, permissions: Permissions | None) -> bool:
@@ -124,44 +122,41 @@ def may_use_lease(trees: Trees, lease: int, permissions: Permissions | None) -> 
 
 def keys_of(trees: Trees, lease: int, limit: int, after: bytes = b"") -> list[bytes]:
     """Returns up to `limit` keys that are attached to the lease and sort after `after`, in key order."""
-    start = pack(lease)
-    keys: list[bytes] = []
-    with trees.txn.cursor(trees.named[LEASE_KEYS]) as cursor:
-        valid = cursor.set_range(start + (escape(after) + b"\0" if after else b""))
-        while valid and len(keys) < limit and cursor.key().startswith(start):
-            keys.append(unescape(cursor.key()[_NUMBER_BYTES:]))
-            valid = cursor.next()
-    return keys
+    records = ATTACHED_KEYS.scan(trees, escape(after) + b"\0" if after else b"", prefix=pack(lease))
+    return [unescape(entry[_NUMBER_BYTES:]) for entry, _ in islice(records, limit)]
 
 
 def token_of(trees: Trees, lease: int, key: bytes) -> int:
     """Returns the fencing token of `key`, which is attached to `lease`, or 0 if the key is not in a lock's queue."""
-    return unpack(trees.txn.get(pack(lease) + escape(key), b"", db=trees.named[LEASE_KEYS])[DIGEST_BYTES:])
+    return unpack((ATTACHED_KEYS.get(trees, pack(lease) + escape(key)) or b"")[DIGEST_BYTES:])
 
 
 def queue_of(trees: Trees, name: bytes, limit: int = 1, token: int = 0) -> list[QueueEntry]:
     """Returns up to `limit` entries of a lock's queue, starting at `token`. The holder precedes the waiters."""
-    start = escape(name)
-    entries: list[QueueEntry] = []
-    with trees.txn.cursor(trees.named[QUEUES]) as cursor:
-        valid = cursor.set_range(start + pack(token))
-        while valid and len(entries) < limit and cursor.key().startswith(start):
-            rest = cursor.key()[len(start) :]
-            entries.append(QueueEntry(unpack(rest[:_NUMBER_BYTES]), unpack(rest[_NUMBER_BYTES:])))
-            valid = cursor.next()
-    return entries
+    records = QUEUE_ENTRIES.scan(trees, pack(token), prefix=escape(name))
+    return [_queue_entry(entry) for entry, _ in islice(records, limit)]
 
 
 def entry_before(trees: Trees, name: bytes, entry: QueueEntry) -> QueueEntry | None:
     """Returns the entry that precedes `entry` in the queue, or None if `entry` is first or is not in the queue."""
     start = escape(name)
-    with trees.txn.cursor(trees.named[QUEUES]) as cursor:
-        if not cursor.set_key(start + pack(entry.token) + pack(entry.lease)) or not cursor.prev():
+    position = start + pack(entry.token) + pack(entry.lease)
+    with QUEUE_ENTRIES.cursor(trees) as cursor:
+        if QUEUE_ENTRIES.find(trees, cursor, position)[0] != position:
             return None
         if not cursor.key().startswith(start):
             return None
-        rest = cursor.key()[len(start) :]
-        return QueueEntry(unpack(rest[:_NUMBER_BYTES]), unpack(rest[_NUMBER_BYTES:]))
+        return _queue_entry(cursor.key())
+
+
+def queue_position(lease: int, escaped: bytes, token: bytes) -> bytes:
+    """Returns the LMDB key in `queues` for an escaped key and its packed token."""
+    name = unescape(escaped)[: -len(queue_key(b"", lease))]
+    return escape(name) + token + pack(lease)
+
+
+def _queue_entry(position: bytes) -> QueueEntry:
+    return QueueEntry(unpack(position[-2 * _NUMBER_BYTES : -_NUMBER_BYTES]), unpack(position[-_NUMBER_BYTES:]))
 
 
 class LeaseTable:
@@ -171,12 +166,12 @@ class LeaseTable:
     """
 
     def __init__(self, trees: Trees) -> None:
-        self._trees, self._txn, named = trees, trees.txn, trees.named
-        self._leases, self._order_tree = named[LEASES], named[LEASE_ORDER]
-        self._keys, self._queues = named[LEASE_KEYS], named[QUEUES]
+        self._trees = trees
         metadata = read_lease_metadata(trees) or LeaseMetadata(0, 0, bytes(DIGEST_BYTES))
         self.count, self._order = metadata.leases, metadata.order
         self._digest = int.from_bytes(metadata.digest, "big")
+        self._running_sum = running_sum(trees, LEASES, self._digest)
+        self._attached_sum, self._queues_sum = running_sum(trees, LEASE_KEYS), running_sum(trees, QUEUES)
         self._changed = False
         self._maybe_empty: set[int] = set()  # leases that have lost a key, for `delete_emptied` to check
 
@@ -188,7 +183,7 @@ class LeaseTable:
         self.delete(lease)
         self._order += 1
         self.count += 1
-        self._txn.put(pack(self._order), pack(lease), db=self._order_tree)
+        ORDERED_LEASES.put(self._trees, pack(self._order), pack(lease))
         self._write(lease, LeaseRecord(self._order, ttl_ms, 0, single_key))
 
     def checkpoint(self, lease: int, order: int, remaining_ms: int) -> None:
@@ -202,8 +197,8 @@ class LeaseTable:
         record = self.get(lease)
         if record is not None:
             self._subtract_digest(lease, record)
-            self._txn.delete(pack(lease), db=self._leases)
-            self._txn.delete(pack(record.order), db=self._order_tree)
+            LEASE_RECORDS.delete(self._trees, pack(lease))
+            ORDERED_LEASES.delete(self._trees, pack(record.order))
             self.count -= 1
 
     def attach(self, lease: int, escaped: bytes, key: bytes, digest: bytes, revision: int) -> None:
@@ -211,17 +206,21 @@ class LeaseTable:
         tree_key = pack(lease) + escaped
         token = b""
         if key.endswith(b"/%x" % lease):
-            before = self._txn.get(tree_key, b"", db=self._keys)
+            before = ATTACHED_KEYS.get(self._trees, tree_key) or b""
             token = before[DIGEST_BYTES:] or pack(revision)
-            name = key[: -len(queue_key(b"", lease))]
-            self._txn.put(escape(name) + token + pack(lease), b"", db=self._queues)
-        self._txn.put(tree_key, digest + token, db=self._keys)
+            position = escape(key[: -len(queue_key(b"", lease))]) + token + pack(lease)
+            QUEUE_ENTRIES.put(self._trees, position, b"")
+            if self._queues_sum is not None:
+                self._queues_sum.add(position, 0, True)
+        ATTACHED_KEYS.put(self._trees, tree_key, digest + token)
+        if self._attached_sum is not None:
+            self._attached_sum.add(tree_key, 0, True)
 
     def detach(self, lease: int, escaped: bytes) -> None:
         """Detaches the key from the lease. The caller must call `delete_emptied` at the end of the command."""
         tree_key = pack(lease) + escaped
-        record = self._txn.get(tree_key, b"", db=self._keys)
-        self._txn.delete(tree_key, db=self._keys)
+        record = ATTACHED_KEYS.require(self._trees, tree_key)
+        ATTACHED_KEYS.delete(self._trees, tree_key)
         self.leave_queue(lease, escaped, record)
         self._maybe_empty.add(lease)
 
@@ -240,17 +239,17 @@ class LeaseTable:
 
     def leave_queue(self, lease: int, escaped: bytes, record: bytes) -> None:
         if token := record[DIGEST_BYTES:]:
-            name = unescape(escaped)[: -len(queue_key(b"", lease))]
-            self._txn.delete(escape(name) + token + pack(lease), db=self._queues)
+            QUEUE_ENTRIES.delete(self._trees, queue_position(lease, escaped, token))
 
     def detach_keys(self, lease: int, limit: int) -> list[tuple[bytes, bytes]]:
         """Detaches up to `limit` keys from the lease, and returns them as (escaped key, digest) pairs."""
         start = pack(lease)
         keys: list[tuple[bytes, bytes]] = []
-        with self._txn.cursor(self._keys) as cursor:
-            cursor.set_range(start)
+        with ATTACHED_KEYS.cursor(self._trees) as cursor:
+            ATTACHED_KEYS.seek(self._trees, cursor, start)
             while len(keys) < limit:
-                tree_key, record = cursor.item()
+                tree_key, data = cursor.item()
+                record = ATTACHED_KEYS.read(self._trees, tree_key, data) if tree_key else b""
                 if tree_key[:_NUMBER_BYTES] != start:
                     break
                 escaped = tree_key[_NUMBER_BYTES:]
@@ -272,28 +271,31 @@ class LeaseTable:
     def finish(self) -> None:
         if self._changed:
             digest = self._digest.to_bytes(DIGEST_BYTES, "big")
-            self._txn.put(_METADATA, _METADATA_STRUCT.pack(self.count, self._order, digest), db=self._trees.named[KV])
+            KV_RECORDS.put(self._trees, _METADATA, _METADATA_STRUCT.pack(self.count, self._order, digest))
 
     def _write(self, lease: int, record: LeaseRecord) -> None:
         data = _LEASE.pack(*record)
-        self._txn.put(pack(lease), data, db=self._leases)
-        self._digest = (self._digest + _digest(lease, data)) % DIGEST_MODULUS
-        self._changed = True
+        LEASE_RECORDS.put(self._trees, pack(lease), data)
+        self._add_digest(lease, record_digest(pack(lease), data))
 
     def _subtract_digest(self, lease: int, record: LeaseRecord) -> None:
-        self._digest = (self._digest - _digest(lease, _LEASE.pack(*record))) % DIGEST_MODULUS
+        self._add_digest(lease, -record_digest(pack(lease), _LEASE.pack(*record)))
+
+    def _add_digest(self, lease: int, difference: int) -> None:
+        self._digest = (self._digest + difference) % DIGEST_MODULUS
         self._changed = True
+        if self._running_sum is not None:
+            self._running_sum.add(pack(lease), difference, difference > 0)
 
 
 def scan_lease_digest(trees: Trees) -> bytes:
-    """Recomputes `LeaseMetadata.digest` from all leases. It is used in tests and to verify backups."""
-    with trees.txn.cursor(trees.named[LEASES]) as cursor:
-        total = sum(_digest(unpack(lease), data) for lease, data in cursor)
+    """Recomputes `LeaseMetadata.digest` from all leases. It is used in tests."""
+    total = sum(record_digest(lease, data) for lease, data in LEASE_RECORDS.scan(trees))
     return (total % DIGEST_MODULUS).to_bytes(DIGEST_BYTES, "big")
 
 
-def _digest(lease: int, data: bytes) -> int:
-    return int.from_bytes(blake2b(pack(lease) + data, digest_size=DIGEST_BYTES).digest(), "big")
+def record_digest(packed_lease: bytes, data: bytes) -> int:
+    return int.from_bytes(blake2b(packed_lease + data, digest_size=DIGEST_BYTES).digest(), "big")
 
 
 def pack(number: int) -> bytes:

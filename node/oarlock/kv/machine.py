@@ -6,7 +6,7 @@ from collections.abc import Callable
 from functools import cached_property
 
 from oarlock.cluster_versions import LATEST_VERSION
-from oarlock.kv import compaction, query, restore, retention
+from oarlock.kv import checks, compaction, query, restore, retention
 from oarlock.kv.apply.session import KvSession
 from oarlock.kv.commands import encode_compact, pack_number
 from oarlock.kv.encoding import (
@@ -26,6 +26,7 @@ from oarlock.kv.history_size import HistoryMeter
 from oarlock.kv.leases import LEASE_TREES, lease_digest
 from oarlock.kv.lessor import Lessor
 from oarlock.kv.metadata import KEYS, TREES, read_metadata
+from oarlock.kv.versions import VERSIONS
 from oarlock.machine import ContentSummary, MaintenanceLimits, StateSummary, Trees, WithoutVersions
 
 __all__ = ["KvMachine", "KvSession", "scan_digest"]
@@ -37,6 +38,7 @@ class KvMachine(WithoutVersions):
     name = "kv"
     version = LATEST_VERSION
     trees = (*TREES, *LEASE_TREES)
+    tree_checks = checks.CHECKS
 
     @cached_property
     def _meter(self) -> HistoryMeter:
@@ -61,7 +63,7 @@ class KvMachine(WithoutVersions):
         compaction.sweep(trees, enough, limits)
 
     def verify_content(self, trees: Trees, prefix: bytes) -> ContentSummary:
-        return restore.verify_content(trees, prefix)
+        return checks.verify_content(trees, prefix)
 
     def prepare_restore(self, trees: Trees, later: Callable[[int], int], prefix: bytes) -> None:
         restore.prepare_restore(trees, later, prefix)
@@ -78,7 +80,8 @@ def scan_digest(trees: Trees) -> bytes:
     total = 0
     escaped = b""
     with trees.txn.cursor(trees.named[KEYS]) as cursor:
-        for found, meta in cursor:
+        for found, data in cursor:
+            meta = VERSIONS.read(trees, found, data)
             if escaped and found.startswith(escaped):
                 continue  # an older version
             escaped = found[:-REVISION_BYTES]

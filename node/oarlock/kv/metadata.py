@@ -8,12 +8,14 @@ from msgspec import Struct
 
 from oarlock.kv.encoding import DIGEST_BYTES
 from oarlock.machine import Trees
+from oarlock.machine.records import PAGES, RecordTree
 
 KEYS = "keys"
 REVISIONS = "revisions"
 TIME_SAMPLES = "trail"
 KV = "kv"
-TREES = (KEYS, REVISIONS, TIME_SAMPLES, KV)
+TREES = (KEYS, REVISIONS, TIME_SAMPLES, KV, PAGES)
+KV_RECORDS = RecordTree(KV)
 
 _METADATA = b"head"
 _STRUCT = struct.Struct(f">QQqq{DIGEST_BYTES}s")
@@ -41,13 +43,13 @@ EMPTY = StoreMetadata(0, 0, 0, 0, bytes(DIGEST_BYTES))
 
 
 def read_metadata(trees: Trees) -> StoreMetadata:
-    data = trees.txn.get(_METADATA, None, trees.named[KV])
+    data = KV_RECORDS.get(trees, _METADATA)
     return EMPTY if data is None else StoreMetadata(*_STRUCT.unpack(data))
 
 
 def write_metadata(trees: Trees, metadata: StoreMetadata) -> None:
-    trees.txn.put(
+    KV_RECORDS.put(
+        trees,
         _METADATA,
         _STRUCT.pack(metadata.revision, metadata.floor, metadata.changed_ms, metadata.sampled_ms, metadata.digest),
-        db=trees.named[KV],
     )

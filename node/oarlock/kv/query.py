@@ -17,7 +17,6 @@ from msgspec.structs import replace
 from oarlock.kv.compaction import oldest_intact_revision
 from oarlock.kv.encoding import (
     AFTER_KEY,
-    INVERSE,
     META,
     REVISION_BYTES,
     TOMBSTONE,
@@ -25,12 +24,12 @@ from oarlock.kv.encoding import (
     escape,
     invert_revision,
     lease_of,
-    record_value,
     revision_of,
     unescape,
 )
 from oarlock.kv.key_ranges import end_of_prefix, escaped_bounds
-from oarlock.kv.metadata import KEYS, REVISIONS, StoreMetadata, read_metadata
+from oarlock.kv.metadata import KEYS, StoreMetadata, read_metadata
+from oarlock.kv.versions import VERSIONS, value_at
 from oarlock.machine import PinnedTrees, Trees
 
 MAX_PAGE_KEYS = 1000
@@ -96,16 +95,13 @@ def version_from(trees: Trees, key: bytes, position: bytes) -> KeyValue | None:
     Returns None if there is no such version, or if it is a tombstone.
     """
     escaped = escape(key)
-    cursor = trees.txn.cursor(trees.named[KEYS])
-    if not cursor.set_range(escaped + position):
-        return None
-    tree_key, meta = cursor.item()
+    tree_key, meta = VERSIONS.find(trees, trees.txn.cursor(trees.named[KEYS]), escaped + position)
     if tree_key[:-REVISION_BYTES] != escaped:
         return None
     flags, create_revision, version, _ = META.unpack_from(meta)
     if flags & TOMBSTONE:
         return None
-    value = value_at(trees, tree_key, key)
+    value = value_at(trees, tree_key, key, meta)
     if flags:
         return KeyValue(key, value, create_revision, revision_of(tree_key), version, lease_of(meta))
     return KeyValue(key, value, create_revision, revision_of(tree_key), version)
@@ -161,17 +157,15 @@ def range_page(
     last_processed = b""  # The last key that was fully processed, in escaped form. The next page starts after it.
 
     cursor = trees.txn.cursor(trees.named[KEYS])
-    valid = cursor.set_range(start)
+    tree_key, meta = VERSIONS.seek(trees, cursor, start)
     for _ in range(PAGE_STEPS):
-        if not valid:
+        if not tree_key:
             return Page(tuple(items), count, False, b"", revision)
-        tree_key, meta = cursor.item()
         if end is not None and tree_key >= end:
             return Page(tuple(items), count, False, b"", revision)
         escaped = tree_key[:-REVISION_BYTES]
         if tree_key[-REVISION_BYTES:] < at_revision:  # This version is newer than the requested revision.
-            valid = cursor.set_range(escaped + at_revision)
-            tree_key, meta = cursor.item()  # Both are empty if the cursor is not valid.
+            tree_key, meta = VERSIONS.seek(trees, cursor, escaped + at_revision)
             if not tree_key.startswith(escaped):  # The key was created after the requested revision.
                 last_processed = escaped
                 continue
@@ -181,7 +175,7 @@ def range_page(
                 count += 1
             else:
                 key = unescape(escaped)
-                value = b"" if keys_only else value_at(trees, tree_key, key)
+                value = b"" if keys_only else value_at(trees, tree_key, key, meta)
                 page_bytes += len(key) + len(value)
                 if count and (count == limit or page_bytes > PAGE_BYTES):
                     break
@@ -190,16 +184,10 @@ def range_page(
                 count += 1
         last_processed = escaped
         # Most keys have one version, so the next record is usually the next key, and `next` is cheaper than a seek.
-        valid = cursor.next()
-        if valid and cursor.key().startswith(escaped):
-            valid = cursor.set_range(escaped + AFTER_KEY)
+        tree_key, meta = VERSIONS.next(trees, cursor, tree_key)
+        if tree_key.startswith(escaped):
+            tree_key, meta = VERSIONS.seek(trees, cursor, escaped + AFTER_KEY)
     return Page(tuple(items), count, True, unescape(last_processed), revision)
-
-
-def value_at(trees: Trees, tree_key: bytes, key: bytes) -> bytes:
-    record = trees.txn.get(tree_key[-REVISION_BYTES:].translate(INVERSE), None, trees.named[REVISIONS])
-    assert record is not None, "a version in the keys tree has no record in the revisions tree"
-    return record_value(record, key)
 
 
 def readable_metadata(trees: Trees, revision: int | None) -> StoreMetadata:

@@ -16,17 +16,18 @@ from __future__ import annotations
 from oarlock.kv.history_size import HistoryMeter
 from oarlock.kv.metadata import TIME_SAMPLES, StoreMetadata
 from oarlock.machine import Trees
+from oarlock.machine.records import RecordTree
 
 RETAIN_MS = 300_000
 SAMPLE_MS = 10_000
 BYTES_PER_KEPT_REVISION = 16 << 10
 MIN_EXTENDED_BYTES = 16 << 20
+SAMPLES = RecordTree(TIME_SAMPLES)
 
 
 def add_sample(trees: Trees, time_ms: int, revision: int) -> None:
-    tree = trees.named[TIME_SAMPLES]
-    trees.txn.put(_pack(time_ms), _pack(revision), db=tree)
-    with trees.txn.cursor(tree) as cursor:
+    SAMPLES.put(trees, _pack(time_ms), _pack(revision))
+    with SAMPLES.cursor(trees) as cursor:
         # A sample is obsolete once the next sample is at least RETAIN_MS old, because `_expired_revision` uses the
         # newest sample of at least that age.
         while cursor.first() and cursor.next() and _unpack(cursor.key()) <= time_ms - RETAIN_MS:
@@ -68,11 +69,10 @@ def _expired_revision(trees: Trees, metadata: StoreMetadata, time_ms: int) -> in
     if metadata.changed_ms <= oldest_ms:
         return metadata.revision
     expired = 0
-    with trees.txn.cursor(trees.named[TIME_SAMPLES]) as cursor:
-        for sample_ms, revision in cursor:
-            if _unpack(sample_ms) > oldest_ms:
-                break
-            expired = _unpack(revision)
+    for sample_ms, revision in SAMPLES.scan(trees):
+        if _unpack(sample_ms) > oldest_ms:
+            break
+        expired = _unpack(revision)
     return expired
 
 

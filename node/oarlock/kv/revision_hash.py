@@ -10,6 +10,7 @@ from __future__ import annotations
 from oarlock.kv.encoding import AFTER_KEY, META, REVISION_BYTES, end_of
 from oarlock.kv.metadata import KEYS, read_metadata
 from oarlock.kv.query import PAGE_STEPS, check_revision
+from oarlock.kv.versions import VERSIONS
 from oarlock.machine import Trees
 
 _HASH_MODULUS = 1 << 32
@@ -36,11 +37,14 @@ class RevisionHasher:
         at_revision = end_of(self.revision)
         with trees.txn.cursor(trees.named[KEYS]) as cursor:
             for _ in range(PAGE_STEPS):
-                if not cursor.set_range(self._next):
+                tree_key, meta = VERSIONS.find(trees, cursor, self._next)
+                if not tree_key:
                     return True
-                escaped = cursor.key()[:-REVISION_BYTES]
-                if cursor.set_range(escaped + at_revision) and cursor.key().startswith(escaped):
-                    *_, digest = META.unpack_from(cursor.value())  # The digest of a tombstone is zero.
+                escaped = tree_key[:-REVISION_BYTES]
+                if tree_key < escaped + at_revision:
+                    tree_key, meta = VERSIONS.find(trees, cursor, escaped + at_revision)
+                if tree_key.startswith(escaped):
+                    *_, digest = META.unpack_from(meta)  # The digest of a tombstone is zero.
                     self.value = (self.value + int.from_bytes(digest, "big")) % _HASH_MODULUS
                 self._next = escaped + AFTER_KEY
         return False

@@ -12,8 +12,12 @@ from typing import TYPE_CHECKING, NamedTuple
 import msgspec
 from msgspec import Struct
 
-from oarlock.machine.errors import NewerState, OtherMachine, WrongState
-from oarlock.machine.interface import StateSummary
+from oarlock.machine import records, state_records
+from oarlock.machine.checksums import decoded
+from oarlock.machine.errors import NewerState, OtherMachine, RecordDamaged, WrongState
+from oarlock.machine.interface import StateSummary, Trees
+from oarlock.machine.state_records import CHECKED_FORMAT, FORMAT_KEY, MACHINE_KEY, PLAIN_FORMAT
+from oarlock.machine.tree_check import TreeCheck, check_trees
 from oarlock.raft.types import Configuration, PlacedConfiguration
 
 if TYPE_CHECKING:
@@ -21,13 +25,12 @@ if TYPE_CHECKING:
 
     from oarlock.machine.interface import Tree
 
-FORMAT = 1
+FORMAT = int(CHECKED_FORMAT)
+"""The newest format of a state file. See state_records.py."""
 
-STATE, RECORDS, EXPIRY = "_state", "_records", "_expiry"
+STATE, RECORDS, EXPIRY = state_records.STATE, "_records", "_expiry"
 """The LMDB databases (trees) that Oarlock itself keeps in every state file, next to those of the state machine."""
 
-_FORMAT = b"format"
-_MACHINE = b"machine"
 _POSITION = b"position"
 _CONFIGURATION = b"placed"
 _RESULT_BYTES = b"kept"
@@ -79,14 +82,15 @@ _origin_decoder = msgspec.msgpack.Decoder(ClassOrigin)
 
 def create(txn: lmdb.Transaction[bytes], tree: Tree, machine: str) -> None:
     """Initializes an empty file so that it can hold the state of the state machine named `machine`."""
-    txn.put(_FORMAT, str(FORMAT).encode(), db=tree)
-    txn.put(_MACHINE, machine.encode(), db=tree)
+    txn.put(FORMAT_KEY, PLAIN_FORMAT, db=tree)
+    txn.put(MACHINE_KEY, machine.encode(), db=tree)
     write_position(txn, tree, StatePosition())
     write_configuration(txn, tree, EMPTY_CONFIGURATION)
 
 
 def machine_of(txn: lmdb.Transaction[bytes], tree: Tree) -> str:
-    return txn.get(_MACHINE, b"", db=tree).decode()
+    state_records.check_identity(txn, tree)
+    return txn.get(MACHINE_KEY, b"", db=tree).decode()
 
 
 def check(txn: lmdb.Transaction[bytes], tree: Tree, machine: str) -> bool:
@@ -95,10 +99,13 @@ def check(txn: lmdb.Transaction[bytes], tree: Tree, machine: str) -> bool:
 
     Raises WrongState or a subclass if they do not match.
     """
-    stored_format = txn.get(_FORMAT, db=tree)
+    state_records.check_identity(txn, tree)
+    stored_format = txn.get(FORMAT_KEY, db=tree)
     if stored_format is None:
+        if txn.stat(tree)["entries"]:
+            raise RecordDamaged("the state's format is missing")
         return False
-    if stored_format != str(FORMAT).encode():
+    if stored_format not in (PLAIN_FORMAT, CHECKED_FORMAT):
         newer = stored_format.isdigit() and int(stored_format) > FORMAT
         error_type = NewerState if newer else WrongState
         raise error_type(
@@ -110,18 +117,42 @@ def check(txn: lmdb.Transaction[bytes], tree: Tree, machine: str) -> bool:
             f"the data belongs to the state machine {name!r}, but this member runs {machine!r}; start the member with"
             " the original state machine, or use a different data directory"
         )
+    # A damaged key could otherwise hide a record, such as the record that enables authentication.
+    check_trees(Trees(txn, {STATE: tree}), (TreeCheck(CHECK.records, CHECK.visit),))
     return True
 
 
+def check_trees_exist(txn: lmdb.Transaction[bytes], tree: Tree, names: tuple[str, ...]) -> None:
+    """Raises RecordDamaged if a file of format 2 lacks a tree. Opening the tree would create it, without its data."""
+    if state_records.has_checksums(txn, tree):
+        existing = set(txn.cursor().iternext(values=False))
+        if missing := [name for name in names if name.encode() not in existing]:
+            raise RecordDamaged(f"the tree {missing[0]!r} is missing")
+
+
+def _visit_record(trees: Trees, key: bytes, content: bytes, previous: bytes) -> tuple[int, int]:
+    state_records.read(trees.txn, trees.named[STATE], key)
+    return 0, 0
+
+
+def _check_format(trees: Trees) -> None:
+    state_records.check_identity(trees.txn, trees.named[STATE])
+    if state_records.has_checksums(trees.txn, trees.named[STATE]) != bool(records.fully_checked_trees(trees)):
+        raise RecordDamaged("the record that activates checksums does not match the state's format")
+
+
+CHECK = TreeCheck(records.RecordTree(STATE), _visit_record, finish=_check_format)
+
+
 def read_position(txn: lmdb.Transaction[bytes], tree: Tree) -> StatePosition:
-    data = txn.get(_POSITION, db=tree)
+    data = state_records.read(txn, tree, _POSITION)
     if data is None:
         raise WrongState("the state file does not contain an applied log position")
-    return _position_decoder.decode(data)
+    return decoded(_position_decoder, data)
 
 
 def write_position(txn: lmdb.Transaction[bytes], tree: Tree, position: StatePosition) -> None:
-    txn.put(_POSITION, _encoder.encode(position), db=tree)
+    state_records.write(txn, tree, _POSITION, _encoder.encode(position))
 
 
 def read_result_bytes(txn: lmdb.Transaction[bytes], tree: Tree) -> int:
@@ -129,11 +160,11 @@ def read_result_bytes(txn: lmdb.Transaction[bytes], tree: Tree) -> int:
 
     The size is tracked only if the state machine keeps results larger than `idempotency.MAX_BODY_BYTES`.
     """
-    return int.from_bytes(txn.get(_RESULT_BYTES, b"", db=tree), "big")
+    return int.from_bytes(state_records.read(txn, tree, _RESULT_BYTES) or b"", "big")
 
 
 def write_result_bytes(txn: lmdb.Transaction[bytes], tree: Tree, kept_bytes: int) -> None:
-    txn.put(_RESULT_BYTES, kept_bytes.to_bytes(8, "big"), db=tree)
+    state_records.write(txn, tree, _RESULT_BYTES, kept_bytes.to_bytes(8, "big"))
 
 
 def read_last_write_ms(txn: lmdb.Transaction[bytes], tree: Tree) -> int:
@@ -141,11 +172,11 @@ def read_last_write_ms(txn: lmdb.Transaction[bytes], tree: Tree) -> int:
 
     The time is meant for tools that read the state file offline, and is not part of the state hash.
     """
-    return int.from_bytes(txn.get(_LAST_WRITE, b"", db=tree), "big")
+    return int.from_bytes(state_records.read(txn, tree, _LAST_WRITE) or b"", "big")
 
 
 def write_last_write_ms(txn: lmdb.Transaction[bytes], tree: Tree, wall_ms: int) -> None:
-    txn.put(_LAST_WRITE, wall_ms.to_bytes(8, "big"), db=tree)
+    state_records.write(txn, tree, _LAST_WRITE, wall_ms.to_bytes(8, "big"))
 
 
 def read_legacy_calls_end(txn: lmdb.Transaction[bytes], tree: Tree) -> int:
@@ -157,31 +188,31 @@ def read_legacy_calls_end(txn: lmdb.Transaction[bytes], tree: Tree) -> int:
 
     The index is not part of the state hash.
     """
-    return int.from_bytes(txn.get(_LEGACY_CALLS_END, b"", db=tree), "big")
+    return int.from_bytes(state_records.read(txn, tree, _LEGACY_CALLS_END) or b"", "big")
 
 
 def write_legacy_calls_end(txn: lmdb.Transaction[bytes], tree: Tree, index: int) -> None:
-    txn.put(_LEGACY_CALLS_END, index.to_bytes(8, "big"), db=tree)
+    state_records.write(txn, tree, _LEGACY_CALLS_END, index.to_bytes(8, "big"))
 
 
 def read_origin(txn: lmdb.Transaction[bytes], tree: Tree) -> ClassOrigin:
-    data = txn.get(_ORIGIN, db=tree)
-    return ClassOrigin() if data is None else _origin_decoder.decode(data)
+    data = state_records.read(txn, tree, _ORIGIN)
+    return ClassOrigin() if data is None else decoded(_origin_decoder, data)
 
 
 def write_origin(txn: lmdb.Transaction[bytes], tree: Tree, origin: ClassOrigin) -> None:
-    txn.put(_ORIGIN, _encoder.encode(origin), db=tree)
+    state_records.write(txn, tree, _ORIGIN, _encoder.encode(origin))
 
 
 def read_configuration(txn: lmdb.Transaction[bytes], tree: Tree) -> PlacedConfiguration:
-    data = txn.get(_CONFIGURATION, db=tree)
+    data = state_records.read(txn, tree, _CONFIGURATION)
     if data is None:
         raise WrongState("the state file does not contain a cluster configuration")
-    return _placed_decoder.decode(data)
+    return decoded(_placed_decoder, data)
 
 
 def write_configuration(txn: lmdb.Transaction[bytes], tree: Tree, placed: PlacedConfiguration) -> None:
-    txn.put(_CONFIGURATION, _encoder.encode(placed), db=tree)
+    state_records.write(txn, tree, _CONFIGURATION, _encoder.encode(placed))
 
 
 def configuration_digest(placed: PlacedConfiguration) -> bytes:

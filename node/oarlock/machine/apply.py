@@ -19,14 +19,16 @@ from typing import NamedTuple
 import lmdb
 import msgspec
 
-from oarlock.cluster_versions import AUTH_SINCE, WRITE_TIME_SINCE
-from oarlock.machine import applied_metadata
+from oarlock.cluster_versions import AUTH_SINCE, PAGED_RECORDS_SINCE, WRITE_TIME_SINCE
+from oarlock.machine import applied_metadata, state_records
 from oarlock.machine.auth import AuthSession, AuthState
 from oarlock.machine.command import Command, Result, Status, decode_batch
 from oarlock.machine.errors import CannotApply, UnknownEntry, convert_space_errors
 from oarlock.machine.idempotency import MAX_BODY_BYTES, SWEEP_AFTER_COMMAND, SWEEP_AFTER_ENTRY, IdempotencyTable
 from oarlock.machine.interface import ApplyContext, StateMachine, StateSummary, Tree, Trees
+from oarlock.machine.records import PAGES, activate_checksums
 from oarlock.machine.shared_transaction import SharedTransaction, abort_if_alive
+from oarlock.machine.tree_handles import with_own_trees
 from oarlock.raft.types import Configuration, Entry, EntryKind, PlacedConfiguration
 
 TRANSIENT = (Status.UNKNOWN_COMMAND, Status.NO_VERSION, Status.CONFLICT)
@@ -106,9 +108,7 @@ class ApplyJob:
         self._session = machine.begin(self._trees)
         self._keeps_large_results = machine.kept_result_bytes > MAX_BODY_BYTES
         self._records = IdempotencyTable(
-            txn=txn,
-            records=own.records,
-            expiry=own.expiry,
+            trees=with_own_trees(self._trees),
             count=position.records,
             digest=position.records_digest,
             body_bytes=machine.kept_result_bytes,
@@ -248,6 +248,8 @@ class ApplyJob:
                         return
                     if self._position.cluster_version < self._machine.executes_since <= version:
                         self._activation_index = entry.index
+                    if self._position.cluster_version < PAGED_RECORDS_SINCE <= version:
+                        self._activate_checksums()
                 elif entry.kind == EntryKind.MACHINE:
                     if self._results:
                         return
@@ -270,6 +272,11 @@ class ApplyJob:
                 entry.index, entry.term, time_ms, version, records.count, records.digest_bytes
             )
             yield
+
+    def _activate_checksums(self) -> None:
+        if PAGES in self._trees.named and not state_records.has_checksums(self._txn, self._own.state):
+            activate_checksums(with_own_trees(self._trees))
+            state_records.activate_checksums(self._txn, self._own.state)
 
     def _context_for_token(self, by: int, unrestricted: ApplyContext) -> ApplyContext | None:
         """Returns a copy of the context `unrestricted` that has only the permissions of the token with the number `by`.

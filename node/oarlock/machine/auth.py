@@ -22,6 +22,8 @@ from typing import TYPE_CHECKING, Final, TypeAlias
 import msgspec
 from msgspec import Struct
 
+from oarlock.machine import state_records
+from oarlock.machine.checksums import damaged, decoded
 from oarlock.machine.command import ANYBODY, MEMBER, Command, Result, Status
 from oarlock.machine.permissions import Permissions
 
@@ -87,6 +89,7 @@ AuthChange: TypeAlias = IssueToken | RevokeToken | SwitchAuth
 _encoder = msgspec.msgpack.Encoder()
 _change_decoder: msgspec.msgpack.Decoder[AuthChange] = msgspec.msgpack.Decoder(AuthChange)
 _token_decoder = msgspec.msgpack.Decoder(Token)
+_metadata_decoder = msgspec.msgpack.Decoder(tuple[bool, int, int])
 
 
 def encode_change(change: AuthChange) -> bytes:
@@ -162,17 +165,18 @@ def _is_expired(token: Token, wall_ms: int) -> bool:
 
 
 def read_auth_state(txn: lmdb.Transaction[bytes], tree: Tree) -> AuthState:
-    metadata = txn.get(_METADATA, db=tree)
+    metadata = state_records.read(txn, tree, _METADATA)
     if metadata is None:
         return AuthState()
-    on, switched_at, last = msgspec.msgpack.decode(metadata, type=tuple[bool, int, int])
+    on, switched_at, last = decoded(_metadata_decoder, metadata)
     tokens: list[Token] = []
     digest = 0
     with txn.cursor(tree) as cursor:
         valid = cursor.set_range(_TOKENS)
         while valid and cursor.key().startswith(_TOKENS):
-            tokens.append(_token_decoder.decode(cursor.value()))
-            digest = (digest + _digest(cursor.value())) % _MODULUS
+            data = state_records.read(txn, tree, cursor.key()) or b""
+            tokens.append(decoded(_token_decoder, data))
+            digest = (digest + _digest(data)) % _MODULUS
             valid = cursor.next()
     by_name, by_number = {token.name: token for token in tokens}, {token.number: token for token in tokens}
     former = frozenset(number for token in tokens for number in token.former)
@@ -234,14 +238,16 @@ class AuthSession:
         expires_ms = wall_ms + issue.ttl_ms if issue.ttl_ms else 0
         token = Token(issue.name, number, issue.digest, issue.rights, expires_ms, former)
         data = _encoder.encode(token)
-        self._txn.put(_TOKENS + issue.name.encode(), data, db=self._tree)
+        state_records.write(self._txn, self._tree, _TOKENS + issue.name.encode(), data)
         self.state = replace(_with_token(self.state, token, data), last=number)
         self._write_metadata()
         return _token_result(Status.CREATED, number)
 
     def _revoke(self, name: str) -> None:
         state, key = self.state, _TOKENS + name.encode()
-        data = self._txn.get(key, b"", db=self._tree)
+        data = state_records.read(self._txn, self._tree, key)
+        if data is None:
+            raise damaged(state_records.STATE, key, "is missing")
         self._txn.delete(key, db=self._tree)
         tokens, numbers = dict(state.tokens), dict(state.numbers)
         revoked = tokens.pop(name)
@@ -251,7 +257,9 @@ class AuthSession:
 
     def _write_metadata(self) -> None:
         state = self.state
-        self._txn.put(_METADATA, _encoder.encode((state.on, state.switched_at, state.last)), db=self._tree)
+        state_records.write(
+            self._txn, self._tree, _METADATA, _encoder.encode((state.on, state.switched_at, state.last))
+        )
 
 
 def delete_tokens(txn: lmdb.Transaction[bytes], tree: Tree) -> None:

@@ -22,7 +22,7 @@ from __future__ import annotations
 import math
 import os
 import threading
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from pathlib import Path
 from typing import NamedTuple
@@ -46,6 +46,7 @@ from oarlock.machine.interface import UNCONSTRAINED, MaintenanceLimits, StateMac
 from oarlock.machine.map_size import map_bytes
 from oarlock.machine.shared_transaction import Reader, SharedTransaction, Transaction
 from oarlock.machine.thread_reader import ThreadReader
+from oarlock.machine.tree_handles import TreeHandles
 from oarlock.raft.types import Entry, PlacedConfiguration
 
 _LOCK_BYTES = 1 << 14
@@ -89,7 +90,9 @@ class Environment:
         with env.begin(write=True) as txn:
             if not applied_metadata.check(txn, own.state, machine.name):
                 applied_metadata.create(txn, own.state, machine.name)
-        self._named: Mapping[str, Tree] = {name: _open_tree(env, name) for name in machine.trees}
+            applied_metadata.check_trees_exist(txn, own.state, machine.trees)
+        named = {name: _open_tree(env, name) for name in machine.trees}
+        self._named = self.handles = TreeHandles(named, dict(zip(_OWN_TREES, own, strict=True)))
         with env.begin() as txn:
             trees = Trees(txn, self._named)
             machine.check(trees)
@@ -161,6 +164,11 @@ class Environment:
     @property
     def path(self) -> Path:
         return Path(self._env.path())
+
+    @property
+    def is_applying(self) -> bool:
+        """True between the slices of an apply job."""
+        return self._job is not None
 
     @property
     def applied(self) -> Applied:

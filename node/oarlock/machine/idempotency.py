@@ -16,17 +16,17 @@ from __future__ import annotations
 
 import re
 from hashlib import blake2b
-from typing import TYPE_CHECKING
 
 import msgspec
 from msgspec import Struct
 
+from oarlock.machine.applied_metadata import EXPIRY, RECORDS, STATE, read_position
+from oarlock.machine.checksums import damaged, decoded
 from oarlock.machine.command import Command, Result, Status
-
-if TYPE_CHECKING:
-    import lmdb
-
-    from oarlock.machine.interface import Tree
+from oarlock.machine.errors import RecordDamaged
+from oarlock.machine.interface import Trees
+from oarlock.machine.records import RecordTree
+from oarlock.machine.tree_check import TreeCheck, check_equal_counts, running_sum
 
 LIFETIME_MS = 300_000
 MAX_RECORDS = 1_048_576
@@ -49,6 +49,9 @@ two, records can be removed faster than they are added, and the work per command
 SWEEP_AFTER_ENTRY = 64
 _DIGEST_BYTES = 16
 _MODULUS = 1 << (8 * _DIGEST_BYTES)
+
+_RECORDS = RecordTree(RECORDS)
+_EXPIRY = RecordTree(EXPIRY, plain_sizes=(0,))
 
 _UUID7 = re.compile(r"([0-9a-f]{8})-([0-9a-f]{4})-7[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}\Z", re.IGNORECASE)
 
@@ -84,19 +87,16 @@ class IdempotencyTable:
         "_body_bytes",
         "_counts_bytes",
         "_digest",
-        "_expiry",
         "_oldest",
-        "_records",
-        "_txn",
+        "_running_sum",
+        "_trees",
         "count",
         "kept_bytes",
     )
 
     def __init__(
         self,
-        txn: lmdb.Transaction[bytes],
-        records: Tree,
-        expiry: Tree,
+        trees: Trees,
         count: int,
         digest: bytes,
         body_bytes: int = MAX_BODY_BYTES,
@@ -105,12 +105,11 @@ class IdempotencyTable:
         self._body_bytes, self.kept_bytes = body_bytes, kept_bytes
         # With small results, MAX_RECORDS is enough to limit the total size.
         self._counts_bytes = body_bytes > MAX_BODY_BYTES
-        self._txn = txn
-        self._records = records
-        self._expiry = expiry
-        self._oldest = txn.cursor(expiry)
+        self._trees = trees
+        self._oldest = trees.txn.cursor(trees.named[EXPIRY])
         self.count = count
         self._digest = int.from_bytes(digest, "big")  # the sum of the records' digests, which is independent of order
+        self._running_sum = running_sum(trees, RECORDS, self._digest)
 
     @property
     def digest_bytes(self) -> bytes:
@@ -124,9 +123,9 @@ class IdempotencyTable:
         key = command.key.encode()
         if len(key) > MAX_KEY_BYTES:
             return Result(Status.INVALID, 0)
-        data = self._txn.get(key, db=self._records)
+        data = _RECORDS.get(self._trees, key)
         if data is not None:
-            record = _decoder.decode(data)
+            record = decoded(_decoder, data)
             if record.expires_ms > time_ms:
                 if record.fingerprint != command.fingerprint:
                     return Result(Status.KEY_REUSED, 0)
@@ -146,10 +145,10 @@ class IdempotencyTable:
         body = result.body if len(result.body) <= self._body_bytes else b""
         self.kept_bytes += len(body)
         data = _encoder.encode(IdempotencyRecord(expires_ms, command.fingerprint, result.status, result.revision, body))
-        self._txn.put(key, data, db=self._records)
-        self._txn.put(expires_ms.to_bytes(8, "big") + key, b"", db=self._expiry)
+        _RECORDS.put(self._trees, key, data)
+        _EXPIRY.put(self._trees, expires_ms.to_bytes(8, "big") + key, b"")
         self.count += 1
-        self._digest = (self._digest + _digest(key, data)) % _MODULUS
+        self._add_digest(key, _digest(key, data))
 
     def sweep(self, time_ms: int, limit: int) -> None:
         """Removes up to `limit` expired records, the oldest first."""
@@ -158,27 +157,32 @@ class IdempotencyTable:
         for _ in range(limit):
             if not self._oldest.first():
                 return
-            item = self._oldest.key()
+            item, data = self._oldest.item()
+            _EXPIRY.read(self._trees, item, data)
             expires_ms, key = int.from_bytes(item[:8], "big"), item[8:]
             if expires_ms > time_ms:
                 return
-            data = self._txn.get(key, db=self._records)
-            assert data is not None, "the expiry index refers to a missing idempotency record"
+            data = _RECORDS.require(self._trees, key)
             self._remove(key, data, expires_ms)
 
     def _remove(self, key: bytes, data: bytes, expires_ms: int) -> None:
         if self._counts_bytes:
-            self.kept_bytes -= len(_decoder.decode(data).body)
-        self._txn.delete(key, db=self._records)
-        self._txn.delete(expires_ms.to_bytes(8, "big") + key, db=self._expiry)
+            self.kept_bytes -= len(decoded(_decoder, data).body)
+        _RECORDS.delete(self._trees, key)
+        _EXPIRY.delete(self._trees, expires_ms.to_bytes(8, "big") + key)
         self.count -= 1
-        self._digest = (self._digest - _digest(key, data)) % _MODULUS
+        self._add_digest(key, -_digest(key, data))
+
+    def _add_digest(self, key: bytes, difference: int) -> None:
+        self._digest = (self._digest + difference) % _MODULUS
+        if self._running_sum is not None:
+            self._running_sum.add(key, difference, difference > 0)
 
 
-def has_record(txn: lmdb.Transaction[bytes], records: Tree, key: str, time_ms: int) -> bool:
+def has_record(trees: Trees, key: str, time_ms: int) -> bool:
     """Returns True if the key has an unexpired record."""
-    data = txn.get(key.encode()[: MAX_KEY_BYTES + 1], db=records)
-    return data is not None and _decoder.decode(data).expires_ms > time_ms
+    data = _RECORDS.get(trees, key.encode()[: MAX_KEY_BYTES + 1])
+    return data is not None and decoded(_decoder, data).expires_ms > time_ms
 
 
 def rejects_new_key(key: str, wall_ms: int, records: int, kept_bytes: int) -> bool:
@@ -188,20 +192,33 @@ def rejects_new_key(key: str, wall_ms: int, records: int, kept_bytes: int) -> bo
     return is_old or len(key.encode()) > MAX_KEY_BYTES or records >= MAX_RECORDS or kept_bytes >= MAX_KEPT_BYTES
 
 
-def scan_records(txn: lmdb.Transaction[bytes], records: Tree, expiry: Tree) -> tuple[int, bytes]:
-    """Recomputes the count and digest that `IdempotencyTable` maintains.
+def delete_records(trees: Trees) -> None:
+    """Deletes all records with their pages, offline. The caller must reset the count and the digest."""
+    with _RECORDS.cursor(trees) as cursor:
+        while cursor.first():
+            _RECORDS.delete(trees, cursor.key())
+    trees.txn.drop(trees.named[EXPIRY], delete=False)
 
-    Raises ValueError if the expiry index does not match the records.
-    """
-    count = total = 0
-    with txn.cursor(records) as cursor:
-        for key, data in cursor:
-            if txn.get(_decoder.decode(data).expires_ms.to_bytes(8, "big") + key, db=expiry) is None:
-                raise ValueError("an idempotency record is missing from the expiry index")
-            count, total = count + 1, total + _digest(key, data)
-    if txn.stat(expiry)["entries"] != count:
-        raise ValueError("the expiry index has more entries than there are idempotency records")
-    return count, (total % _MODULUS).to_bytes(_DIGEST_BYTES, "big")
+
+def _visit_record(trees: Trees, key: bytes, data: bytes, previous: bytes) -> tuple[int, int]:
+    expires_ms = decoded(_decoder, data).expires_ms
+    if expires_ms < 0:
+        raise damaged(RECORDS, key, "is malformed")
+    _EXPIRY.require(trees, expires_ms.to_bytes(8, "big") + key)
+    return _digest(key, data), 0
+
+
+def _stored_digest(trees: Trees) -> int:
+    return int.from_bytes(read_position(trees.txn, trees.named[STATE]).records_digest, "big")
+
+
+def _check_count(trees: Trees) -> None:
+    check_equal_counts(trees, _RECORDS, _EXPIRY)
+    if _RECORDS.count(trees) != read_position(trees.txn, trees.named[STATE]).records:
+        raise RecordDamaged("the number of idempotency records differs from the stored count")
+
+
+CHECKS = (TreeCheck(_RECORDS, _visit_record, _stored_digest, _check_count), TreeCheck(_EXPIRY))
 
 
 def _digest(key: bytes, data: bytes) -> int:

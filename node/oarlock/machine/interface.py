@@ -9,7 +9,8 @@ A state machine must not:
 * use a clock, a random number, the iteration order of a set, a file or the network in `apply`, because the same entries
   must produce the same state on every member (safety rule 28, cluster time). Work that may differ between members, such
   as deleting compacted data, belongs in `maintain`;
-* raise an exception from `apply`, whatever the payload is. A malformed payload returns Status.INVALID;
+* raise an exception from `apply`, whatever the payload is. A malformed payload returns Status.INVALID. Damage to the
+  state must raise RecordDamaged, however (safety rule 50, record checks);
 * do unbounded work in one step. If a command may take a long time, `apply` returns a generator that yields wherever the
   work can be paused (safety rule 24, non-blocking apply);
 * commit or abort the transaction, or keep a reference to it.
@@ -33,6 +34,7 @@ if TYPE_CHECKING:
     import lmdb
 
     from oarlock.machine.permissions import Permissions
+    from oarlock.machine.tree_check import TreeCheck
 
 Tree: TypeAlias = "lmdb._Database"
 """The handle of a named LMDB database, as passed in the `db=` argument of LMDB calls."""
@@ -208,12 +210,14 @@ class StateMachine(Inspector, Protocol):
     * `executes_since` is the first cluster version in which only the leader executes commands (see `ExecutingMachine`).
       It is 0 if every member always applies the commands itself.
     * `activation_failure` explains why this member last failed to activate `class_version`, or is "".
+    * `tree_checks` describes how the scrub checks the state machine's trees.
     """
 
     hold: str
     activation_failure: str
     kept_result_bytes: int
     executes_since: int
+    tree_checks: tuple[TreeCheck, ...]
 
     @property
     def class_version(self) -> int:
@@ -280,6 +284,7 @@ class WithoutVersions:
     activation_failure = ""
     kept_result_bytes = 1024
     executes_since = 0
+    tree_checks: tuple[TreeCheck, ...] = ()
 
     def declaration(self, version: int) -> bytes:
         raise AssertionError("this state machine has no class version to declare")

@@ -19,8 +19,9 @@ from oarlock.machine.apply import OwnTrees
 from oarlock.machine.auth import delete_tokens
 from oarlock.machine.environment import Environment, StateContent
 from oarlock.machine.errors import CannotRestore
-from oarlock.machine.idempotency import LIFETIME_MS
+from oarlock.machine.idempotency import LIFETIME_MS, delete_records
 from oarlock.machine.interface import StateMachine, Trees
+from oarlock.machine.tree_handles import with_own_trees
 from oarlock.machine.verify import inspect
 from oarlock.raft.types import Configuration, PlacedConfiguration
 from oarlock.revision_jump import DEFAULT_JUMP, MAX_REVISION, RevisionJump, first_revision
@@ -114,8 +115,7 @@ def _reset_metadata(
     records = (before.records, before.records_digest)
     if not keep_records:
         records = StatePosition().records, StatePosition().records_digest
-        txn.drop(own.records, delete=False)
-        txn.drop(own.expiry, delete=False)
+        delete_records(with_own_trees(trees))
     if not keep_tokens:
         delete_tokens(txn, own.state)
     position = StatePosition(index, term, before.time_ms, before.cluster_version, *records)

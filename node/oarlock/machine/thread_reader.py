@@ -14,6 +14,7 @@ from oarlock.machine import applied_metadata, idempotency
 from oarlock.machine.apply import AppliedState, OwnTrees
 from oarlock.machine.command import Command
 from oarlock.machine.interface import Trees
+from oarlock.machine.tree_handles import with_own_trees
 
 
 class ThreadReader:
@@ -58,7 +59,7 @@ class ThreadReader:
         with self.lock:
             if self._kept_bytes is None:
                 self._kept_bytes = applied_metadata.read_result_bytes(txn, self._own.state)
-            if idempotency.has_record(txn, self._own.records, command.key, time_ms):
+            if idempotency.has_record(with_own_trees(self.trees), command.key, time_ms):
                 return True
         records = self._state.position.records + new_records
         return idempotency.rejects_new_key(command.key, wall_ms, records, self._kept_bytes + new_bytes)

@@ -21,7 +21,7 @@ import lmdb
 import msgspec
 from lmdb.verify import VerifyError
 
-from oarlock.machine import applied_metadata
+from oarlock.machine import applied_metadata, idempotency
 from oarlock.machine.applied_metadata import EXPIRY, RECORDS, STATE
 from oarlock.machine.auth import AuthState, read_auth_state
 from oarlock.machine.errors import (
@@ -33,9 +33,9 @@ from oarlock.machine.errors import (
     convert_space_errors,
     damage_reason,
 )
-from oarlock.machine.idempotency import scan_records
 from oarlock.machine.interface import ContentSummary, Inspector, StateSummary, Tree, Trees
 from oarlock.machine.page_check import page_problems
+from oarlock.machine.tree_check import check_trees
 from oarlock.raft.types import PlacedConfiguration
 
 # LMDB cannot open a file twice in one process, and several callers may read the newest snapshot concurrently.
@@ -166,23 +166,12 @@ def _verify_records(trees: Trees, own: Mapping[str, Tree], machine: Inspector, p
             f"the state has cluster version {position.cluster_version}, but this program supports versions up to"
             f" {machine.version}; upgrade oarlock first"
         )
-    _check_lookups(txn, {**own, **trees.named})
-    if scan_records(txn, own[RECORDS], own[EXPIRY]) != (position.records, position.records_digest):
-        raise StateDamaged("the idempotency records do not match their digest")
+    check_trees(Trees(txn, {**trees.named, **own}), (applied_metadata.CHECK, *idempotency.CHECKS))
     content = machine.verify_content(trees, prefix)
     written_ms, placed = applied_metadata.read_last_write_ms(txn, tree), applied_metadata.read_configuration(txn, tree)
     return StateReport(
         machine.name, written_ms, position, placed, machine.head(trees), read_auth_state(txn, tree), content
     )
-
-
-def _check_lookups(txn: lmdb.Transaction[bytes], named: Mapping[str, Tree]) -> None:
-    """Checks that a search finds every key. Neither a scan nor the page check notices a wrong key in a branch page."""
-    for name, tree in named.items():
-        with txn.cursor(tree) as scan:
-            for key in scan.iternext(values=False):
-                if txn.get(key, db=tree) is None:
-                    raise StateDamaged(f"a branch page of the tree {name!r} hides a record")
 
 
 @contextmanager

@@ -146,7 +146,7 @@ class MachineCalls:
     def evaluate(self, call: Call, arguments: dict[str, Any]) -> Any:
         """Runs a query on the applied state. Raises RequestError, or any exception that the query raises."""
         with self.node.environment.reader() as trees:
-            return call.signature.run(self.view(trees), arguments)
+            return call.run_query(self.view(trees), arguments)
 
     def now_ms(self) -> int:
         """Returns the current cluster time, which is the cluster's replicated clock, in milliseconds."""

@@ -34,6 +34,7 @@ class TypedMachine(RuntimeState):
     version = LATEST_VERSION
     executes_since = EXECUTES_SINCE
     trees = metadata.TREES
+    tree_checks = restore.CHECKS
     kept_result_bytes = KEPT_RESULT_BYTES
 
     def __init__(

@@ -5,9 +5,8 @@ Invariants (safety rule 40, execution on the leader):
   holds the command's result and changes. This record is called an execution.
 * An execution takes effect only if the state has not changed since the execution read it. Otherwise, the execution
   conflicts and changes nothing.
-* Whether an execution conflicts depends only on the log, and never on the content of the rows. Even a member with
-  damaged rows therefore applies the same executions as the other members. The damage is detected separately, when
-  members compare their state hashes.
+* Whether an execution conflicts depends only on the log, and never on the content of the rows. A member that finds a
+  damaged row does not apply the entry (safety rule 50, record checks).
 """
 
 from __future__ import annotations

@@ -92,6 +92,13 @@ class Call:
                 raise TypeError(f"a periodic command is called without arguments; give a default to {missing}")
             self.every_ms = round(mark.every * 1000)
 
+    def run_query(self, state: Any, arguments: dict[str, Any]) -> Any:
+        """Runs the query on a view of the state. Raises a storage error even if the query's code has caught it."""
+        try:
+            return self.signature.run(state, arguments)
+        finally:
+            state._rows.raise_failure()
+
 
 def call_of(calls: Mapping[str, Call], method: object, expected: str) -> Call:
     """Returns the `Call` for a method. Raises TypeError if the method is not in `calls`.

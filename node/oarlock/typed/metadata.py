@@ -10,11 +10,13 @@ from collections.abc import Mapping
 import msgspec
 from msgspec import Struct
 
+from oarlock.machine.checksums import decoded
 from oarlock.machine.interface import StateSummary, Trees
+from oarlock.machine.records import PAGES
 from oarlock.typed.rows.digest import DIGEST_BYTES
-from oarlock.typed.rows.stored import HEAD, ROWS
+from oarlock.typed.rows.stored import HEAD, HEAD_RECORDS, ROWS
 
-TREES = (ROWS, HEAD)
+TREES = (ROWS, HEAD, PAGES)
 
 _HEAD = b"head"
 _SCHEMA = b"schema"
@@ -44,8 +46,8 @@ _schema = msgspec.msgpack.Decoder(dict[str, str])
 
 
 def read_metadata(trees: Trees) -> TypedMetadata:
-    data = trees.txn.get(_HEAD, db=trees.named[HEAD])
-    return TypedMetadata() if data is None else _head.decode(data)
+    data = HEAD_RECORDS.get(trees, _HEAD)
+    return TypedMetadata() if data is None else decoded(_head, data)
 
 
 def summary(trees: Trees) -> StateSummary:
@@ -61,25 +63,25 @@ def summary(trees: Trees) -> StateSummary:
 
 
 def write_metadata(trees: Trees, head: TypedMetadata) -> None:
-    trees.txn.put(_HEAD, _encoder.encode(head), db=trees.named[HEAD])
+    HEAD_RECORDS.put(trees, _HEAD, _encoder.encode(head))
 
 
 def read_execution(trees: Trees) -> tuple[int, int]:
     """Returns the term and the serial number of the last execution that took effect, or (0, 0) if there is none."""
-    data = trees.txn.get(_EXECUTION, db=trees.named[HEAD])
-    return (0, 0) if data is None else _execution.decode(data)
+    data = HEAD_RECORDS.get(trees, _EXECUTION)
+    return (0, 0) if data is None else decoded(_execution, data)
 
 
 def write_execution(trees: Trees, execution: tuple[int, int]) -> None:
-    trees.txn.put(_EXECUTION, _encoder.encode(execution), db=trees.named[HEAD])
+    HEAD_RECORDS.put(trees, _EXECUTION, _encoder.encode(execution))
 
 
 def read_encoded_schema(trees: Trees) -> bytes:
-    return trees.txn.get(_SCHEMA, b"", db=trees.named[HEAD])
+    return HEAD_RECORDS.get(trees, _SCHEMA) or b""
 
 
 def decode_schema(data: bytes) -> dict[str, str]:
-    return _schema.decode(data) if data else {}
+    return decoded(_schema, data) if data else {}
 
 
 def read_schema(trees: Trees) -> dict[str, str]:
@@ -91,4 +93,4 @@ def read_schema(trees: Trees) -> dict[str, str]:
 
 
 def write_schema(trees: Trees, schema: Mapping[str, str]) -> None:
-    trees.txn.put(_SCHEMA, _encoder.encode(schema), db=trees.named[HEAD])
+    HEAD_RECORDS.put(trees, _SCHEMA, _encoder.encode(schema))

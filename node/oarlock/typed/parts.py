@@ -13,14 +13,16 @@ from typing import Final
 
 import msgspec
 
+from oarlock.machine.checksums import damaged, decoded
 from oarlock.machine.interface import Trees
-from oarlock.typed.log_entries import Executed, Part, Writes, decode_writes, encode
-from oarlock.typed.rows.stored import HEAD
+from oarlock.typed.log_entries import UNDECODABLE, Executed, Part, Writes, decode_writes, encode
+from oarlock.typed.rows.stored import HEAD, HEAD_RECORDS
 
 PART_BYTES: Final = 256 << 10
 ROW_BYTES: Final = 12  # the encoding overhead of a row, in addition to its key and value
 _STAGED: Final = b"staged"
 _PART: Final = b"part "
+_staged_decoder = msgspec.msgpack.Decoder(tuple[int, int, int])
 
 
 def split(writes: Writes, term: int, serial: int) -> Iterator[bytes]:
@@ -53,9 +55,9 @@ class StagedParts:
     """
 
     def __init__(self, trees: Trees) -> None:
-        self._txn, self._tree = trees.txn, trees.named[HEAD]
-        data = self._txn.get(_STAGED, db=self._tree)
-        staged = (0, 0, 0) if data is None else msgspec.msgpack.decode(data, type=tuple[int, int, int])
+        self._trees = trees
+        data = HEAD_RECORDS.get(self._trees, _STAGED)
+        staged = (0, 0, 0) if data is None else decoded(_staged_decoder, data)
         self._term, self._serial, self.count = staged
 
     def add(self, part: Part) -> None:
@@ -63,9 +65,9 @@ class StagedParts:
             self.discard()
             self._term, self._serial = part.term, part.serial
         if (part.term, part.serial, part.number) == (self._term, self._serial, self.count):
-            self._txn.put(_key(self.count), bytes([part.complete]) + part.data, db=self._tree)
+            HEAD_RECORDS.put(self._trees, _key(self.count), bytes([part.complete]) + part.data)
             self.count += 1
-            self._txn.put(_STAGED, msgspec.msgpack.encode((self._term, self._serial, self.count)), db=self._tree)
+            HEAD_RECORDS.put(self._trees, _STAGED, msgspec.msgpack.encode((self._term, self._serial, self.count)))
 
     def are_complete(self, executed: Executed) -> bool:
         return (executed.term, executed.serial, executed.parts) == (self._term, self._serial, self.count)
@@ -73,16 +75,21 @@ class StagedParts:
     def groups(self) -> Iterator[Writes]:
         pieces: list[bytes] = []
         for number in range(self.count):
-            stored = self._txn.get(_key(number), b"", db=self._tree)
+            stored = HEAD_RECORDS.require(self._trees, _key(number))
             pieces.append(stored[1:])
             if stored[0]:
-                yield decode_writes(b"".join(pieces))
+                try:
+                    writes = decode_writes(b"".join(pieces))
+                except UNDECODABLE as error:
+                    raise damaged(HEAD, _key(number), "cannot be decoded") from error
+                yield writes
                 pieces.clear()
 
     def discard(self) -> None:
         for number in range(self.count):
-            self._txn.delete(_key(number), db=self._tree)
-        self._txn.delete(_STAGED, db=self._tree)
+            HEAD_RECORDS.delete(self._trees, _key(number))
+        if self.count:
+            HEAD_RECORDS.delete(self._trees, _STAGED)
         self._term = self._serial = self.count = 0
 
 

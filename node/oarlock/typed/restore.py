@@ -9,26 +9,34 @@ from collections.abc import Callable
 from hashlib import sha256
 
 from oarlock.cluster_versions import LATEST_VERSION
-from oarlock.machine.errors import CannotRestore, StateDamaged
+from oarlock.machine.errors import CannotRestore
 from oarlock.machine.interface import ContentSummary, StateSummary, Trees, hashed
+from oarlock.machine.tree_check import TreeCheck, check_trees
 from oarlock.typed.metadata import TREES, read_metadata, summary, write_metadata
-from oarlock.typed.rows.digest import DIGEST_BYTES, add_digests, digest
-from oarlock.typed.rows.stored import ROWS
+from oarlock.typed.rows.digest import digest
+from oarlock.typed.rows.stored import HEAD_RECORDS, ROW_RECORDS
+
+_HEAD_CHECK = TreeCheck(HEAD_RECORDS)
+_ROWS_CHECK = TreeCheck(
+    ROW_RECORDS,
+    lambda trees, key, value, previous: (digest(key, value), 0),
+    lambda trees: int.from_bytes(read_metadata(trees).digest, "big"),
+)
+CHECKS: tuple[TreeCheck, ...] = (_HEAD_CHECK, _ROWS_CHECK)
 
 
 def verify_content(trees: Trees, prefix: bytes) -> ContentSummary:
     """Verifies and summarizes all rows. See `oarlock.machine.interface.Inspector.verify_content`."""
     if prefix:
         raise CannotRestore("a custom state machine has no keys to select by prefix; restore it without a prefix")
-    count = total = 0
     content = sha256()
-    with trees.txn.cursor(trees.named[ROWS]) as cursor:
-        for key, value in cursor:
-            count, total = count + 1, add_digests(total, digest(key, value))
-            content.update(hashed(key, value))
-    if total.to_bytes(DIGEST_BYTES, "big") != read_metadata(trees).digest:
-        raise StateDamaged("the state machine's rows do not match their digest")
-    return ContentSummary(count, content.hexdigest())
+
+    def visit(trees: Trees, key: bytes, value: bytes, previous: bytes) -> tuple[int, int]:
+        content.update(hashed(key, value))
+        return _ROWS_CHECK.visit(trees, key, value, previous)
+
+    check_trees(trees, (_HEAD_CHECK, _ROWS_CHECK._replace(visit=visit)))
+    return ContentSummary(ROW_RECORDS.count(trees), content.hexdigest())
 
 
 def prepare_restore(trees: Trees, later: Callable[[int], int]) -> None:

@@ -8,7 +8,7 @@ from typing import NamedTuple
 from tests.support.models.range_commands import RangeCommands
 from tests.support.state_machine_driver import Driver, TickingClock
 
-from oarlock.cluster_versions import RANGES_SINCE
+from oarlock.cluster_versions import PAGED_RECORDS_SINCE, RANGES_SINCE
 from oarlock.kv import MAX_KEY_BYTES, KeyValue, encode_compact, encode_put, history, list_page
 from oarlock.kv.commands import Begin, Enter, GrantLease, RevokeLease, encode
 from oarlock.kv.leases import MAX_LEASES, list_leases
@@ -22,12 +22,17 @@ VALUE_SIZES = (1, 127, 128, 2100, 4096, 20_000)
 
 
 def fill(driver: Driver, seed: int, steps: int, leases: tuple[int, ...] = (*LEASES, NEGATIVE_LEASE)) -> None:
-    """The history has compactions that are swept completely, partly or not at all."""
+    """The history has compactions that are swept completely, partly or not at all.
+
+    Depending on the seed, its records have checksums from the start, from the middle, or never.
+    """
     rng = random.Random(seed)
     transactions = RangeCommands(rng, KEYS, (b"\0", b"a0", b"c"), leases)
     driver.version(RANGES_SINCE)
     driver.command(encode(Begin()) if seed % 2 else encode_put(b"first", b"at revision 1"))
-    for _ in range(steps):
+    for step in range(steps):
+        if step == seed % 3 * ((steps + 1) // 2):
+            driver.version(PAGED_RECORDS_SINCE)
         draw, revision = rng.random(), driver.environment.revision
         if draw < 0.5:
             driver.command(encode(transactions.txn(revision)))

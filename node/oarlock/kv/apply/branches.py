@@ -8,7 +8,6 @@ from __future__ import annotations
 from collections.abc import Callable, Generator, Iterator, Sequence
 from typing import Final, TypeAlias
 
-from oarlock.kv import query
 from oarlock.kv.apply.store import WritableStore
 from oarlock.kv.commands import (
     Compare,
@@ -26,6 +25,7 @@ from oarlock.kv.commands import (
 from oarlock.kv.comparisons import Column, column, grouped, holds_for_absent, holds_for_all
 from oarlock.kv.encoding import META, REVISION_BYTES, lease_of, revision_of, unescape
 from oarlock.kv.lease_ids import signed
+from oarlock.kv.versions import value_at
 
 CHUNK_BYTES: Final = 256 << 10  # the size of the values that are compared between two yields
 
@@ -104,10 +104,10 @@ def _read_columns(
         return
     values: list[bytes] = []
     size = 0
-    for tree_key, _ in chunk:
+    for tree_key, meta in chunk:
         if size > CHUNK_BYTES:
             yield column(values)
             values, size = [], 0
-        values.append(query.value_at(store.trees, tree_key, unescape(tree_key[:-REVISION_BYTES])))
+        values.append(value_at(store.trees, tree_key, unescape(tree_key[:-REVISION_BYTES]), meta))
         size += len(values[-1])
     yield column(values)

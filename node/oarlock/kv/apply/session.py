@@ -11,7 +11,7 @@ from typing import Any, Final, TypeAlias
 
 import msgspec
 
-from oarlock.cluster_versions import KEYS_SINCE, RANGES_SINCE, TRANSACTIONS_SINCE
+from oarlock.cluster_versions import KEYS_SINCE, PAGED_RECORDS_SINCE, RANGES_SINCE, TRANSACTIONS_SINCE
 from oarlock.kv import commands
 from oarlock.kv.apply import keys, leases, locks, txn
 from oarlock.kv.apply.store import Work, WritableStore
@@ -32,6 +32,7 @@ class KvSession(WritableStore, SessionWithoutVersions):
         first_version, handler = COMMANDS[type(operation)]
         if context.cluster_version < first_version:
             return self.result(Status.INVALID)
+        self.has_checksums = context.cluster_version >= PAGED_RECORDS_SINCE
         return handler(self, operation, context)
 
 

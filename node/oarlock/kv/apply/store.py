@@ -33,7 +33,11 @@ from oarlock.kv.encoding import (
 from oarlock.kv.key_ranges import ONE_KEY, escaped_bounds
 from oarlock.kv.leases import LeaseTable
 from oarlock.kv.metadata import KEYS, REVISIONS, StoreMetadata, read_metadata, write_metadata
+from oarlock.kv.versions import VERSIONS, PlainRecord, value_at
 from oarlock.machine import Result, Status, Trees
+from oarlock.machine.checksums import WHOLE, add_checksum, crc32c, damaged
+from oarlock.machine.records import PAGE_CONTENT_BYTES, checked_record
+from oarlock.machine.tree_check import running_sum
 
 CHUNK_KEYS: Final = 256  # the number of keys that are processed between two yields
 
@@ -53,8 +57,10 @@ class WritableStore:
         "_keys_cursor",
         "_leases",
         "_revisions_cursor",
+        "_running_sum",
         "_sampled_ms",
         "floor",
+        "has_checksums",
         "revision",
         "trees",
     )
@@ -70,6 +76,8 @@ class WritableStore:
         self._sampled_ms = metadata.sampled_ms
         self._digest = _number(metadata.digest)  # `finish` reduces it modulo DIGEST_MODULUS.
         self._leases: LeaseTable | None = None  # created on first use
+        self._running_sum = running_sum(trees, KEYS, self._digest)
+        self.has_checksums = False  # The session sets it for each command, from the cluster version.
 
     @property
     def leases(self) -> LeaseTable:
@@ -88,44 +96,46 @@ class WritableStore:
 
     def current_version(self, escaped: bytes) -> tuple[int, int, int, bytes, int]:
         """Returns the key's mod_revision, create_revision, version, digest and lease ID, or zeros if it is absent."""
-        if self._keys_cursor.set_range(escaped):
-            tree_key, meta = self._keys_cursor.item()
-            if tree_key[:-REVISION_BYTES] == escaped:
-                flags, create_revision, version, digest = META.unpack_from(meta)
-                if not flags & TOMBSTONE:
-                    lease = lease_of(meta) if flags else 0
-                    return revision_of(tree_key), create_revision, version, digest, lease
+        tree_key, meta = VERSIONS.find(self.trees, self._keys_cursor, escaped)
+        if tree_key[:-REVISION_BYTES] == escaped:
+            if type(meta) is PlainRecord:
+                value_at(self.trees, tree_key, unescape(escaped), meta)  # This checks the version's digest.
+            flags, create_revision, version, digest = META.unpack_from(meta)
+            if not flags & TOMBSTONE:
+                lease = lease_of(meta) if flags else 0
+                return revision_of(tree_key), create_revision, version, digest, lease
         return _ABSENT
 
     def scan_range(self, key: bytes, range_end: bytes) -> Iterator[list[tuple[bytes, bytes]]]:
-        """Yields the current version of each key in the range, as chunks of raw records from the `keys` tree.
+        """Yields the current version of each key in the range, as chunks of records from the `keys` tree.
 
         Deleted keys are skipped, so a chunk can be empty.
         """
         (start, end), cursor = escaped_bounds(key, range_end), self._keys_cursor
         if range_end == ONE_KEY:
-            tree_key, meta = cursor.item() if cursor.set_range(start) else (b"", b"")
+            tree_key, meta = VERSIONS.find(self.trees, cursor, start)
+            if type(meta) is PlainRecord and tree_key[:-REVISION_BYTES] == start:
+                value_at(self.trees, tree_key, key, meta)  # This checks the version's digest.
             yield [(tree_key, meta)] if tree_key[:-REVISION_BYTES] == start and not meta[0] & TOMBSTONE else []
             return
         while True:
             chunk: list[tuple[bytes, bytes]] = []
-            valid = cursor.set_range(start)
+            tree_key, meta = VERSIONS.seek(self.trees, cursor, start)
             for _ in range(CHUNK_KEYS):
-                if not valid:
+                if not tree_key:
                     break
-                tree_key, meta = cursor.item()
                 if end is not None and tree_key >= end:
-                    valid = False
+                    tree_key = b""
                     break
                 escaped = tree_key[:-REVISION_BYTES]
                 if not meta[0] & TOMBSTONE:
                     chunk.append((tree_key, meta))
                 start = escaped + AFTER_KEY
-                valid = cursor.next()
-                if valid and cursor.key().startswith(escaped):
-                    valid = cursor.set_range(start)
+                tree_key, meta = VERSIONS.next(self.trees, cursor, tree_key)
+                if tree_key.startswith(escaped):
+                    tree_key, meta = VERSIONS.seek(self.trees, cursor, start)
             yield chunk
-            if not valid:
+            if not tree_key:
                 return
 
     def existing_keys(self, keys: DeleteKeys | DeleteRange) -> Iterator[list[tuple[bytes, bytes, int]]]:
@@ -159,9 +169,19 @@ class WritableStore:
         the tree again. The flags (dupdata, overwrite and append) are passed by position because the binding parses
         keyword arguments slowly.
         """
-        self._keys_cursor.put(escaped + position.translate(INVERSE), meta)
-        self._revisions_cursor.put(position, record, True, True, True)
+        tree_key = escaped + position.translate(INVERSE)
+        if self.has_checksums and len(record) <= PAGE_CONTENT_BYTES:
+            meta, record = WHOLE + meta, WHOLE + record  # This is `add_checksum`, without its function calls.
+            meta += crc32c(tree_key + meta).to_bytes(4, "little")
+            record += crc32c(position + record).to_bytes(4, "little")
+        elif self.has_checksums:
+            meta, record = add_checksum(tree_key, meta), checked_record(self.trees, position, record)
+        self._keys_cursor.put(tree_key, meta)
+        if not self._revisions_cursor.put(position, record, True, True, True):
+            raise damaged(REVISIONS, position, "cannot be appended, because a later revision exists")
         self._digest += _number(new) - _number(old)
+        if self._running_sum is not None:
+            self._running_sum.add(escaped, _number(new) - _number(old), not any(old))
 
 
 class RevisionWriter:
@@ -212,8 +232,16 @@ class RevisionWriter:
             (escaped + position, TOMBSTONE_META) for (escaped, _), position in zip(keys, inverted, strict=True)
         ]
         records = pack_tombstones([unescape(escaped) for escaped, _ in keys])
+        changes = list(zip(positions, records, strict=True))
+        if store.has_checksums:
+            tombstones = [(tree_key, add_checksum(tree_key, meta)) for tree_key, meta in tombstones]
+            changes = [(position, add_checksum(position, record)) for position, record in changes]
         store._keys_cursor.putmulti(tombstones)
-        store._revisions_cursor.putmulti(list(zip(positions, records, strict=True)), append=True)
+        if store._revisions_cursor.putmulti(changes, append=True)[1] != len(changes):
+            raise damaged(REVISIONS, positions[0], "cannot be appended, because a later revision exists")
+        if store._running_sum is not None:
+            for escaped, digest in keys:
+                store._running_sum.add(escaped, -_number(digest), False)
         store._digest -= sum([int.from_bytes(digest, "big") for _, digest in keys])
 
     def _allocate_positions(self, count: int = 1) -> tuple[int, int]:

@@ -4,7 +4,7 @@ A transaction runs in three phases: it chooses its steps, checks all of them, an
 in these ways, which are part of their released behavior:
 * Txn compares lease IDs as unsigned numbers, and RangeTxn as signed numbers.
 * Only Txn can create a lease (`ttl_ms`) and report a key's revision (`SeeKey`).
-* Only RangeTxn has a depth limit. It also yields between steps, because it can contain tens of thousands of them.
+* Only RangeTxn has a depth limit.
 """
 
 from __future__ import annotations
@@ -63,6 +63,8 @@ def apply_txn(store: WritableStore, txn: Txn, context: ApplyContext) -> Work:
         else:
             assert type(step) is bool, "a kind of step has no implementation"
             numbers.append(int(step))
+            continue
+        yield  # The step may have read a large value to check its digest.
     # Delete the leases that have no keys left. Work in chunks, because each deleted key may have had its own lease.
     while store.leases.delete_emptied(CHUNK_KEYS):
         yield

@@ -201,7 +201,7 @@ class Evaluator:
             rows = RecordingRows(StoredRows(trees))
             view = self._calls.view(trees, rows)
             # The arguments are decoded each time, because the query may change them.
-            value = signature.run(view, signature.decode(query.arguments))
+            value = query.call.run_query(view, signature.decode(query.arguments))
             data = signature.value_json(value)
         self._set_spans(query, merged_spans(rows.reads()))
         self._time_dependent.pop(query, None)

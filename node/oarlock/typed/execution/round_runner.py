@@ -11,6 +11,7 @@ from typing import Final, NamedTuple
 from msgspec import Struct
 
 from oarlock.machine.command import Command, Result, Status
+from oarlock.machine.errors import DAMAGE_ERRORS
 from oarlock.machine.execution import NEVER_MS, Assignment, Ticket
 from oarlock.machine.thread_reader import ThreadReader
 from oarlock.typed.active_version import ActiveVersion
@@ -34,6 +35,7 @@ from oarlock.typed.log_entries import (
 from oarlock.typed.rows.reads import RecordingRows
 from oarlock.typed.rows.source import RowSource
 from oarlock.typed.runtime_state import SLOW_SECONDS, RuntimeState
+from oarlock.typed.user_errors import is_a
 
 COMMAND_SECONDS: Final = 0.008  # A round takes no further commands after this time.
 
@@ -76,7 +78,7 @@ class RoundRunner:
         try:
             changes = activation_changes(self.active, writer.rows, writer.context(cls.version))
         except BaseException as error:
-            if self._reader.closed:
+            if self._reader.closed or is_a(error, *DAMAGE_ERRORS):
                 raise
             self.machine.migration_failed(cls.version, error)
             return False

@@ -33,6 +33,7 @@ def _attempt_migration(new_state: Callable[[], Machine], old: int, new: int) -> 
         if inspect.isgenerator(steps):
             while with_equal_frames(_advance_migration, steps):
                 yield None
+    state._rows.raise_failure()
     yield with_equal_frames(state._rows.changes)
 
 

@@ -14,10 +14,12 @@ from typing import Any, Final, Protocol
 
 import lmdb
 
+from oarlock.machine.errors import RecordDamaged
 from oarlock.typed.rows.overlay import AddedKeys
 from oarlock.typed.rows.source import Changes, RowSource
 
 ABSENT: Final[Any] = object()
+STORAGE_ERRORS: Final = (lmdb.Error, RecordDamaged)
 
 
 class RowCodec(Protocol):
@@ -80,7 +82,7 @@ class Rows:
     def __init__(self, source: RowSource, *, writable: bool, legacy: bool = False) -> None:
         self.source, self.writable, self.legacy = source, writable, legacy
         self.is_legacy_class = False
-        self.failure: lmdb.Error | None = None
+        self.failure: Exception | None = None
         self.closed_reason = ""  # the error message for reads after the transaction has been closed
         # This callback receives the table, the key and the new value of each assignment.
         self.on_assign: Callable[[bytes, bytes, Any], None] | None = None
@@ -94,6 +96,11 @@ class Rows:
         other = Rows(self.source, writable=self.writable)
         other._owner = self
         return other
+
+    def raise_failure(self) -> None:
+        """Raises the storage error of an earlier read, which user code may have caught (rule 50, record checks)."""
+        if self.failure is not None:
+            raise self.failure
 
     # -- reading ----------------------------------------------------------------------------------------------------
 
@@ -122,7 +129,7 @@ class Rows:
         """Returns the row's bytes from before the command."""
         try:
             return self.source.get(key)
-        except lmdb.Error as error:
+        except STORAGE_ERRORS as error:
             raise self._record_failure(error) from None
 
     def first(self, low: bytes, high: bytes) -> bytes | None:
@@ -131,7 +138,7 @@ class Rows:
             if self._added is None:
                 return self.source.first(low, high)
             return self._added.first(self.source, low, high, self._is_deleted)
-        except lmdb.Error as error:
+        except STORAGE_ERRORS as error:
             raise self._record_failure(error) from None
 
     def last(self, low: bytes, high: bytes) -> bytes | None:
@@ -140,20 +147,20 @@ class Rows:
             if self._added is None:
                 return self.source.last(low, high)
             return self._added.last(self.source, low, high, self._is_deleted)
-        except lmdb.Error as error:
+        except STORAGE_ERRORS as error:
             raise self._record_failure(error) from None
 
     def length(self, table: bytes) -> int:
         try:
             return self.source.length(table) + self._length_changes.get(table, 0)
-        except lmdb.Error as error:
+        except STORAGE_ERRORS as error:
             raise self._record_failure(error) from None
 
     def _is_deleted(self, key: bytes) -> bool:
         cell = self.cells.get(key)
         return cell is not None and cell.value is ABSENT
 
-    def _record_failure(self, error: lmdb.Error) -> Exception:
+    def _record_failure(self, error: Exception) -> Exception:
         owner = self._owner or self
         if owner.closed_reason:
             return RuntimeError(owner.closed_reason)

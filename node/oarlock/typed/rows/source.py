@@ -13,7 +13,10 @@ INTERNAL: Final = b"!"  # the first byte of the keys that users cannot read
 
 
 class RowSource(Protocol):
-    """A consistent view of all rows. Each method can raise lmdb.Error. Ranges include `low` and exclude `high`."""
+    """A consistent view of all rows. Ranges include `low` and exclude `high`.
+
+    Each method can raise lmdb.Error or RecordDamaged.
+    """
 
     def get(self, key: bytes) -> bytes | None: ...
 

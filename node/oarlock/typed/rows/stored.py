@@ -6,12 +6,16 @@ import threading
 from typing import Final
 
 from oarlock.machine.interface import Trees
+from oarlock.machine.records import RecordTree
+from oarlock.machine.tree_check import running_sum
 from oarlock.typed.rows.changed_keys import ChangedKeys
 from oarlock.typed.rows.digest import DIGEST_BYTES, add_digests, digest
 from oarlock.typed.rows.source import table_of
 
 ROWS: Final = "rows"
 HEAD: Final = "head"  # the tree for everything that is not a row
+ROW_RECORDS: Final = RecordTree(ROWS)
+HEAD_RECORDS: Final = RecordTree(HEAD)
 _LENGTH: Final = b"length "
 
 
@@ -22,30 +26,30 @@ class StoredRows:
     """
 
     def __init__(self, trees: Trees, lock: threading.Lock | None = None) -> None:
-        self._txn, self._tree, self._head = trees.txn, trees.named[ROWS], trees.named[HEAD]
+        self._trees = trees
         self._lock = lock or threading.Lock()
         with self._lock:
-            self._cursor = trees.txn.cursor(self._tree)
+            self._cursor = trees.txn.cursor(trees.named[ROWS])
 
     def get(self, key: bytes) -> bytes | None:
         with self._lock:
-            return self._txn.get(key, db=self._tree)
+            return ROW_RECORDS.get(self._trees, key, self._cursor)
 
     def first(self, low: bytes, high: bytes) -> bytes | None:
         with self._lock:
-            key = self._cursor.key() if self._cursor.set_range(low) else None
+            key = ROW_RECORDS.find(self._trees, self._cursor, low, 0)[0] or None
         return key if key is not None and key < high else None
 
     def last(self, low: bytes, high: bytes) -> bytes | None:
         cursor = self._cursor
         with self._lock:
-            exists = cursor.prev() if cursor.set_range(high) else cursor.last()
-            key = cursor.key() if exists else None
+            ROW_RECORDS.find(self._trees, cursor, high, 0)
+            key = cursor.key() or None
         return key if key is not None and key >= low else None
 
     def length(self, table: bytes) -> int:
         with self._lock:
-            return int.from_bytes(self._txn.get(_LENGTH + table, b"", db=self._head), "big")
+            return int.from_bytes(HEAD_RECORDS.get(self._trees, _LENGTH + table) or b"", "big")
 
 
 class RoundRows(StoredRows):
@@ -72,19 +76,23 @@ class RowWriter(StoredRows):
         self._digest = int.from_bytes(digest, "big")
         self._length_changes: dict[bytes, int] = {}
         self._changed = changed
+        self._running_sum = running_sum(trees, ROWS, self._digest)
 
     def length(self, table: bytes) -> int:
         return super().length(table) + self._length_changes.get(table, 0)
 
     def write(self, key: bytes, value: bytes | None) -> None:
         """Stores a row, or deletes it if `value` is None."""
-        if value is None:
-            before = self._txn.pop(key, db=self._tree)
-        else:
-            before = self._txn.replace(key, value, db=self._tree)
+        before, digest_before = ROW_RECORDS.get(self._trees, key, self._cursor), self._digest
+        if value is not None:
+            ROW_RECORDS.put(self._trees, key, value)
             self._digest += digest(key, value)
+        elif before is not None:
+            ROW_RECORDS.delete(self._trees, key)
         if before is not None:
             self._digest -= digest(key, before)
+        if self._running_sum is not None:
+            self._running_sum.add(key, self._digest - digest_before, before is None)
         if (before is None) != (value is None):
             table = table_of(key)
             self._length_changes[table] = self._length_changes.get(table, 0) + (1 if before is None else -1)
@@ -94,6 +102,6 @@ class RowWriter(StoredRows):
     def finish(self) -> bytes:
         """Stores the new row count of each table, and returns the digest of the state after all writes."""
         for table in self._length_changes:
-            self._txn.put(_LENGTH + table, self.length(table).to_bytes(8, "big"), db=self._head)
+            HEAD_RECORDS.put(self._trees, _LENGTH + table, self.length(table).to_bytes(8, "big"))
         self._length_changes.clear()
         return add_digests(self._digest, 0).to_bytes(DIGEST_BYTES, "big")

@@ -1,0 +1,64 @@
+"""Reads and writes the tree `_state`, which holds the applied metadata and the tokens (safety rule 50, record checks).
+
+The tree is small, and some of its records are never rewritten. All its records therefore get their checksums when
+cluster version 5 is applied, and the file then has format 2. The records are not split into pages.
+
+The format and the state machine's name stay plain, so that earlier releases report a newer state instead of damage. The
+record `identity` repeats both with a checksum.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from oarlock.machine.checksums import add_checksum, checked_content, is_plain
+from oarlock.machine.errors import RecordDamaged
+
+if TYPE_CHECKING:
+    import lmdb
+
+    from oarlock.machine.interface import Tree
+
+STATE: Final = "_state"
+FORMAT_KEY: Final = b"format"
+MACHINE_KEY: Final = b"machine"
+PLAIN_FORMAT: Final = b"1"
+CHECKED_FORMAT: Final = b"2"
+_IDENTITY: Final = b"identity"
+
+
+def read(txn: lmdb.Transaction[bytes], tree: Tree, key: bytes) -> bytes | None:
+    """Returns the content of a record, or None if it does not exist. Raises RecordDamaged."""
+    data = txn.get(key, None, tree)
+    if data is None or key in (FORMAT_KEY, MACHINE_KEY) or (is_plain(data) and not has_checksums(txn, tree)):
+        return data
+    return checked_content(STATE, key, data)
+
+
+def write(txn: lmdb.Transaction[bytes], tree: Tree, key: bytes, content: bytes) -> None:
+    is_checked = txn.get(FORMAT_KEY, None, tree) != PLAIN_FORMAT
+    txn.put(key, add_checksum(key, content) if is_checked else content, db=tree)
+
+
+def has_checksums(txn: lmdb.Transaction[bytes], tree: Tree) -> bool:
+    return txn.get(FORMAT_KEY, None, tree) == CHECKED_FORMAT
+
+
+def activate_checksums(txn: lmdb.Transaction[bytes], tree: Tree) -> None:
+    """Converts the tree from format 1 to format 2."""
+    txn.put(FORMAT_KEY, CHECKED_FORMAT, db=tree)
+    for key, content in list(txn.cursor(tree)):
+        if key not in (FORMAT_KEY, MACHINE_KEY):
+            write(txn, tree, key, content)
+    write(txn, tree, _IDENTITY, _identity(txn, tree))
+
+
+def check_identity(txn: lmdb.Transaction[bytes], tree: Tree) -> None:
+    """Raises RecordDamaged if the format or the name is damaged, which would look like the data of another program."""
+    stored = read(txn, tree, _IDENTITY)
+    if (stored is not None or has_checksums(txn, tree)) and stored != _identity(txn, tree):
+        raise RecordDamaged("the state's format or the name of its state machine does not match its checksum")
+
+
+def _identity(txn: lmdb.Transaction[bytes], tree: Tree) -> bytes:
+    return txn.get(FORMAT_KEY, b"", tree) + b" " + txn.get(MACHINE_KEY, b"", tree)
