@@ -22,7 +22,7 @@ from oarlock.machine import Batch, Command, Environment, encode_batch
 from oarlock.raft.types import Entry, EntryKind
 from oarlock.typed import TypedMachine, metadata
 from oarlock.typed.rows.digest import add_digests, digest
-from oarlock.typed.rows.stored import ROWS
+from oarlock.typed.rows.stored import ROW_RECORDS
 
 KEYS = ["", "a", "a\0", "ab", "b", "é"]
 
@@ -139,7 +139,7 @@ def test_custom_state_machine_matches_a_model_of_plain_dicts(
             assert dict(state.lists.items()) == model.lists
             assert (len(state.numbers), len(state.lists)) == (len(model.numbers), len(model.lists))
             total = 0
-            for row, value in trees.txn.cursor(trees.named[ROWS]):
+            for row, value in ROW_RECORDS.scan(trees):
                 total = add_digests(total, digest(row, value))
             assert metadata.read_metadata(trees).digest == total.to_bytes(16, "big")
         hashes.append(environment.state_hash)

@@ -16,7 +16,7 @@ from tests.golden.kv.replay import digest_of_trees
 from tests.support.models.range_commands import VALUES, RangeCommands
 from tests.support.state_machine_driver import Driver
 
-from oarlock.cluster_versions import RANGES_SINCE
+from oarlock.cluster_versions import PAGED_RECORDS_SINCE
 from oarlock.kv import MAX_KEY_BYTES, MAX_VALUE_BYTES, KvMachine, get
 from oarlock.kv import commands as kv
 from oarlock.kv.commands import Operator, Target
@@ -49,8 +49,8 @@ class Stores:
 @pytest.fixture
 def stores(tmp_path: Path) -> Iterator[Stores]:
     with closing(Driver(tmp_path / "a", KvMachine())) as fast, closing(Driver(tmp_path / "b", KvMachine())) as general:
-        fast.version(RANGES_SINCE)
-        general.version(RANGES_SINCE)
+        fast.version(PAGED_RECORDS_SINCE)
+        general.version(PAGED_RECORDS_SINCE)
         yield Stores(fast, general)
         assert digest_of_trees(fast.environment) == digest_of_trees(general.environment)
 

@@ -20,6 +20,7 @@ from tests.property.kv.support import (
 from tests.support.models.kv_model import Model
 from tests.support.state_machine_driver import Driver, TickingClock
 
+from oarlock.cluster_versions import PAGED_RECORDS_SINCE
 from oarlock.kv import KeyValue, KvMachine, get, list_page
 from oarlock.kv.commands import (
     Compare,
@@ -73,7 +74,9 @@ def test_transactions_leases_and_locks_match_the_model(run: list[list[Any]], sli
     ):
         model, states = Model(), [{}]
         driver.version(2)
-        for batch in run:
+        for number, batch in enumerate(run):
+            if number == len(run) % 3:
+                driver.version(PAGED_RECORDS_SINCE)
             entry = driver.batch(*[encode(command) for command in batch])
             driver.entries.append(entry)
             job, clock = driver.environment.begin([entry]), TickingClock()

@@ -12,7 +12,7 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 from tests.support.state_machine_driver import Driver, TickingClock, never
 
-from oarlock.cluster_versions import RANGES_SINCE
+from oarlock.cluster_versions import PAGED_RECORDS_SINCE, RANGES_SINCE
 from oarlock.kv import Compacted, KeyValue, KvMachine, compaction, encode_compact, history, list_page, revision_hash
 from oarlock.kv.commands import DeleteRange, RangePut, RangeTxn, encode
 from oarlock.kv.encoding import LAST_SUB
@@ -139,7 +139,9 @@ def test_history_matches_the_model(plan: list[tuple[str, Any]]) -> None:
         try:
             driver.version(RANGES_SINCE)
             run = Run(driver)
-            for kind, argument in plan:
+            for number, (kind, argument) in enumerate(plan):
+                if number == len(plan) // 2:
+                    driver.version(PAGED_RECORDS_SINCE)
                 run.step(kind, argument)
                 run.check()
             run.check_that_a_complete_sweep_leaves_no_garbage()

@@ -13,6 +13,7 @@ from tests.support.models.kv_model import Model, in_range
 from tests.support.models.range_commands import RangeCommands
 from tests.support.state_machine_driver import Driver, TickingClock, apply
 
+from oarlock.cluster_versions import PAGED_RECORDS_SINCE
 from oarlock.kv import MAX_KEY_BYTES, KeyValue, KvMachine, query, range_page
 from oarlock.kv.commands import (
     Begin,
@@ -100,6 +101,8 @@ def test_range_transactions_and_reads_match_the_model(tmp_path: Path, seed: int)
     with closing(Driver(tmp_path / "state.mdb", KvMachine())) as driver:
         driver.version(4)
         for number in range(COMMANDS):
+            if number == seed * COMMANDS // 3:
+                driver.version(PAGED_RECORDS_SINCE)
             command = Begin() if number == 0 and seed % 2 else random_command(draw, model.revision)
             state = dict(model.now)
             result = apply_in_slices(driver, command)
@@ -128,6 +131,8 @@ def test_conditional_puts_match_the_model(tmp_path: Path, seed: int) -> None:
     with closing(Driver(tmp_path / "state.mdb", KvMachine())) as driver:
         driver.version(4)
         for number in range(4 * COMMANDS):
+            if number == seed * 2 * COMMANDS:
+                driver.version(PAGED_RECORDS_SINCE)
             command = draw.conditional_put(model.revision) if number % 5 else random_command(draw, model.revision)
             result = apply_in_slices(driver, command)
             assert (result.status, result.revision, result.body) == model.apply(command), command

@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 from tests.property.kv.support import KEYS, LEASES, batches
 from tests.support.state_machine_driver import Driver
 
+from oarlock.cluster_versions import PAGED_RECORDS_SINCE
 from oarlock.kv import KvMachine, encode_compact, encode_put, list_page
 from oarlock.kv.commands import encode
 from oarlock.kv.leases import keys_of, queue_of
@@ -39,7 +40,9 @@ def test_backup_of_any_state_restores_the_same_keys(run: list[list[Any]], prefix
     ):
         driver.version(2)
         driver.command(encode_put(prefix + b"1", b"x"))  # one at least
-        for batch in run:
+        for number, batch in enumerate(run):
+            if number == len(run) % 3:
+                driver.version(PAGED_RECORDS_SINCE)
             driver.commands(*[encode(command) for command in batch])
         driver.command(encode_put(prefix + b"1", b"y"))
         if compacted:

@@ -119,14 +119,12 @@ def test_state_of_a_different_state_machine_is_rejected(kv: Driver) -> None:
     kv.environment = Environment.open(kv.path, KvMachine())
 
 
-def test_unsupported_format_version_is_rejected(kv: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unsupported_format_version_is_rejected(kv: Driver) -> None:
     """Rule 34: format versions are checked, not guessed."""
-    kv.environment.close()
-    monkeypatch.setattr(applied_metadata, "FORMAT", 2)
-    with pytest.raises(WrongState, match="format 1"):
-        Environment.open(kv.path, KvMachine())
-    monkeypatch.undo()
-    kv.environment = Environment.open(kv.path, KvMachine())
+    with kv.environment.write_offline() as (own, trees):
+        trees.txn.put(b"format", b"3", db=own.state)
+    with pytest.raises(WrongState, match="has format 3, but this program supports format 2"):
+        kv.reopen()
 
 
 def test_state_with_a_newer_cluster_version_is_rejected(kv: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
