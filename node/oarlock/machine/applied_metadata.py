@@ -125,7 +125,7 @@ def check(txn: lmdb.Transaction[bytes], tree: Tree, machine: str) -> bool:
 def check_trees_exist(txn: lmdb.Transaction[bytes], tree: Tree, names: tuple[str, ...]) -> None:
     """Raises RecordDamaged if a file of format 2 lacks a tree. Opening the tree would create it, without its data."""
     if state_records.has_checksums(txn, tree):
-        existing = set(txn.cursor().iternext(values=False))
+        existing = {name.rstrip(b"\0") for name in txn.cursor().iternext(values=False)}
         if missing := [name for name in names if name.encode() not in existing]:
             raise RecordDamaged(f"the tree {missing[0]!r} is missing")
 
