@@ -191,12 +191,14 @@ ADMIN_ERRORS: Final = (
     ErrorCode(409, "unreadable", "The frozen member cannot read its data."),
     ErrorCode(409, "empty", "The frozen member has no data from which the cluster could be recovered."),
     ErrorCode(409, "cannot_recover", "A quorum recovery cannot create a new cluster from this member's data."),
+    ErrorCode(409, "cannot_defragment", "The member cannot defragment now. The message gives the reason."),
     ErrorCode(411, "length_required", "The upload of a backup has no `Content-Length`."),
     ErrorCode(
         421, "not_leader", "The request must go to the leader. The field `leader` contains the leader's node ID."
     ),
     ErrorCode(422, "bad_backup", "The backup is damaged, or cannot be restored as requested."),
     ErrorCode(425, "not_caught_up", "A new voter must first be added as a learner and catch up with the leader."),
+    ErrorCode(500, "defragmentation_failed", "The defragmentation failed. The previous state file stays in use."),
     ErrorCode(504, "transfer_timeout", "The target of the leadership transfer did not become the leader in time."),
 )
 

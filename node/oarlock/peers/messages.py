@@ -98,6 +98,7 @@ class Report(Struct, frozen=True, array_like=True, tag=16):
       If the state exceeds any member's budget, the leader compacts all history older than five minutes. A member of an
       older release does not send this field, so its budget counts as 0. The cluster therefore keeps only five minutes
       of history until that member is upgraded.
+    * `defragmentation` is 1 if the follower is waiting for its turn to defragment, and 2 if it is defragmenting.
 
     Older members ignore the fields that they do not know.
     """
@@ -111,6 +112,7 @@ class Report(Struct, frozen=True, array_like=True, tag=16):
     asks: bool = False
     origin: tuple[int, StateHash] = (0, "")
     state_budget: int | None = 0
+    defragmentation: int = 0
 
 
 class Diverged(Struct, frozen=True, array_like=True, tag=17):
@@ -131,12 +133,15 @@ class Compared(Struct, frozen=True, array_like=True, tag=18):
 
     `alike` is True unless the leader has found a member whose state differs from its own. Older members cannot decode
     this message, so the leader sends it only to members that request it with `Report.asks`.
+
+    `may_defragment` is True if it is the receiver's turn. See safety rule 52 (defragmentation).
     """
 
     sender: NodeId
     to: NodeId
     term: int
     alike: bool
+    may_defragment: bool = False
 
 
 class TakeState(Struct, frozen=True, array_like=True, tag=19):

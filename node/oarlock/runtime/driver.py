@@ -36,6 +36,7 @@ from oarlock.raft.types import Entry, EntryKind, HardState, LogBase, Member, Nod
 from oarlock.runtime.applier import Applier
 from oarlock.runtime.catch_up import catch_up
 from oarlock.runtime.checkpoints.checkpointer import Checkpointer
+from oarlock.runtime.defragmentation.defragmenter import Defragmenter
 from oarlock.runtime.driver_callbacks import ChangeNotifier, DriverCallbacks
 from oarlock.runtime.errors import OUTDATED, RequestError, StateDiverged, disabled_by, stopping
 from oarlock.runtime.event_history import EventHistory
@@ -127,6 +128,7 @@ class Driver:
             self._applier.may_share = lambda: not self.replica.reports.low_on_space
         self.checkpoints: Checkpointer = Checkpointer(self, recovered.durable_state, recovered.free_bytes)
         self._applier.is_held = self.checkpoints.is_behind
+        self.defragmenter: Defragmenter = Defragmenter(self, self._applier)
         self._wal = host.log_thread(
             recovered.wal, self.loop, self._on_durable, self._wal_failed, self._space_changed, host.work_clock
         )
@@ -343,6 +345,7 @@ class Driver:
         """Stops the threads, takes a last checkpoint, and closes the log and the state. Must be called after `halt`."""
         assert self.halted, "halt first"
         await self._applier.close()  # This comes first, because a swap in progress needs the snapshot thread.
+        await self.defragmenter.close()
         await self.snapshots.close()
         await self.log_tail.close()
         await self._wal.close()

@@ -56,6 +56,7 @@ async def run_housekeeping(node: NodeState) -> None:
         await attempt("limit the log", driver.log_tail.maintain(node.disk.free_bytes))
         await attempt("take snapshots and compact the log", _snapshot_and_compact(node.disk, driver))
         await attempt("maintain the state machine", _maintain_machine(node, driver))
+        await attempt("schedule a defragmentation", _schedule_defragmentation(node, driver))
         await attempt("save the authentication state", _save_auth_switch(node))
         if not node.participation.removed:
             node.identity_writer.save_states_alike(driver.replica.reports.states_alike)
@@ -174,6 +175,10 @@ async def _maintain_machine(node: NodeState, driver: Driver) -> None:
         await driver.checkpoints.pace()
 
 
+async def _schedule_defragmentation(node: NodeState, driver: Driver) -> None:
+    driver.defragmenter.tick(node.pins, node.disk.free_bytes)
+
+
 async def _dry_run_migration(reported: ReportedProblems, driver: Driver) -> None:
     """Runs a trial migration to a new state machine version, before that version is proposed.
 
@@ -229,7 +234,7 @@ def _update_space_flags(driver: Driver, disk_bytes: int, address_bytes: int) -> 
     driver.checkpoints.tick(0 if is_blocked else min(disk_bytes, address_bytes), is_low=low)
     if address_bytes < low_space_bytes and not reports.low_on_address_space:
         log.warning("address_space_low", free_bytes=address_bytes, effect="puts are rejected with 507")
-    # This cannot flap, because the state file never shrinks.
+    # This cannot flap, because the state file shrinks only when it is replaced.
     reports.low_on_address_space = address_bytes < low_space_bytes
 
 

@@ -148,6 +148,22 @@ class Counters:
         "histogram",
         "Time for one checkpoint, which syncs the state file to disk. Writes slow down if checkpoints fall behind.",
     )
+    defragmentations: int = metric_field(
+        int,
+        Section.DISK,
+        "oarlock_defragmentations_total",
+        "counter",
+        "Defragmentations of the state file that the member has completed.",
+        unit="runs",
+    )
+    defragmentation_failures: int = metric_field(
+        int,
+        Section.DISK,
+        "oarlock_defragmentation_failures_total",
+        "counter",
+        "Defragmentations that failed or were abandoned. The previous state file then stays in use.",
+        unit="runs",
+    )
     snapshot_seconds: Histogram = metric_field(
         lambda: Histogram(SLOW_SECONDS),
         Section.SNAPSHOTS,

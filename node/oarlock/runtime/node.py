@@ -32,6 +32,7 @@ from oarlock.runtime.admin.freeze import FreezeResult, freeze, start_frozen, unf
 from oarlock.runtime.admin.reset import reset
 from oarlock.runtime.admin.restore import RestoreSource, receive_backup, restore_cluster
 from oarlock.runtime.client_gate import ClientGate
+from oarlock.runtime.defragmentation.defragmenter import Defragmented
 from oarlock.runtime.driver import Driver
 from oarlock.runtime.driver_callbacks import DriverCallbacks
 from oarlock.runtime.errors import OUTDATED, Disabled, RequestError, disabled_by
@@ -414,6 +415,10 @@ class Node(NodeState):
 
     async def barrier(self, timeout_seconds: float) -> tuple[int, int]:
         return await cluster_operations.barrier(self, timeout_seconds)
+
+    async def defragment(self) -> Defragmented:
+        """Replaces the state file by a compact copy. The work continues if the caller is canceled."""
+        return await self.active_driver().defragmenter.run(self.pins)
 
     async def take_snapshot(self) -> SnapshotMeta:
         return await self.active_driver().snapshots.take()

@@ -188,6 +188,12 @@ class SnapshotResponse(_Response):
     digest: str
 
 
+class DefragmentResponse(_Response):
+    node_id: str
+    before_bytes: int
+    after_bytes: int
+
+
 class ResetRequest(_Request):
     request_id: Annotated[str, Field(min_length=1, max_length=128)]
     node_id: NodeId

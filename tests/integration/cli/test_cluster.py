@@ -3,6 +3,7 @@ and a fifth join, two leave, one is replaced; keys are written and read, and a b
 
 from __future__ import annotations
 
+import json
 import os
 import pathlib
 import signal
@@ -44,6 +45,8 @@ def test_cluster_scales_from_three_to_five_and_back_with_the_cli_alone(tmp_path:
         listed = oarlock("member", "list")
         assert next(line for line in listed.splitlines() if line.startswith(ids["m5"])).split()[2] == "yes"
         assert oarlock("member", "status").count("Participating") == 5
+        sizes = json.loads(oarlock("member", "defragment", members[0].peer_url, "--json"))
+        assert 0 < sizes["after_bytes"] < sizes["before_bytes"]
 
         first = next(v for v in oarlock.voters() if v.startswith("m1-"))
         oarlock("member", "remove", ids["m5"])  # the leader itself

@@ -48,6 +48,7 @@ WANTED = {
     "member replace",
     "member reset",
     "member transfer",
+    "member defragment",
     "snapshot save",
     "snapshot inspect",
     "snapshot export",

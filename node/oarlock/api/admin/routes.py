@@ -34,6 +34,7 @@ from oarlock.wire.admin_models import (
     BootstrapResponse,
     ConfigurationRequest,
     ConfigurationResponse,
+    DefragmentResponse,
     Drain,
     DrainRequest,
     DrainResponse,
@@ -56,7 +57,7 @@ from oarlock.wire.auth_models import AuthRequest, AuthResponse
 DESCRIPTION = "The admin API of a member, which is served on the peer port. Every request requires the cluster token."
 TAGS = {
     "Cluster": "Bootstrap a cluster, change its membership, transfer leadership, and check that it has a quorum.",
-    "Member": "Drain or reset one member, or store the UIDs of the member's Kubernetes Pod and volume.",
+    "Member": "Drain, defragment or reset one member, or store the UIDs of the member's Kubernetes Pod and volume.",
     "Snapshots": "Take a snapshot, or download a snapshot to use as a backup.",
     "Quorum recovery": "Create a new cluster from a surviving member after the quorum is permanently lost.",
     **TOKEN_TAGS,
@@ -185,6 +186,19 @@ def admin_app(node: Node, limits: Limits) -> FastAPI:
         `ttl_seconds` after the latest request, so a TTL of 0 cancels the drain."""
         node.drain_clients(request.node_id, request.delay_seconds, request.ttl_seconds)
         return json_response(DrainResponse(drain=Drain(node.drain.stage)))
+
+    @app.post(
+        "/admin/defragment",
+        tags=["Member"],
+        summary="Return the free space in the state file to the file system",
+        response_model=DefragmentResponse,
+        dependencies=[STRICT_QUERY, Depends(audit_as("defragment"))],
+    )
+    async def defragment() -> Response:
+        """Replaces this member's state file by a compact copy while the member keeps serving, and returns the file's
+        size before and after. The work continues if the client disconnects, and concurrent requests share one run."""
+        result = await node.defragment()
+        return json_response(DefragmentResponse(node_id=node.node_id, **result._asdict()))
 
     @app.post(
         "/admin/reset",

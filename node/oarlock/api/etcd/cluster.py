@@ -6,6 +6,7 @@ custom state machine.
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 from functools import partial
 
@@ -24,6 +25,7 @@ from oarlock.service.auth import audit
 from oarlock.service.consensus import Consensus
 from oarlock.service.deadlines import DeadlineExceeded
 from oarlock.service.first_revision import FirstRevision
+from oarlock.service.long_operations import Disconnected
 
 
 class ClusterService:
@@ -108,8 +110,22 @@ class ClusterService:
         return pb.AlarmResponse(header=self._headers.current(), alarms=alarms)
 
     async def defragment(self, rpc: Rpc, _: pb.DefragmentRequest) -> Response:
-        """Does nothing, because the state file reuses its free pages."""
+        """Waits for the defragmentation, which continues if the call ends first."""
         rpc.context.caller.check_admin()
+        audit(self._node, rpc.context.caller, "defragment")
+        result, closing = asyncio.create_task(self._node.defragment()), asyncio.create_task(rpc.until_closing())
+        try:
+            await asyncio.wait((result, closing), return_when=asyncio.FIRST_COMPLETED)
+            if not result.done():
+                raise rpc.closing or Disconnected
+            result.result()
+        except RequestError as error:
+            if error.code == "out_of_space":  # etcd's text for this code would name neither the cause nor the remedy.
+                raise own_error(Code.RESOURCE_EXHAUSTED, f"oarlock: {error.message}") from None
+            raise
+        finally:
+            result.cancel()
+            closing.cancel()
         return pb.DefragmentResponse()
 
     async def move_leader(self, rpc: Rpc, request: pb.MoveLeaderRequest) -> Response:

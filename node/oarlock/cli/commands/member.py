@@ -35,6 +35,7 @@ from oarlock.errors import CallError
 from oarlock.wire.admin_models import (
     NODE_ID,
     ConfigurationModel,
+    DefragmentResponse,
     MemberModel,
     ResetResponse,
     State,
@@ -388,6 +389,31 @@ def transfer(
     url, _ = admin.leader()
     reply = admin.post(url, "/admin/transfer", {"target": node_id}, TransferResponse, what="the leadership transfer")
     print_note(f"{reply.leader} is the leader in term {reply.term}")
+    print_change("", reply.model_dump(), output)
+
+
+@app.command("defragment", cls=OutputCommand)
+def defragment(
+    url: Annotated[str, typer.Argument(help="Peer URL of the member.", show_default=False)],
+    token_file: TokenFileOption,
+    timeout: TimeoutOption = 3600.0,
+    output: OutputOption = Output.TEXT,
+) -> None:
+    """Return the free space in a member's state file to the file system.
+
+    The member keeps serving, and needs free disk space for one copy of its data. Defragment one member at a time, and
+    the leader last. If this command times out, the member continues; run the command again to wait for the result.
+
+    Example:
+
+      oarlock member defragment http://10.0.0.2:2380 --token-file token
+    """
+    target = single_endpoint(url)
+    admin = connect_admin([target], token_file, timeout)
+    admin.status(target)  # An unresponsive member fails this request quickly.
+    reply = admin.post(target, "/admin/defragment", {}, DefragmentResponse, what="the defragmentation")
+    before, after = reply.before_bytes / (1 << 20), reply.after_bytes / (1 << 20)
+    print_note(f"the state file of {reply.node_id} had {before:,.1f} MiB, and now has {after:,.1f} MiB")
     print_change("", reply.model_dump(), output)
 
 

@@ -15,6 +15,7 @@ from oarlock.raft.quorum import majority
 from oarlock.raft.state import Role
 from oarlock.raft.types import NOBODY, NodeId
 from oarlock.runtime.errors import StateDiverged
+from oarlock.runtime.replica.defragmentation_turns import Turns
 from oarlock.runtime.replica.outputs import Outputs
 from oarlock.runtime.replica.state_hash_comparison import (
     CHECKPOINT_ENTRIES,
@@ -40,6 +41,7 @@ class PeerReports:
         self.origin = (0, "")  # the active state machine version, and the state hash when that version became active
         # Whether the states of all members match. It stays False after a mismatch, and is None if no leader reports it.
         self.states_alike: bool | None = None
+        self.turns = Turns()
         self._core, self._outputs, self._report_seconds = core, outputs, report_seconds
         self._peers_low_on_space: dict[NodeId, bool] = {}
         self._peers_low_on_address_space: dict[NodeId, bool] = {}
@@ -54,13 +56,22 @@ class PeerReports:
         """If this member is a follower, periodically reports its disk space and state hashes to the leader."""
         self._ticked_at = now
         core = self._core
+        self.turns.note_leadership(core.term if core.role is Role.LEADER else 0, now)
         if core.role is Role.LEADER or not core.leader or now - self._reported_at < self._report_seconds:
             return
         self._reported_at = now
         states = self.states
         fields = (self.low_on_space, states.latest(), states.since, self.low_on_address_space)
         self._outputs.send(
-            Report(core.node_id, core.leader, *fields, asks=True, origin=self.origin, state_budget=self.state_budget)
+            Report(
+                core.node_id,
+                core.leader,
+                *fields,
+                asks=True,
+                origin=self.origin,
+                state_budget=self.state_budget,
+                defragmentation=int(self.turns.stage),
+            )
         )
         if self.states_alike and now - self._compared_at > REPORT_VALID_SECONDS:
             self.states_alike = None  # An older leader sends no results, so a mismatch would go unnoticed here.
@@ -74,6 +85,7 @@ class PeerReports:
         remember(self._states, sender, merge_reported(self._states.get(sender), report.since, report.states))
         remember(self._origins, sender, report.origin)
         remember(self._received_at, sender, now)
+        self.turns.on_report(sender, report.defragmentation, now)
         self._compare_states(now)
         self._send_comparison(report, now)
 
@@ -215,11 +227,13 @@ class PeerReports:
         self._record_comparison(alike, now)
         if report.asks:
             known = self.states_alike is True  # This stays False even after a mismatch has been resolved.
-            self._outputs.send(Compared(core.node_id, report.sender, core.term, known))
+            may_defragment = self.turns.grants(report.sender, now)
+            self._outputs.send(Compared(core.node_id, report.sender, core.term, known, may_defragment))
 
     def on_compared(self, message: Compared, now: float) -> None:
         if self._is_from_leader(message):
             self._record_comparison(message.alike, now)
+            self.turns.on_reply(now, is_granted=message.may_defragment)
 
     def _record_comparison(self, alike: bool, now: float) -> None:
         self._compared_at = now
