@@ -1,8 +1,8 @@
 """A member's state against a model, through the start that the product does: whatever was applied, killed, stopped,
-lost or rebuilt from snapshot and log, the state is what the log says (rules 17, 21, 24, 26 and 27).
+lost or rebuilt from snapshot and log, the state is what the log says (rules 17, 21, 24, 26, 27 and 46).
 
 Rules of this module: files are real, for LMDB; a kill leaves them as they are at that moment, a power loss turns the
-working state into garbage (nobody syncs it) and loses of the log what was not written; the model is a dictionary, and
+pages since the checkpoint into garbage and loses of the log what was not written; the model is a dictionary, and
 the state hash that of a second store to which the same entries were applied one at a time.
 """
 
@@ -27,6 +27,7 @@ from hypothesis.stateful import (
     rule,
     run_state_machine_as_test,
 )
+from tests.support.clean_stops import mark_clean_stop
 from tests.support.state_machine_driver import TickingClock, apply, publish
 
 from oarlock.kv import KvMachine, encode_compact, encode_delete, encode_put, list_page
@@ -42,6 +43,7 @@ from oarlock.storage.frame import Frame
 
 SEGMENT = 1 << 16
 MEMORY = "/dev/shm" if os.access("/dev/shm", os.W_OK) else None  # syncs of LMDB's own cost nothing there
+PAGE = 4096
 ENTRY_MS = 100_000  # of cluster time between two entries
 KEYS = (b"a", b"a\0", b"b", b"\xff")
 keys = st.sampled_from(KEYS)
@@ -61,6 +63,9 @@ class QuickFiles(RealFiles):
 
     def sync_directory(self, path: Path) -> None:
         pass
+
+    def inode(self, handle: int) -> int:
+        return 0  # The test imitates a kill by copying the directory.
 
     def write_durably(self, handle, buffers, offset: int) -> None:
         self.write(handle, buffers, offset)
@@ -132,15 +137,18 @@ class MemberState(RuleBasedStateMachine):
         self.directory = DataDirectory.open(self.home, "m", QuickFiles())
         self.found = recover(self.directory, KvMachine(), SEGMENT)
         self.environment = self.found.environment
-        base = self.found.snapshot.index if self.found.snapshot else 0
-        assert base == self.snapshot
+        base = self.found.log_base.index
+        assert (self.found.snapshot.index if self.found.snapshot else 0) == self.snapshot
+        self.note_checkpoint()
         assert base <= self.environment.applied.index <= self.logged, "the state is of entries that are not in the log"
         assert list(self.found.entries) == self.entries[base : self.logged]
         del self.entries[self.logged :], self.batches[self.logged :]
 
+    def note_checkpoint(self) -> None:
+        self.checkpoint, self.synced = self.applied, self.environment.path.read_bytes()
+
     def stop(self) -> None:
-        self.environment.close()
-        self.found.wal.close()
+        self.found.close()
         self.directory.close()
 
     @property
@@ -184,11 +192,17 @@ class MemberState(RuleBasedStateMachine):
         """Only of what is applied and in the log (rule 6)."""
         self.write()
         self.apply(most, slices=True)
-        if self.applied == self.snapshot:
+        if self.applied <= self.snapshot:
             return
         store = self.found.store
         self.snapshot = publish(self.environment, store, self.directory.files).index
-        self.found.wal.release(min(one.index for one in store.metas()))
+        self.found.wal.release(min(self.checkpoint or self.snapshot, *(one.index for one in store.metas())))
+
+    @rule()
+    def take_checkpoint(self) -> None:
+        self.write()
+        self.found.durable_state.checkpoint()
+        self.note_checkpoint()
 
     # --- what happens to it
 
@@ -211,10 +225,12 @@ class MemberState(RuleBasedStateMachine):
         self.begins_anew("the process")
 
     def begins_anew(self, what: str) -> None:
+        checkpoint = self.checkpoint
         self.start()
-        assert not self.found.reused_state, f"the working state was trusted after a crash of {what}"
-        assert self.applied == self.snapshot
-        self.seen["rebuilt from a snapshot"] += self.snapshot > 0
+        assert self.found.reused_state == bool(checkpoint), f"the wrong state was trusted after a crash of {what}"
+        assert self.applied == (checkpoint or self.snapshot)
+        self.seen["rolled back"] += checkpoint > 0
+        self.seen["rebuilt from a snapshot"] += self.snapshot > 0 and not checkpoint
 
     @rule(batch=st.lists(commands, min_size=1, max_size=2))
     def stop_a_leader_that_is_ahead(self, batch: list[tuple]) -> None:  # type: ignore[type-arg]
@@ -222,29 +238,35 @@ class MemberState(RuleBasedStateMachine):
         self.append(batch, term=False, write=False)
         self.apply(len(self.entries), slices=False)
         self.stop()
-        self.directory.mark_clean_stop()
+        mark_clean_stop(self.directory)
         self.start()
         assert not self.found.reused_state
         self.seen["ahead of the log"] += 1
 
-    @rule(job=st.booleans(), garbage=st.sampled_from(("old", "torn", "random", "gone")))
+    @rule(job=st.booleans(), garbage=st.sampled_from(("old", "truncated", "random", "gone")))
     def power_loss(self, job: bool, garbage: str) -> None:
         self.move(job=job)
         for path in (self.home / "state").glob("state-*.mdb"):
             data = path.read_bytes()
-            at = self.rng.randrange(len(data))
             if garbage == "gone":
                 path.unlink()
-            elif garbage != "old":
-                path.write_bytes(data[:at] if garbage == "torn" else data[:at] + self.rng.randbytes(len(data) - at))
+            elif garbage == "truncated":
+                path.write_bytes(data[: self.rng.randrange(2 * PAGE)])
+            elif garbage == "random":
+                pages = [(data[at : at + PAGE], self.synced[at : at + PAGE]) for at in range(0, len(data), PAGE)]
+                path.write_bytes(b"".join(new if new == old else self.rng.randbytes(PAGE) for new, old in pages))
+        if garbage in ("gone", "truncated"):
+            self.checkpoint = 0
         self.begins_anew("the machine")
 
-    @rule()
-    def clean_stop(self) -> None:
+    @rule(of_old_release=st.booleans())
+    def clean_stop(self, of_old_release: bool) -> None:
         self.write()
         before = self.environment.applied
+        self.found.durable_state.checkpoint(is_final=True)
         self.stop()
-        self.directory.mark_clean_stop()
+        if of_old_release:
+            mark_clean_stop(self.directory)
         self.start()
         self.seen["reused"] += self.found.reused_state
         if before.index >= max(1, self.snapshot):
@@ -276,7 +298,7 @@ class MemberState(RuleBasedStateMachine):
 
 
 LIMITS = settings(max_examples=200, stateful_step_count=25, deadline=None, suppress_health_check=list(HealthCheck))
-WANTED = {"slices", "killed while it applied", "reused", "ahead of the log", "rebuilt from a snapshot"}
+WANTED = {"slices", "killed while it applied", "reused", "rolled back", "ahead of the log", "rebuilt from a snapshot"}
 
 
 def test_applied_state_matches_the_log() -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from unittest.mock import AsyncMock, patch
 
 from tests.support.waiting import async_wait_until
 
@@ -18,11 +19,12 @@ def stop_housekeeping(node: Node) -> asyncio.Task[None]:
 
 
 async def crash(node: Node) -> None:
-    """Imitates `kill -9`: the node does not transfer its leadership, sync its files or record a clean shutdown."""
+    """Imitates `kill -9`: the node does not transfer its leadership or take a last checkpoint."""
     assert node.driver is not None
     await asyncio.gather(stop_housekeeping(node), return_exceptions=True)
     node.driver.halt()
-    await node.driver.close()
+    with patch.object(node.driver.checkpoints, "_take_final", AsyncMock()):
+        await node.driver.close()
     await node.transport.close()
     node.directory.close()
 
@@ -38,7 +40,7 @@ async def settled(node: Node, seconds: float) -> None:
     assert driver is not None
 
     def is_settled() -> bool:
-        applied = driver.environment.applied.index >= driver.core.last_index
+        applied = driver.environment.applied.index >= driver.core.last_index and not driver.checkpoints.is_running
         return applied and driver.housekeeping_result.done() and not snapshot_tasks(driver.snapshots)
 
     await async_wait_until(is_settled, node.status, seconds=seconds, interval=0.001)

@@ -167,7 +167,8 @@ class Driver:
 
     @property
     def maintenance_blocked(self) -> bool:
-        return self._applier.no_space_to_maintain
+        """Whether the sweep lacks space, or depends on a checkpoint that is waiting for a full log."""
+        return self._applier.no_space_to_maintain or (self.disk_full and self.checkpoints.waits_for_log)
 
     def submit(self, command: Command, waiter: ResultWaiter | None, *, grows: bool) -> None:
         writes = self.replica.writes

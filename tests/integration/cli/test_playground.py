@@ -14,6 +14,7 @@ from pathlib import Path
 
 import httpx
 import pytest
+from tests.support.clean_stops import has_stopped_cleanly
 from tests.support.dev_cluster import PATIENCE_SECONDS, DevCluster, dev_cluster, free_dev_port
 
 pytestmark = pytest.mark.slow
@@ -192,7 +193,7 @@ def test_taken_port_is_avoided_and_a_paused_member_exits_if_dev_is_killed(tmp_pa
             dev.http.get(f"http://127.0.0.1:{port}/v1/status", timeout=0.5)
         dev.process.kill()
         deadline = time.monotonic() + PATIENCE_SECONDS
-        while not (tmp_path / "data/m1/clean-stop").exists():
+        while not has_stopped_cleanly(tmp_path / "data/m1"):
             if time.monotonic() > deadline:
                 with contextlib.suppress(ProcessLookupError):
                     os.kill(pid, signal.SIGKILL)

@@ -70,8 +70,8 @@ async def test_probes_do_not_fail_during_a_long_replay(tmp_path: pathlib.Path) -
         async with httpx.AsyncClient(trust_env=False, limits=limits, timeout=30) as client:
             await write(client, member.client_url)
         member.kill()
-        for state in (member.directory / "state").glob("state-*"):
-            state.unlink()  # as after a crash of the machine: the log alone is trusted
+        for state in (member.directory / "state").iterdir():
+            state.unlink()  # Without a checkpoint, the member must replay its whole log.
         member.start()
 
         async def asked(path: str) -> httpx.Response:

@@ -14,6 +14,7 @@ from pathlib import Path
 import httpx
 import pytest
 from tests import macos
+from tests.support.clean_stops import has_stopped_cleanly
 from tests.support.process_cluster import PROGRAM, ProcessCluster, cluster, free_ports
 from tests.support.waiting import wait_until
 
@@ -72,7 +73,7 @@ async def test_cluster_keeps_its_data_through_kill_and_power_loss(tmp_path: Path
             macos.after_power_loss(drive, inode, member.directory)
             assert snapshots
             assert all(path.stat().st_size for path in snapshots)
-        assert (members.members["m1"].directory / "clean-stop").exists()
+        assert has_stopped_cleanly(members.members["m1"].directory)
         await restart_and_check(members, range(30))
         assert members.complaints() == []
         events = {line["event"] for member in members.members.values() for line in member.log_lines()}
@@ -138,4 +139,4 @@ def test_dev_serves_and_its_members_stop_when_it_is_killed(tmp_path: Path) -> No
         dev.wait()
     until(lambda: not is_listening(port) and not is_listening(port + 10), "the members to stop")
     # A member closes its client port before it syncs its state.
-    until(lambda: all((tmp_path / "dev" / name / "clean-stop").exists() for name in ("m1", "m2")), "two clean stops")
+    until(lambda: all(has_stopped_cleanly(tmp_path / "dev" / name) for name in ("m1", "m2")), "two clean stops")

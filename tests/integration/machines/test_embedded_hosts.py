@@ -14,6 +14,7 @@ import httpx
 import pytest
 from examples.bank import Bank
 from tests.integration.support.threaded_members import PATIENCE_SECONDS, TOKEN, configured, local_urls, until
+from tests.support.clean_stops import has_stopped_cleanly
 from tests.support.process_cluster import free_ports
 
 ROOT = Path(__file__).resolve().parents[3]
@@ -58,7 +59,7 @@ class Host:
             return ""
 
     def stopped_cleanly(self, name: str = "b") -> bool:
-        return (self.home / name / "clean-stop").exists()
+        return has_stopped_cleanly(self.home / name)
 
 
 @pytest.fixture

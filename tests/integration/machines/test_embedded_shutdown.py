@@ -13,6 +13,7 @@ import pytest
 import uvicorn
 from fastapi import FastAPI
 from tests.integration.support.threaded_members import PATIENCE_SECONDS, configured, local_urls, until
+from tests.support.clean_stops import has_stopped_cleanly
 
 import oarlock
 from oarlock import Machine, Member, NotYet, Value, command, query
@@ -96,7 +97,7 @@ def test_member_works_until_the_requests_of_the_application_have_ended(tmp_path:
             paid.set()
             assert checkout.result().json() == "paid"
             serving.result(PATIENCE_SECONDS)
-            assert (tmp_path / "m0" / "clean-stop").exists()
+            assert has_stopped_cleanly(tmp_path / "m0")
         finally:
             paid.set()
             server.should_exit = server.force_exit = True

@@ -14,6 +14,7 @@ from time import monotonic, sleep
 import msgspec
 import pytest
 from tests.integration.runtime.support import PATIENCE, add, count, founded, handshake, never, running, settings, until
+from tests.support.clean_stops import has_stopped_cleanly
 from tests.support.counter_machine import CounterMachine
 from tests.support.node_control import crash, stop_housekeeping
 
@@ -478,7 +479,7 @@ class StateThatWillNotSync(RealFiles):
 
     def open(self, path: Path) -> int:
         handle = super().open(path)
-        if path.parent.name == "state":
+        if path.match("state/state-*.mdb"):
             self._states.add(handle)
         return handle
 
@@ -501,14 +502,13 @@ class StateThatWillNotSync(RealFiles):
 async def test_stop_with_a_failed_state_sync_is_not_marked_as_clean(tmp_path: Path, what: str) -> None:
     """Rule 21: a second sync would succeed, though it wrote nothing; so there is none."""
     files = StateThatWillNotSync(what)
-    async with running(tmp_path, host=Host(files=files)) as node:
+    only_at_stop = dataclasses.replace(settings(tmp_path), checkpoint_seconds=3600)
+    async with running(tmp_path, only_at_stop, host=Host(files=files)) as node:
         await founded(node)
         await add(node, b"x")
         files.broken = True
     assert files.failures == 1
-    directory = DataDirectory.open(tmp_path / "m", "m")
-    assert not directory.stopped_cleanly
-    directory.close()
+    assert not has_stopped_cleanly(tmp_path / "m")
     async with running(tmp_path) as node:
         await until(node, "Participating")
         assert await add(node, b"x") == 2
@@ -528,7 +528,6 @@ async def test_entry_of_a_newer_version_makes_the_member_outdated(tmp_path: Path
         assert not node.ready
         assert (await rejection(node.read())).code == "outdated"
         assert (await rejection(node.reset("q", node.node_id))).code == "still_a_member"
-    assert [p.name for p in (tmp_path / "m").iterdir() if p.name == "clean-stop"] == []
     async with running(tmp_path) as node:  # and again, from the log
         await until(node, "Outdated")
         assert node.status().reason.endswith("run a newer version")

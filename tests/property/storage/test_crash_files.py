@@ -21,6 +21,7 @@ from typing import Any
 
 import msgspec
 import pytest
+from tests.support.clean_stops import mark_clean_stop
 from tests.support.disk.crash_states import Left, every_crash
 from tests.support.disk.fake_filesystem import Crash, SimulatedFiles, crash_at, healthy
 from tests.support.models.wal_model import entries, frame, meta
@@ -116,9 +117,9 @@ def start(disk: SimulatedFiles) -> crash_recovery.StartupState:
 
 @pytest.fixture(autouse=True)
 def _without_lmdb(monkeypatch: pytest.MonkeyPatch) -> None:
-    def nothing(directory: object, machine: object, store: object, snapshot: SnapshotMeta | None, log: object) -> Any:
-        applied = SimpleNamespace(index=snapshot.index if snapshot else 0)
-        return SimpleNamespace(applied=applied, close=lambda: None), False
+    def nothing(directory: object, machine: object, opened: crash_recovery.OpenedLog, durable_state: object) -> Any:
+        applied = SimpleNamespace(index=opened.base_index)
+        return opened, SimpleNamespace(applied=applied, close=lambda: None), False, ""
 
     monkeypatch.setattr(crash_recovery, "_open_state", nothing)
     content = StateContent(Applied(*RESTORED[-1], 50), meta(*RESTORED[-1]).placed, 1)
@@ -198,7 +199,7 @@ def identity_life(disk: SimulatedFiles, promise: Promise) -> None:
     promise(2)
     directory.save(msgspec.structs.replace(directory.identity, cluster_id="c-1", pod_uid="p" * 600))
     promise(3)
-    directory.mark_clean_stop()
+    mark_clean_stop(directory)
     promise(4)
     directory.close()
     directory = open_directory(disk, first=2)

@@ -1,23 +1,27 @@
-"""What a start trusts, on real directories (rules 4, 18, 21)."""
+"""What a start trusts, on real directories (rules 4, 18, 21, 46)."""
 
 from __future__ import annotations
 
 import errno
 import os
+import shutil
 from pathlib import Path
 
 import msgspec
 import pytest
+from tests.support.clean_stops import mark_clean_stop
 from tests.support.counter_machine import CounterMachine
-from tests.support.state_machine_driver import publish
+from tests.support.state_machine_driver import publish, replay
 from tests.unit.runtime.support import apply, entries
 from tests.unit.storage.support import compress
 
+from oarlock.machine import meta_page
 from oarlock.machine.environment import Environment
-from oarlock.machine.errors import StateOutOfSpace
+from oarlock.machine.errors import CannotApply, StateOutOfSpace
 from oarlock.raft.types import Entry, HardState, SnapshotMeta
 from oarlock.runtime.startup import crash_recovery
 from oarlock.runtime.startup.crash_recovery import StartupState, copy_state, newest_state, next_state, recover
+from oarlock.storage.checkpoint_record import COPIES, RecordFiles, read_checkpoint
 from oarlock.storage.directory import DataDirectory
 from oarlock.storage.errors import Corrupt
 from oarlock.storage.errors import OutOfSpace as NoRoom
@@ -77,7 +81,7 @@ class Home:
         """The next process."""
         if clean:
             assert self.directory is not None
-            self.directory.mark_clean_stop()
+            mark_clean_stop(self.directory)
         return recover(self.open(), CounterMachine(), SEGMENT)
 
 
@@ -102,7 +106,7 @@ def test_an_empty_directory_starts_empty(home: Home) -> None:
 
 
 @pytest.mark.parametrize("clean", [True, False])
-def test_state_is_reused_only_after_a_clean_stop(home: Home, clean: bool) -> None:
+def test_state_without_a_checkpoint_is_reused_only_after_a_clean_stop(home: Home, clean: bool) -> None:
     """Rule 21: who was killed may have lost what it had not synced, with the machine or with its file system alone."""
     home.log(Frame(HardState(1, "", 7), entries(1, 9)))
     home.state(entries(1, 7))
@@ -185,6 +189,10 @@ def test_clean_stop_marker_is_valid_for_one_start(home: Home) -> None:
     home.log(Frame(HardState(1, "", 7), entries(1, 9)))
     home.state(entries(1, 7))
     assert figures(home.restart(clean=True))[0]
+    for name in COPIES:
+        (home.path / "state" / name).unlink()
+    assert home.directory is not None
+    assert not home.directory.stopped_cleanly, "a freeze or a reset recovers the data again in this process"
     assert not figures(home.restart())[0]
 
 
@@ -225,7 +233,7 @@ def test_state_behind_the_snapshot_is_replaced(home: Home) -> None:
 
 
 def test_corrupt_state_file_is_rebuilt(home: Home) -> None:
-    """Rule 21: the working file is a cache."""
+    """Rule 21: the snapshot and the log can replace the file."""
     home.log(Frame(HardState(1, "", 7), entries(1, 9)))
     home.snapshot(entries(1, 5))
     home.state(entries(1, 7)).write_bytes(b"garbage" * 1000)
@@ -274,7 +282,7 @@ def test_snapshot_ordering_before_wal_release(home: Home) -> None:
     assert (recovered.snapshot, recovered.entries) == (meta, ())
     recovered.wal.append([Frame(HardState(1, "", 8), entries(9, 10))])
     recovered.close()
-    assert figures(home.restart()) == (False, 8, 9, 10)
+    assert figures(home.restart()) == (True, 8, 9, 10)
 
 
 def test_wal_replay_does_not_resurrect_truncated_entries(home: Home) -> None:
@@ -303,6 +311,7 @@ def test_restored_cluster_does_not_start_without_its_initial_snapshot(home: Home
     assert home.directory is not None
     home.directory.save(msgspec.structs.replace(home.directory.identity, bootstrap=None))
     SnapshotStore(home.directory.snapshots, RealFiles()).path(meta).write_bytes(b"rotten")
+    shutil.rmtree(home.directory.state)
     with pytest.raises(Corrupt, match="starts after index 5"):
         home.restart()
 
@@ -317,6 +326,134 @@ def test_a_local_snapshot_needs_no_marker(home: Home) -> None:
     wal[0].close()
     assert log.marker is None
     assert len(log.entries) == 9
+
+
+def crash_after_checkpoint(home: Home, *, has_snapshot: bool = True) -> Path:
+    """The log has the entries 4 to 9, the checkpoint is at 6, and the returned file has applied entry 8."""
+    meta = home.snapshot(entries(1, 3))
+    home.log(Frame(HardState(1, "", 3), (), meta), Frame(HardState(1, "", 3), entries(4, 9)))
+    recovered = home.restart()
+    replay(recovered.environment, entries(4, 6))
+    recovered.durable_state.checkpoint()
+    for index in (7, 8):
+        replay(recovered.environment, entries(index, index))
+    path = recovered.environment.path
+    recovered.close()
+    if not has_snapshot:
+        shutil.rmtree(home.path / "snapshots")
+    return path
+
+
+@pytest.mark.parametrize("snapshot_index", [0, 3, 8])
+def test_start_from_a_checkpoint_reads_no_snapshot(
+    home: Home, monkeypatch: pytest.MonkeyPatch, snapshot_index: int
+) -> None:
+    """Rule 46: the record selects the file, even if an interrupted replacement has left a newer one."""
+    path = crash_after_checkpoint(home, has_snapshot=snapshot_index > 0)
+    if snapshot_index == 8:
+        home.snapshot(entries(1, 8))
+    apply(path.with_name("state-10.mdb"), entries(1, 9))
+    monkeypatch.setattr(SnapshotStore, "verify", lambda *_: pytest.fail("a snapshot was read"))
+    recovered = home.restart()
+    assert (recovered.snapshot.index if recovered.snapshot else 0) == snapshot_index
+    assert recovered.hard_state.commit == max(6, snapshot_index)
+    assert figures(recovered) == (True, 6, 7, 9)
+    assert list(path.parent.glob("*.mdb")) == [path]
+
+
+@pytest.mark.parametrize("has_marker", [False, True])
+def test_interrupted_installation_replaces_the_checkpoint(home: Home, has_marker: bool) -> None:
+    """Rules 18 and 46: the crash came before the record of the new state."""
+    crash_after_checkpoint(home)
+    meta = home.snapshot(entries(1, 20))
+    if has_marker:
+        home.log(Frame(HardState(1, "", 20), (), meta))
+    assert figures(home.restart()) == (False, 20, 0, 0)
+    assert figures(home.restart()) == (True, 20, 0, 0)
+
+
+@pytest.mark.parametrize("has_snapshot", [False, True])
+@pytest.mark.parametrize("damage", ["missing", "truncated", "zeroed", "other hash"])
+def test_damaged_checkpoint_is_deleted_only_if_it_can_be_rebuilt(home: Home, damage: str, has_snapshot: bool) -> None:
+    path = crash_after_checkpoint(home, has_snapshot=has_snapshot)
+    records = RecordFiles(path.parent, RealFiles())
+    assert records.found is not None
+    if damage == "missing":
+        path.unlink()
+    elif damage == "other hash":
+        records.store(msgspec.structs.replace(records.found, state_hash="0" * 32))
+    else:
+        path.write_bytes(path.read_bytes()[:9000] if damage == "truncated" else bytes(path.stat().st_size))
+    if has_snapshot:
+        assert figures(home.restart()) == (False, 3, 4, 9)
+        return
+    for _ in range(2):
+        recovered = home.restart()
+        assert (bool(recovered.damage), recovered.log_base.index) == (True, 6)
+        assert figures(recovered) == (False, 0, 7, 9)
+        assert path.exists() == (damage != "missing")
+
+
+def test_state_is_kept_if_both_copies_of_its_record_are_damaged(home: Home) -> None:
+    path = crash_after_checkpoint(home, has_snapshot=False)
+    for name in COPIES:
+        path.with_name(name).write_bytes(b"damaged")
+    with pytest.raises(Corrupt, match="starts after index 3"):
+        home.restart()
+    assert path.exists()
+
+
+def test_log_that_ends_before_the_checkpoint_is_corrupt(home: Home) -> None:
+    """Rule 3: the record proves that the missing entries were durable."""
+    path = crash_after_checkpoint(home)
+    shutil.rmtree(home.path / "wal")
+    home.log(Frame(HardState(1, "", 3), entries(1, 5)))
+    with pytest.raises(Corrupt, match="lacks entry 6"):
+        home.restart()
+    assert path.exists()
+
+
+def test_file_copy_of_a_running_member_is_not_trusted(home: Home) -> None:
+    path = crash_after_checkpoint(home)
+    shutil.copy(path, path.with_name("copy")).replace(path)
+    assert figures(home.restart()) == (False, 3, 4, 9)
+
+
+@pytest.mark.parametrize("has_snapshot", [False, True])
+def test_full_log_gets_only_the_space_that_can_be_rebuilt(
+    home: Home, monkeypatch: pytest.MonkeyPatch, has_snapshot: bool
+) -> None:
+    """Rules 5 and 46."""
+    path = crash_after_checkpoint(home, has_snapshot=has_snapshot)
+    before = path.stat().st_size
+
+    def full(*_: object, **__: object) -> None:
+        raise NoRoom("full")
+
+    with monkeypatch.context() as patch:
+        patch.setattr(Wal, "open", full)
+        with pytest.raises(NoRoom):
+            home.restart()
+    assert path.exists() != has_snapshot
+    assert has_snapshot or path.stat().st_size < before
+    assert figures(home.restart()) == ((False, 3, 4, 9) if has_snapshot else (True, 6, 7, 9))
+
+
+@pytest.mark.parametrize("change", [("ENGINE", (0, 1)), ("_DATA_VERSION", 0)], ids=["version", "layout"])
+@pytest.mark.parametrize("has_snapshot", [False, True])
+def test_unknown_lmdb_falls_back_to_snapshots_and_never_loses_the_only_state(
+    home: Home, monkeypatch: pytest.MonkeyPatch, has_snapshot: bool, change: tuple[str, object]
+) -> None:
+    path = crash_after_checkpoint(home, has_snapshot=has_snapshot)
+    with monkeypatch.context() as patch:
+        patch.setattr(meta_page, *change)
+        if has_snapshot:
+            assert figures(home.restart()) == (False, 3, 4, 9)
+            assert read_checkpoint(path.parent, RealFiles()) is None
+        else:
+            with pytest.raises(CannotApply, match="Its data is intact"):
+                home.restart()
+    assert figures(home.restart()) == ((False, 3, 4, 9) if has_snapshot else (True, 6, 7, 9))
 
 
 def test_full_disk_leaves_no_partial_state_copy(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

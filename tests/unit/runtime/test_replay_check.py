@@ -17,6 +17,7 @@ from oarlock import Machine
 from oarlock.machine import Command, applied_metadata
 from oarlock.machine.errors import CannotApply, UnknownEntry
 from oarlock.raft.types import NOBODY, EntryKind, HardState
+from oarlock.runtime.checkpoints.durable_state import DurableState
 from oarlock.runtime.startup.crash_recovery import next_state, recover
 from oarlock.storage.directory import DataDirectory
 from oarlock.storage.errors import Corrupt
@@ -47,6 +48,12 @@ class Crashed:
 
     def snapshot(self) -> Path:
         return self.store.path(publish(self.driver.environment, self.store, self.directory.files))
+
+    def checkpoint(self, *, is_final: bool = False) -> None:
+        with closing(DurableState(self.directory)) as state:
+            state.resume(None)
+            state.follow(self.driver.environment)
+            state.checkpoint(is_final=is_final)
 
     def crash(self, lost_entries: int = 0) -> None:
         self.driver.close()
@@ -83,6 +90,27 @@ def test_changed_command_is_rejected_and_the_state_file_is_kept(
         assert member.state.read_bytes() == before
     member.start(bank())
     assert [path.name for path in member.directory.state.glob("*.mdb")] == ["state-2.mdb"]
+
+
+def test_checkpoint_does_not_hide_a_changed_command(member: Crashed) -> None:
+    """Rules 40 and 46: a rollback would destroy the results of the calls after the checkpoint."""
+    member.checkpoint()
+    member.deposit()
+    member.crash()
+    for _ in range(2):
+        with pytest.raises(CannotApply, match="does not reproduce"):
+            member.start(bank(factor=2))
+    member.start(bank())
+
+
+@pytest.mark.parametrize("is_final", [False, True])
+def test_calls_that_a_checkpoint_covers_are_not_executed_again(member: Crashed, is_final: bool) -> None:
+    member.checkpoint(is_final=is_final)
+    if is_final:  # After a clean stop, it is known that this call has never been executed.
+        member.driver.entries.append(member.driver.batch(member._payload))
+    member.crash()
+    member.start(bank(factor=2))
+    assert member.state.exists()
 
 
 def test_incompatible_class_keeps_the_state_file_for_the_next_start(member: Crashed) -> None:

@@ -11,6 +11,7 @@ from pathlib import Path
 
 import msgspec
 import pytest
+from tests.support.clean_stops import mark_clean_stop
 from tests.support.disk.fake_filesystem import Crash, SimulatedFiles, crash_at, healthy
 from tests.unit.storage.support import PATH, open_directory, put
 
@@ -50,7 +51,7 @@ def test_new_directory_is_created_and_reopened_on_the_real_file_system(tmp_path:
     assert directory.ballast.reserve(1 << 20)
     assert directory.ballast.release() == 1 << 20
     assert directory.ballast.reserved_bytes() == 0
-    directory.mark_clean_stop()
+    mark_clean_stop(directory)
     directory.close()
     again = DataDirectory.open(tmp_path / "new" / "data", "oarlock-0")
     assert (again.identity, again.stopped_cleanly) == (identity, True)
@@ -237,7 +238,7 @@ def test_quarantine_is_atomic_under_a_crash_at_any_operation(survives: float) ->
 def test_clean_stop_marker_is_valid_for_one_start(disk: SimulatedFiles) -> None:
     """Rule 21: durable when it is set, and gone for good before the next process writes anything."""
     directory = open_directory(disk)
-    directory.mark_clean_stop()
+    mark_clean_stop(directory)
     disk.power_loss(0)
     assert open_directory(disk).stopped_cleanly
     disk.power_loss(0)
@@ -246,7 +247,7 @@ def test_clean_stop_marker_is_valid_for_one_start(disk: SimulatedFiles) -> None:
 
 def test_reset_that_fails_on_a_full_disk_clears_the_clean_stop_flag(disk: SimulatedFiles) -> None:
     """Rule 21: its driver has ended, and perhaps could not sync the state; the same process reads it again."""
-    open_directory(disk).mark_clean_stop()
+    mark_clean_stop(open_directory(disk))
     disk.kill()
     directory = open_directory(disk)
     assert directory.stopped_cleanly
@@ -272,7 +273,7 @@ def test_a_process_that_was_killed_did_not_stop_cleanly(disk: SimulatedFiles) ->
 def test_clean_stop_marker_is_consumed_despite_crashes_during_startup(disk: SimulatedFiles) -> None:
     """Rule 21: whatever a start wrote, the start after it never takes the marker of the stop before for its own."""
     directory = open_directory(disk)
-    directory.mark_clean_stop()
+    mark_clean_stop(directory)
     directory.close()
     crashes, opened = 0, False
     while not opened:

@@ -63,6 +63,7 @@ class Checkpointer:
         self._tasks: set[asyncio.Task[bool]] = set()
         self._interval = schedule.interval_bytes(owner.settings.checkpoint_bytes, free_bytes)
         self._work_bytes = 0
+        self.waits_for_log = False
         self._last_logged = (0, 0)  # the term and index of the last entry that the log has reported as durable
         # The next three fields describe the moment at which the last completed checkpoint began.
         self._durable_progress = self._progress()
@@ -73,6 +74,10 @@ class Checkpointer:
     def durable(self) -> Checkpoint | None:
         """The last durable record, or None if the state is still empty or checkpoints are not supported."""
         return self._state.record
+
+    @property
+    def is_running(self) -> bool:
+        return bool(self._tasks)
 
     @property
     def backlog_bytes(self) -> int:
@@ -194,7 +199,9 @@ class Checkpointer:
         await self._in_thread(state.sync, record)
         while owner.core.durable_index < record.index:
             self._check_running()
+            self.waits_for_log = True
             await asyncio.sleep(LOG_POLL_SECONDS)
+        self.waits_for_log = False
         await self._in_thread(state.store, record)
         state.finish(record)
         self._durable_progress, self._durable_spare_bytes, self._durable_at = progress, spare_bytes, started_at
@@ -233,24 +240,29 @@ class Checkpointer:
         await asyncio.gather(*self._tasks)
         try:
             if state.environment is environment and environment.applied.index:
-                environment.flush()
-                record = state.begin(is_final=True)
-                term, index = self._last_logged
-                if self._owner.core.durable_index >= record.index or (term == record.term and index >= record.index):
-                    await self._in_thread(state.sync, record)
-                    await self._in_thread(state.store, record)
-                    state.finish(record)
+                await self._take_final(environment)
         except Exception as error:
             log.error("state_not_synced", why=str(error), effect="the next start uses the previous checkpoint")
         await asyncio.to_thread(self._thread.shutdown)
         state.close()
 
+    async def _take_final(self, environment: Environment) -> None:
+        """Does nothing if the state is ahead of the log, which happens when a leader stops with a full disk."""
+        environment.flush()
+        final = self._state.begin(is_final=True)
+        term, index = self._last_logged
+        if self._owner.core.durable_index >= final.index or (term == final.term and index >= final.index):
+            await self._in_thread(self._state.sync, final)
+            await self._in_thread(self._state.store, final)
+            self._state.finish(final)
+
     # -- deleting ---------------------------------------------------------------------------------------------------
 
     async def delete_state(self, path: Path) -> None:
         """Deletes a closed state file and its side files, unless the record may name it. Errors are only logged."""
-        async with self._lock:  # A canceled caller's `adopt` may still be running.
-            record, followed = self.durable, self._state.name
+        if self._tasks:  # A canceled caller's `adopt` may still be running.
+            await asyncio.wait(self._tasks)
+        record, followed = self.durable, self._state.name
         if path.name == followed or (record is not None and path.name == record.file):
             return
         try:
