@@ -4,8 +4,8 @@ These clients need cluster version 4. Because 0 has that special meaning, they m
 If the store is still at revision 0 when such a client sends a request, the member first raises the revision to 1,
 without a watch event. If no etcd client ever uses the cluster, the store stays at revision 0 until the first write.
 
-etcd's clients also expect that a member never goes back to an earlier revision. A restarted member rebuilds its state
-from a snapshot, which may be older than the revisions that the member had already reported. The member must therefore
+etcd's clients also expect that a member never goes back to an earlier revision. A restarted member continues
+from a checkpoint, which may be older than the revisions that it had already reported. The member must therefore
 catch up before it serves these clients.
 """
 

@@ -9,6 +9,7 @@ import contextlib
 import copy
 import errno
 import itertools
+import os
 import random
 import shutil
 from collections.abc import Callable, Iterator
@@ -152,6 +153,21 @@ def test_checkpoint_is_pinned_before_opening_the_file_writes_to_it(member: Membe
     applied = member.driver.environment.applied.index
     member.restart(WithNewTrees())
     member.write()
+    assert member.check_power_loss() == applied
+
+
+@pytest.mark.filterwarnings("ignore:This process .* is multi-threaded")
+def test_forked_child_does_not_release_the_pin_of_its_parent(member: Member) -> None:
+    """LMDB's table of readers is in shared memory, and a program that embeds a member may fork."""
+    applied = member.driver.environment.applied.index
+    if (child := os.fork()) == 0:
+        try:
+            member.driver.environment._pins.clear()  # The interpreter does this when it exits.
+        finally:
+            os._exit(0)
+    assert os.waitpid(child, 0)[1] == 0
+    for _ in range(3):
+        member.write()
     assert member.check_power_loss() == applied
 
 

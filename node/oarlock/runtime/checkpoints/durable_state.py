@@ -25,9 +25,10 @@ from oarlock.machine.environment import Environment
 from oarlock.machine.errors import CannotApply, NewerState, StateDamaged, WrongState
 from oarlock.machine.interface import StateMachine
 from oarlock.machine.verify import inspect
-from oarlock.storage.checkpoint_record import Checkpoint, RecordFiles
+from oarlock.storage.checkpoint_record import Checkpoint, RecordFiles, read_checkpoint
 from oarlock.storage.directory import DataDirectory
 from oarlock.storage.errors import WalFailed
+from oarlock.storage.filesystem import RealFiles
 
 
 class DurableState:
@@ -174,6 +175,19 @@ def roll_back(directory: DataDirectory, record: Checkpoint) -> Path:
     finally:
         directory.files.close(handle)
     return path
+
+
+def roll_back_offline(state: Path) -> Path:
+    """Returns the recorded file in a copy of a `state` directory, after undoing everything since its checkpoint.
+
+    No member may be using the directory. Raises WrongState, NewerFormat or OSError.
+    """
+    record = read_checkpoint(state, RealFiles())
+    if record is None:
+        raise WrongState(f"{state} has no intact checkpoint record; read a state file or a snapshot directly")
+    with (state / record.file).open("r+b") as file:
+        file.write(meta_page.restored_pages(record.meta_page))
+    return state / record.file
 
 
 def open_checkpoint(directory: DataDirectory, record: Checkpoint, machine: StateMachine) -> Environment:
