@@ -51,7 +51,7 @@ def state_budget(free_bytes: int, own_bytes: int, low_space_bytes: int, *, retai
     """Returns this member's state budget: the largest state size that still leaves disk space for a long history.
 
     If the state grows beyond this budget, the leader compacts all history older than five minutes. Without that
-    compaction, the history could make the state file (which never shrinks) or the snapshots outgrow the volume.
+    compaction, the history could make the state file or the snapshots outgrow the volume.
 
     The sizing guide recommends a volume of five times the data if the member `retains` snapshots, and three times
     otherwise, plus a fixed amount. This function solves those formulas for the state size, but with larger factors,

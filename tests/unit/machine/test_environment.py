@@ -2,17 +2,15 @@
 
 from __future__ import annotations
 
-import resource
 import shutil
 import threading
 from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
 
 import lmdb
 import pytest
 from tests.support.counter_machine import CounterMachine
-from tests.support.state_machine_driver import Driver, apply, never
+from tests.support.state_machine_driver import Driver, apply, disk_full, never
 
 from oarlock.kv import KvMachine, encode_compact, encode_delete, encode_put, get, list_page
 from oarlock.machine import (
@@ -41,17 +39,6 @@ def kv(tmp_path: Path) -> Iterator[Driver]:
     driver = Driver(tmp_path / "state.mdb", KvMachine())
     yield driver
     driver.close()
-
-
-@contextmanager
-def disk_full(path: Path) -> Iterator[None]:
-    """No file can grow beyond what this one has (EFBIG, which LMDB reports as it does ENOSPC: a short write)."""
-    before = resource.getrlimit(resource.RLIMIT_FSIZE)
-    resource.setrlimit(resource.RLIMIT_FSIZE, (path.stat().st_size, before[1]))
-    try:
-        yield
-    finally:
-        resource.setrlimit(resource.RLIMIT_FSIZE, before)
 
 
 def test_a_new_file_is_an_empty_state(kv: Driver) -> None:

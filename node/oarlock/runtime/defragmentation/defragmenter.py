@@ -10,10 +10,12 @@ Invariants:
 from __future__ import annotations
 
 import asyncio
+from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple, Protocol
 
 from oarlock.event_logging import log
+from oarlock.machine.command import MEMBER, Command
 from oarlock.machine.environment import Environment
 from oarlock.machine.errors import StateDamaged, StateOutOfSpace, is_damage
 from oarlock.machine.interface import MaintenanceLimits, StateMachine
@@ -22,6 +24,7 @@ from oarlock.runtime.applier import Applier
 from oarlock.runtime.catch_up import CatchUpOwner, catch_up, write_back
 from oarlock.runtime.checkpoints.checkpointer import Checkpointer
 from oarlock.runtime.defragmentation import schedule
+from oarlock.runtime.disk_space import SLACK_BYTES
 from oarlock.runtime.errors import RequestError, stopping
 from oarlock.runtime.integrity.monitor import Integrity
 from oarlock.runtime.metrics import Counters
@@ -63,6 +66,7 @@ class DefragmenterOwner(CatchUpOwner, Protocol):
     integrity: Integrity
     disk_full: bool
 
+    def submit(self, command: Command, waiter: None, *, grows: bool) -> None: ...
     def maintain(self, pinned: int | None) -> bool: ...
     async def retire_state(self, environment: Environment) -> None: ...
 
@@ -152,7 +156,20 @@ class Defragmenter:
             owner.replica.reports.turns.stage = Stage.IDLE
         owner.metrics.defragmentations += 1
         log.info("defragmentation_finished", **result._asdict(), seconds=round(self._now() - started_at, 3))
+        self._allow_smaller_snapshot(result.after_bytes)
         return result
+
+    def _allow_smaller_snapshot(self, state_bytes: int) -> None:
+        """Proposes an empty command, which has no effect, if the newest snapshot was taken before the sweep.
+
+        The snapshot schedule replaces an oversized snapshot, but it can take only one snapshot for each log index.
+        """
+        owner, environment, newest = self._owner, self._applier.environment, self._owner.snapshots.newest
+        if owner.halted or newest is None or newest.index < environment.applied.index:
+            return
+        if newest.size_bytes > 2 * state_bytes + SLACK_BYTES:
+            with suppress(RequestError):  # Any later entry serves the same purpose.
+                owner.submit(environment.access.build_command(MEMBER, b""), None, grows=False)
 
     async def _supervise(self, pins: Pins) -> Defragmented:
         """Does the work in a task that an obstacle can cancel, and then deletes the file that is not in use."""
