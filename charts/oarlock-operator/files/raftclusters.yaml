@@ -871,8 +871,9 @@ spec:
                 - message: clientCA requires the mode Permissive or Required
                   rule: '!has(self.clientCA) || self.mode != ''Off'''
               snapshots:
-                description: Triggers for additional snapshots. Regardless of this field, each member takes snapshots automatically
-                  as its log grows.
+                description: Triggers for additional snapshots. Regardless of this field, each member truncates its log automatically.
+                  A member that does not retain snapshots (see `retainSnapshots`) deletes each additional snapshot after two
+                  minutes.
                 properties:
                   entries:
                     minimum: 100
@@ -1631,6 +1632,9 @@ spec:
                           description: The last snapshot request that the operator passed on to this member. A request is
                             identified by the value of the oarlock.dev/snapshot-now annotation.
                           type: string
+                        pendingRequest:
+                          type: string
+                          description: The request for which this member is still taking a snapshot.
                       required:
                       - time
                       type: object
