@@ -38,6 +38,7 @@ class LogIndex:
     """The positions of the log's entries. Any thread may call any method.
 
     `skipped` are the segments before the first frame that is added, and `skipped_from` is their first log index.
+    The last of them may stand for only the beginning of a segment file.
     """
 
     def __init__(self, files: FileSystem, skipped: Sequence[Segment] = (), skipped_from: int = 0) -> None:
@@ -46,13 +47,15 @@ class LogIndex:
         self._spans: list[_Span] = []
         self._skipped = list(skipped)
         self._last = 0
-        self._floor = skipped_from  # No entry before this index can be read.
+        self._skipped_from = skipped_from
+        self._floor = 1  # The index after the last snapshot marker.
 
     @property
     def first_index(self) -> int:
         """No earlier entry can be read. Indexing a skipped segment can reveal that the log starts later."""
         with self._lock:
-            return max(self._floor, self._spans[0].first if self._spans and not self._skipped else 1)
+            indexed_from = self._spans[0].first if self._spans else 1
+            return max(self._floor, min(indexed_from, self._skipped_from) if self._skipped else indexed_from)
 
     def add(self, segment: Segment, offset: int, frame: Frame, keeps_tail: bool) -> None:
         """Records the next frame of the log, which is at `offset` in `segment`."""
@@ -75,15 +78,15 @@ class LogIndex:
     def remove(self, segment: Segment) -> None:
         """Forgets the oldest segment. Call this method before the file is deleted."""
         with self._lock:
-            if self._skipped and self._skipped[0] is segment:
+            if self._skipped and self._skipped[0].sequence == segment.sequence:
                 del self._skipped[0]
-                self._floor = max(self._floor, segment.max_index + 1)
+                self._skipped_from = segment.max_index + 1
             del self._spans[: bisect_right(self._spans, segment.sequence, key=lambda span: span.segment.sequence)]
 
     def must_extend(self, index: int) -> bool:
         """Returns whether another skipped segment must be indexed in order to find the entry at `index`."""
         with self._lock:
-            return bool(self._skipped) and self._floor <= index < self._spans[0].first
+            return bool(self._skipped) and max(self._floor, self._skipped_from) <= index < self._spans[0].first
 
     def extend(self) -> None:
         """Checks and indexes the newest skipped segment. Raises LogDamaged or OSError."""
@@ -91,7 +94,7 @@ class LogIndex:
             if not self._skipped:
                 return
             segment = self._skipped[-1]
-        part, end = LogIndex(self._files, [segment]), SEGMENT_HEADER_BYTES
+        part, end = LogIndex(self._files), SEGMENT_HEADER_BYTES
         try:
             for header, frame in read_frames(self._files, segment, end, segment.end):
                 part.add(segment, end, frame, header.keeps_tail)

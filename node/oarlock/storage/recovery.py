@@ -19,8 +19,8 @@ Invariants:
       segment 5 [ f     ]
       segment 6 [ d e f settle ]       After: the first frame follows c, so segment 4 ends at c and 5 is ignored.
 
-* Recovery can skip the frames of segments that a checkpoint covers. The result is the same as if those segments had
-  been deleted. Their frames are checked before any later use (safety rule 48, log tail).
+* Recovery can skip the oldest frames if a checkpoint covers them. The result is the same as if those frames had
+  been deleted. They are checked before any later use (safety rule 48, log tail).
 """
 
 from __future__ import annotations
@@ -43,6 +43,7 @@ from oarlock.storage.frame import (
     Frame,
     Header,
     LogPosition,
+    decode_frame,
     decode_header,
     frame_bytes,
     headers_after,
@@ -50,6 +51,7 @@ from oarlock.storage.frame import (
 from oarlock.storage.log_index import LogIndex
 from oarlock.storage.replay import Gap, Outline, Replay
 from oarlock.storage.segment import (
+    READ_BYTES,
     SEGMENT_HEADER_BYTES,
     Segment,
     decode_segment_header,
@@ -61,6 +63,7 @@ from oarlock.storage.segment import (
 from oarlock.storage.stored_entries import StoredEntries
 
 MEMORY_BYTES = 64 << 20
+PROBE_BYTES = 1 << 20  # Within a segment, recovery looks for a frame to start from at multiples of this offset.
 
 
 @dataclass(frozen=True, slots=True)
@@ -118,18 +121,24 @@ class _SegmentStart:
 def scan(directory: Path, files: FileSystem, needed_from: int = 0, memory_bytes: int = MEMORY_BYTES) -> LogScan:
     """Reads and validates the log in `directory`. Raises Corrupt, NewerFormat or OSError.
 
-    Skips the segments before the entry at `needed_from`, and keeps about `memory_bytes` of committed entries in memory.
+    Skips most frames before the entry at `needed_from`, and keeps about `memory_bytes` of committed entries in memory.
     """
     starts = {sequence: _read_segment_start(directory, files, sequence) for sequence in list_segments(directory, files)}
     chain = _chain(starts)
     live = [starts[sequence].segment for sequence in chain]
     links = [starts[sequence].first for sequence in chain]
     limits = [link.follows.offset for link in links[1:] if link is not None] + [last.size_bytes for last in live[-1:]]
-    skipped, skipped_from = _skip(files, live, limits, needed_from) if needed_from and all(links) else (0, 0)
-    reader = _LogReader(files, live[:skipped], skipped_from, memory_bytes)
+    skipped: list[Segment] = []
+    count, skipped_from, offset = 0, 0, SEGMENT_HEADER_BYTES
+    if needed_from and live and all(links):
+        count, skipped_from = _skip(files, live, limits, needed_from)
+        skipped = live[:count]
+        if (part := _skip_within(files, live[count], limits[count], needed_from)) is not None:
+            skipped, offset = [*skipped, part], part.end
+    reader = _LogReader(files, skipped, skipped_from, memory_bytes)
     end = ORIGIN
-    for segment, limit in zip(live[skipped:], limits[skipped:], strict=True):
-        end = reader.segment(segment, limit)
+    for segment, limit in zip(live[count:], limits[count:], strict=True):
+        end, offset = reader.segment(segment, offset, limit), SEGMENT_HEADER_BYTES
         if end.offset != limit:
             break
     cut_bytes = _check_rest(starts, files, end)
@@ -213,7 +222,27 @@ def _skip(files: FileSystem, live: list[Segment], limits: list[int], needed_from
         if entry is not None and entry.index <= (first or needed_from):
             count, first, time_ms = count or at, entry.index, entry.time_ms
     # Damage can hide where the log starts. The log then counts as complete, so that a read finds the damage.
-    return count, first if count and is_intact else 0
+    return count, first if is_intact else 0
+
+
+def _skip_within(files: FileSystem, segment: Segment, limit: int, needed_from: int) -> Segment | None:
+    """Returns the beginning of a segment that is not needed for the log from `needed_from` on, if one is found.
+
+    Decoding a whole segment of small frames would take most of a second. Like a segment, the remaining part starts with
+    a frame whose watermark confirms everything before it.
+    """
+    handle = files.open(segment.path)
+    try:
+        for base in reversed(range(PROBE_BYTES, limit, PROBE_BYTES)):
+            data = files.read(handle, min(READ_BYTES, limit - base), base)
+            headers = headers_after(data, 0, segment.sequence, segment.nonce, base)
+            header = next((one for one in headers if one.entries and one.watermark == one.position), None)
+            frame = decode_frame(data, header, base) if header is not None else None
+            if header is not None and frame is not None and frame.entries[0].index <= needed_from:
+                return replace(segment, end=header.position.offset, max_index=frame.entries[0].index - 1)
+    finally:
+        files.close(handle)
+    return None
 
 
 def _first_entry(files: FileSystem, segment: Segment, limit: int) -> tuple[Entry | None, bool]:
@@ -253,12 +282,12 @@ class _LogReader:
         indexes = range(replay.first_index, recent[-1].index + 1)
         return StoredEntries(self.index, indexes, recent, replay.trimmed_configurations)
 
-    def segment(self, segment: Segment, limit: int) -> LogPosition:
-        """Reads one segment up to the offset `limit`. Returns the position at which its live frames end."""
-        segment.end = SEGMENT_HEADER_BYTES
+    def segment(self, segment: Segment, start: int, limit: int) -> LogPosition:
+        """Reads one segment between two offsets. Returns the position at which its live frames end."""
+        segment.end = start
         with closing(read_frames(self._files, segment, segment.end, limit)) as frames:
             for header, frame in frames:
-                if segment.end == SEGMENT_HEADER_BYTES and not self._connects(header):
+                if segment.end == start and not self._connects(header):
                     break
                 try:
                     self.replay.add(frame, header.keeps_tail)

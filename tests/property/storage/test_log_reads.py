@@ -31,6 +31,7 @@ CONFIGURATION = first_entry("abc").data
 def small_limits(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(log_index, "SPAN_BYTES", 1000)
     monkeypatch.setattr(segment, "READ_BYTES", 300)
+    monkeypatch.setattr(recovery, "PROBE_BYTES", 512)
     monkeypatch.setattr(recovery, "CHUNK_BYTES", 128)
     monkeypatch.setattr(stored_entries, "WINDOW_BYTES", 500)
 
@@ -170,6 +171,14 @@ def test_recovery_holds_neither_the_log_nor_a_segment_in_memory(tmp_path: Path) 
     base, rest = part_in_memory(base_of(None), recovered.entries)
     assert (base.placed.index, base.index + len(rest)) == (1, 200)
     assert len(rest) < 20
+
+
+@pytest.mark.usefixtures("small_limits")
+def test_recovery_starts_within_the_segment_of_the_checkpoint() -> None:
+    disk = SimulatedFiles(random.Random(0))
+    filled(disk)
+    for needed in range(1, 41):
+        assert needed - 2 <= reopen(disk, needed_from=needed)[1].entries[0].index <= needed
 
 
 def formats(disk: SimulatedFiles) -> set[int]:
