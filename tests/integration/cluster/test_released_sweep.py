@@ -1,4 +1,4 @@
-"""This version and release 0.2.0 can each use a state file that the other has swept (safety rule 34)."""
+"""This version and earlier releases can each use a state file that the other has swept (safety rule 34)."""
 
 from __future__ import annotations
 
@@ -48,3 +48,22 @@ def test_this_version_and_release_0_2_continue_each_others_sweep(tmp_path: Path)
     driver.commands(encode_delete(b"a"), encode_compact(4))
     assert history_of(driver) == (4, 1)
     driver.close()
+
+
+def test_release_0_3_opens_a_state_until_it_has_checked_records(tmp_path: Path) -> None:
+    """Rule 50 (record checks). Afterward, the release reports a newer state, and not damage."""
+    driver = Driver(tmp_path / "state.mdb", KvMachine())
+    driver.version(4)
+    driver.commands(encode_put(b"a", bytes(9000)), encode_put(b"a", bytes(9001)), encode_compact(2))
+    state_hash = driver.environment.state_hash
+    driver.close()
+    command = [*releases.python("1fb3915a", tmp_path / "release"), "-c", SWEEP_WITH_THE_RELEASE, driver.path]
+    assert subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True).stdout.strip() == state_hash
+
+    driver.reopen()
+    driver.version(5)
+    driver.close()
+    assert (
+        "NewerState: the state has format 2"
+        in subprocess.run(command, check=False, capture_output=True, text=True).stderr
+    )
