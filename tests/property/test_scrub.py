@@ -1,4 +1,4 @@
-"""Rule 50 (record checks): under concurrent writes, the scrub finishes, finds lost records and raises no false alarm."""
+"""Rule 50 (record checks): under writes, the scrub finishes, finds lost records and raises no false alarm."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def test_scrub_of_a_changing_store_finishes_without_a_false_alarm(tmp_path: Path
                 job.commit()
             for _ in range(rng.choice((0, 0, 0, 12))):
                 environment.maintain(0.5, TickingClock())
-            if rng.random() < 0.7 and scrub.step(rng.choice((1, 1000, 9000))):
+            if rng.random() < 0.7 and scrub.step(rng.choice((1, 1000, 20_000))):
                 scrub, passes = Scrub(environment), passes + 1
         assert passes >= 5
         environment.flush()

@@ -130,9 +130,9 @@ def check_trees_exist(txn: lmdb.Transaction[bytes], tree: Tree, names: tuple[str
             raise RecordDamaged(f"the tree {missing[0]!r} is missing")
 
 
-def _visit_record(trees: Trees, key: bytes, content: bytes, previous: bytes) -> tuple[int, int]:
+def _visit_record(trees: Trees, key: bytes, content: bytes, previous: bytes) -> int:
     state_records.read(trees.txn, trees.named[STATE], key)
-    return 0, 0
+    return 0
 
 
 def _check_format(trees: Trees) -> None:

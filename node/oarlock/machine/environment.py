@@ -44,7 +44,7 @@ from oarlock.machine.errors import (
 )
 from oarlock.machine.interface import UNCONSTRAINED, MaintenanceLimits, StateMachine, Tree, Trees
 from oarlock.machine.map_size import map_bytes
-from oarlock.machine.shared_transaction import Reader, SharedTransaction, Transaction
+from oarlock.machine.shared_transaction import Reader, SharedTransaction, Transaction, begin_reading
 from oarlock.machine.thread_reader import ThreadReader
 from oarlock.machine.tree_handles import TreeHandles
 from oarlock.raft.types import Entry, PlacedConfiguration
@@ -287,7 +287,7 @@ class Environment:
 
     def pin(self) -> tuple[StateContent, str]:
         """Protects the pages of the last committed transaction from reuse, and returns its content and state hash."""
-        txn, tree = self._env.begin(), self._own.state
+        txn, tree = begin_reading(self._env), self._own.state
         position, placed = applied_metadata.read_position(txn, tree), applied_metadata.read_configuration(txn, tree)
         head, access = self.machine.head(Trees(txn, self._named)), read_auth_state(txn, tree)
         digest = applied_metadata.configuration_digest(placed)
@@ -316,7 +316,7 @@ class Environment:
         """
         self.flush()
         reader = ThreadReader(
-            Trees(self._env.begin(), self._named), self._own, self._committed, self._thread_readers.discard
+            Trees(begin_reading(self._env), self._named), self._own, self._committed, self._thread_readers.discard
         )
         self._thread_readers.add(reader)
         return reader

@@ -200,12 +200,12 @@ def delete_records(trees: Trees) -> None:
     trees.txn.drop(trees.named[EXPIRY], delete=False)
 
 
-def _visit_record(trees: Trees, key: bytes, data: bytes, previous: bytes) -> tuple[int, int]:
+def _visit_record(trees: Trees, key: bytes, data: bytes, previous: bytes) -> int:
     expires_ms = decoded(_decoder, data).expires_ms
     if expires_ms < 0:
         raise damaged(RECORDS, key, "is malformed")
     _EXPIRY.require(trees, expires_ms.to_bytes(8, "big") + key)
-    return _digest(key, data), 0
+    return _digest(key, data)
 
 
 def _stored_digest(trees: Trees) -> int:

@@ -22,29 +22,19 @@ A copy of that file is a snapshot, and opening the copy restores the state.
 from __future__ import annotations
 
 import struct
-from collections.abc import Callable, Generator, Iterator, Mapping
-from typing import TYPE_CHECKING, NamedTuple, Protocol, TypeAlias
+from collections.abc import Callable, Generator, Iterator
+from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from msgspec import Struct
 
 from oarlock.machine.command import Result
 from oarlock.machine.errors import CannotApply
+from oarlock.machine.trees import Tree as Tree
+from oarlock.machine.trees import Trees as Trees
 
 if TYPE_CHECKING:
-    import lmdb
-
     from oarlock.machine.permissions import Permissions
     from oarlock.machine.tree_check import TreeCheck
-
-Tree: TypeAlias = "lmdb._Database"
-"""The handle of a named LMDB database, as passed in the `db=` argument of LMDB calls."""
-
-
-class Trees(NamedTuple):
-    """A state machine's view of one transaction, for example `trees.txn.get(key, db=trees.named["counts"])`."""
-
-    txn: lmdb.Transaction[bytes]
-    named: Mapping[str, Tree]
 
 
 class PinnedTrees(Trees):
@@ -186,6 +176,10 @@ class Inspector(Protocol):
     def trees(self) -> tuple[str, ...]:
         """The names of the state machine's trees. A new version may add trees."""
 
+    @property
+    def tree_checks(self) -> tuple[TreeCheck, ...]:
+        """The checks of the trees, for the scrub and for copies. Without any, `verify_content` checks the copies."""
+
     def check(self, trees: Trees) -> None:
         """Raises CannotApply if the running code cannot use the stored state. Called when a state file is opened."""
 
@@ -210,14 +204,12 @@ class StateMachine(Inspector, Protocol):
     * `executes_since` is the first cluster version in which only the leader executes commands (see `ExecutingMachine`).
       It is 0 if every member always applies the commands itself.
     * `activation_failure` explains why this member last failed to activate `class_version`, or is "".
-    * `tree_checks` describes how the scrub checks the state machine's trees.
     """
 
     hold: str
     activation_failure: str
     kept_result_bytes: int
     executes_since: int
-    tree_checks: tuple[TreeCheck, ...]
 
     @property
     def class_version(self) -> int:

@@ -38,7 +38,7 @@ from oarlock.machine.checksums import (
 if TYPE_CHECKING:
     import lmdb
 
-    from oarlock.machine.interface import Trees
+    from oarlock.machine.trees import Trees
 
 Cursor: TypeAlias = "lmdb.Cursor[bytes]"
 

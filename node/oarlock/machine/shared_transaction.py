@@ -14,6 +14,7 @@ Jobs are not nested write transactions, because LMDB would copy its list of free
 
 from __future__ import annotations
 
+import gc
 import weakref
 from collections.abc import Callable, Mapping, Sequence
 from typing import TypeAlias
@@ -121,12 +122,25 @@ class Reader:
         if self._pending.entries:
             txn, self._end = self._pending.open_view(), self._pending.close_view
         else:
-            txn = self._env.begin()
+            txn = begin_reading(self._env)
             self._end = txn.abort
         return self._view_type(txn, self._named)
 
     def __exit__(self, *_: object) -> None:
         self._end()
+
+
+def begin_reading(env: lmdb.Environment) -> Transaction:
+    """Starts a read transaction.
+
+    An ended transaction occupies one of LMDB's reader slots until its object is freed. The tracebacks of failed reads
+    can hold these objects in reference cycles, and a member rarely collects garbage.
+    """
+    try:
+        return env.begin()
+    except lmdb.ReadersFullError:
+        gc.collect()
+        return env.begin()
 
 
 def abort_if_alive(reference: weakref.ref[Transaction]) -> None:

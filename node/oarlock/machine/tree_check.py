@@ -20,7 +20,7 @@ from oarlock.machine.errors import RecordDamaged
 from oarlock.machine.records import ALL, RecordTree, has_checksums
 
 if TYPE_CHECKING:
-    from oarlock.machine.interface import Trees
+    from oarlock.machine.trees import Trees
 
 RECORD_COST_BYTES: Final = 256
 """Each record counts as this many additional bytes, so that a step over small records takes a bounded time."""
@@ -31,16 +31,20 @@ _KEPT_SUMS: Final = 4
 class TreeCheck(NamedTuple):
     """Describes how the records of one tree are checked, in addition to their checksums and their order.
 
-    `visit` receives a record's key, at least `size` bytes of its content, and the preceding key. It returns the
-    record's share of the sum and the number of bytes that it read from other trees, or raises RecordDamaged.
+    `visit` receives a record's key, its content, and the preceding key. It returns the
+    record's share of the sum, or raises RecordDamaged.
     `stored_sum` returns the expected sum. `finish` runs once, after the last record.
+
+    Only the scrub calls `find_counterpart` for each key. The check of a copy counts the records instead, which avoids
+    random reads. `reads_in_file_order` is False if reading ahead in a compact copy would be wasteful.
     """
 
     records: RecordTree
-    visit: Callable[[Trees, bytes, bytes, bytes], tuple[int, int]] = lambda trees, key, content, previous: (0, 0)
+    visit: Callable[[Trees, bytes, bytes, bytes], int] = lambda trees, key, content, previous: 0
     stored_sum: Callable[[Trees], int] = lambda trees: 0
     finish: Callable[[Trees], None] = lambda trees: None
-    size: int = ALL
+    find_counterpart: Callable[[Trees, bytes], None] | None = None
+    reads_in_file_order: bool = True
 
 
 class RunningSum:
@@ -54,14 +58,14 @@ class RunningSum:
     def __init__(self, tree: str, position: bytes, end: bytes, total: int) -> None:
         self.tree, self.position, self.end = tree, position, end
         self.total, self.partial = total, 0
-        self.backlog = 0  # the number of records by which the rest of the walk has become longer
+        self.backlog = 0  # To get closer to its end, the walk reads two records for each new record ahead of it.
         self._earlier: deque[tuple[int, int]] = deque(maxlen=_KEPT_SUMS)
 
     def add(self, key: bytes, difference: int, is_new: bool) -> None:
         """Reports a write that changes the sum of the tree by `difference`."""
         self.total += difference
         if self.position < key <= self.end:
-            self.backlog += is_new
+            self.backlog += 2 * is_new
         else:
             self.partial += difference
 
@@ -105,26 +109,28 @@ class TreeWalk:
             raise RecordDamaged(f"the tree {self._check.records.name!r} has a malformed record: {error}") from error
 
     def _step(self, trees: Trees, budget: int) -> int:
-        records, visit, stored_sum, finish, size = self._check
+        records, visit, stored_sum, finish, find_counterpart, _ = self._check
         cursor, total = records.cursor(trees), stored_sum(trees)
         if self.sum is None or not self.sum.select(total):
             self.sum = RunningSum(records.name, self._start, cursor.key() if cursor.last() else b"", total)
         previous, end = self.sum.position, self.sum.end
         digests = count = 0
-        key, content = records.seek(trees, cursor, previous, size)
+        key, content = records.seek(trees, cursor, previous)
         if key and key == previous:
-            key, content = records.next(trees, cursor, key, size)
+            key, content = records.next(trees, cursor, key)
         while key and (budget > 0 or not count):
-            digest, other_bytes = visit(trees, key, content, previous)
+            digest = visit(trees, key, content, previous)
             if key > end:  # It has been visited nevertheless, because a damaged key must not end the walk.
                 key = b""
                 break
             # A cursor that moves from record to record never compares the keys in the branch pages.
             if not records.cursor(trees).set_key(key):
                 raise damaged(records.name, key, "cannot be found by its key")
+            if find_counterpart is not None:
+                find_counterpart(trees, key)
             digests, count, previous = digests + digest, count + 1, key
-            budget -= RECORD_COST_BYTES + len(content) + other_bytes
-            key, content = records.next(trees, cursor, key, size)
+            budget -= RECORD_COST_BYTES + len(content)
+            key, content = records.next(trees, cursor, key)
         self.sum.advance(previous, digests, count)
         self.position, self.visited = previous, self.visited + count
         if key:
@@ -140,7 +146,7 @@ def check_trees(trees: Trees, checks: Iterable[TreeCheck]) -> None:
     """Checks complete trees in one transaction, in constant memory. Raises RecordDamaged."""
     for check in checks:
         if check.records.name in trees.named:  # A file from an earlier release may lack the tree.
-            walk = TreeWalk(check)
+            walk = TreeWalk(check._replace(find_counterpart=None))
             walk.step(trees, ALL)
             if walk.visited != check.records.count(trees):
                 raise RecordDamaged(f"records are missing from the tree {check.records.name!r}")

@@ -87,10 +87,11 @@ def run_check(check: Check, machine: Inspector) -> Verdict:
         _check_pages(path, check.meta_pages)
         if not check.records:
             return Verdict("intact")
-        with _open_lock, _open_read_only(path) as env:
+        readahead = all(tree.reads_in_file_order for tree in machine.tree_checks)
+        with _open_lock, _open_read_only(path, readahead=readahead) as env:
             own, named = _open_trees(env, (STATE, RECORDS, EXPIRY)), _open_trees(env, machine.trees)
             with env.begin() as txn:
-                report = _verify_records(Trees(txn, named), own, machine, b"")
+                report = _verify_records(Trees(txn, named), own, machine, None)
     except (NewerState, CannotApply) as e:
         return Verdict("foreign", str(e))
     except WrongState as e:
@@ -156,7 +157,8 @@ def _inspect(trees: Trees, own: Mapping[str, Tree], machine: Inspector, prefix: 
     return report
 
 
-def _verify_records(trees: Trees, own: Mapping[str, Tree], machine: Inspector, prefix: bytes) -> StateReport:
+def _verify_records(trees: Trees, own: Mapping[str, Tree], machine: Inspector, prefix: bytes | None) -> StateReport:
+    """If `prefix` is None, the report need not summarize the content, which saves reading it in key order."""
     txn, tree = trees.txn, own[STATE]
     if not applied_metadata.check(txn, tree, machine.name):
         raise StateDamaged("the record of the state's format is missing")
@@ -167,7 +169,11 @@ def _verify_records(trees: Trees, own: Mapping[str, Tree], machine: Inspector, p
             f" {machine.version}; upgrade oarlock first"
         )
     check_trees(Trees(txn, {**trees.named, **own}), (applied_metadata.CHECK, *idempotency.CHECKS))
-    content = machine.verify_content(trees, prefix)
+    if prefix is None and machine.tree_checks:
+        check_trees(trees, machine.tree_checks)
+        content = ContentSummary(0, "")
+    else:
+        content = machine.verify_content(trees, prefix or b"")
     written_ms, placed = applied_metadata.read_last_write_ms(txn, tree), applied_metadata.read_configuration(txn, tree)
     return StateReport(
         machine.name, written_ms, position, placed, machine.head(trees), read_auth_state(txn, tree), content
@@ -177,12 +183,12 @@ def _verify_records(trees: Trees, own: Mapping[str, Tree], machine: Inspector, p
 @contextmanager
 def _open_verified(path: Path) -> Iterator[lmdb.Environment]:
     _check_pages(path)
-    with _open_read_only(path) as env:
+    with _open_read_only(path, readahead=False) as env:  # The values are read in key order, not in file order.
         yield env
 
 
 @contextmanager
-def _open_read_only(path: Path) -> Iterator[lmdb.Environment]:
+def _open_read_only(path: Path, *, readahead: bool = True) -> Iterator[lmdb.Environment]:
     try:
         with (
             convert_space_errors,
@@ -192,6 +198,7 @@ def _open_read_only(path: Path) -> Iterator[lmdb.Environment]:
                 subdir=False,
                 readonly=True,
                 lock=False,
+                readahead=readahead,
                 max_dbs=_MAX_TREES,
                 lib_version=1,
             ) as env,

@@ -19,8 +19,9 @@ from oarlock.typed.rows.stored import HEAD_RECORDS, ROW_RECORDS
 _HEAD_CHECK = TreeCheck(HEAD_RECORDS)
 _ROWS_CHECK = TreeCheck(
     ROW_RECORDS,
-    lambda trees, key, value, previous: (digest(key, value), 0),
+    lambda trees, key, value, previous: digest(key, value),
     lambda trees: int.from_bytes(read_metadata(trees).digest, "big"),
+    reads_in_file_order=False,  # The pages of large rows are in the order in which they were written.
 )
 CHECKS: tuple[TreeCheck, ...] = (_HEAD_CHECK, _ROWS_CHECK)
 
@@ -31,7 +32,7 @@ def verify_content(trees: Trees, prefix: bytes) -> ContentSummary:
         raise CannotRestore("a custom state machine has no keys to select by prefix; restore it without a prefix")
     content = sha256()
 
-    def visit(trees: Trees, key: bytes, value: bytes, previous: bytes) -> tuple[int, int]:
+    def visit(trees: Trees, key: bytes, value: bytes, previous: bytes) -> int:
         content.update(hashed(key, value))
         return _ROWS_CHECK.visit(trees, key, value, previous)
 
@@ -55,6 +56,7 @@ class AnyMachine:
 
     version = LATEST_VERSION
     trees = TREES
+    tree_checks = CHECKS
 
     def __init__(self, name: str) -> None:
         self.name = name

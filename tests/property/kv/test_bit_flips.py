@@ -18,11 +18,11 @@ from oarlock.etcd_snapshot.export_buckets import buckets_of
 from oarlock.kv import KvMachine, browsing, encode_compact, encode_delete, encode_put, get, history, leases, list_page
 from oarlock.kv.commands import Compare, DeleteKeys, Enter, GrantLease, Operator, RevokeLease, Target, Txn, encode
 from oarlock.kv.revision_hash import RevisionHasher
-from oarlock.machine import Batch, Command, Environment, RecordDamaged, Trees, encode_batch
+from oarlock.machine import Batch, Command, Environment, RecordDamaged, StateDamaged, Trees, encode_batch
 from oarlock.machine.auth import IssueToken, encode_change
 from oarlock.machine.command import MEMBER
 from oarlock.machine.permissions import Permissions
-from oarlock.machine.verify import Check, run_check
+from oarlock.machine.verify import Check, inspect, run_check
 from oarlock.raft.types import Entry, EntryKind
 
 FLIPS = 150
@@ -119,6 +119,9 @@ def test_flipped_bit_never_changes_a_result_and_is_found(tmp_path: Path, seed: i
         # A changed key in a branch page is harmless while it still separates the same records.
         assert verdict == "damaged" or (verdict, span.kind) == ("intact", "branch"), (span, bit)
         found[span.kind] += verdict == "damaged"
+        if verdict == "damaged":
+            with pytest.raises(StateDamaged):
+                inspect(path, KvMachine())
         try:
             environment = Environment.open(path, KvMachine())
         except RecordDamaged:

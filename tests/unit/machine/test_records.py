@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import random
 from collections.abc import Iterator
 from contextlib import closing
@@ -144,3 +145,15 @@ def test_scrub_finds_every_missing_and_extra_record(old: Driver, version: int) -
                     scrub(environment)
                 overwrite(environment, tree, changed, original)
     scrub(environment)
+
+
+def test_failed_reads_do_not_exhaust_the_reader_slots(new: Driver) -> None:
+    gc.disable()
+    try:
+        for _ in range(130):  # LMDB has 126 slots.
+            with new.environment.reader() as trees:
+                assert get(trees, b"a") is None
+                cycle: list[object] = [trees]  # An exception and its traceback form such a cycle.
+                cycle.append(cycle)
+    finally:
+        gc.enable()

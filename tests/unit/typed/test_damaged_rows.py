@@ -1,4 +1,4 @@
-"""Rule 50 (record checks): user code cannot hide a damaged row, and no record of a custom state machine exceeds a page."""
+"""Rule 50 (record checks): user code cannot hide a damaged row, and no record exceeds a page."""
 
 from __future__ import annotations
 

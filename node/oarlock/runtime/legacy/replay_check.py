@@ -126,6 +126,7 @@ class _AnyVersion:
     def __init__(self, machine: StateMachine) -> None:
         self._machine = machine
         self.name, self.version, self.trees = machine.name, machine.version, machine.trees
+        self.tree_checks = machine.tree_checks
 
     def check(self, trees: Trees) -> None:
         """Skips the check that the state machine class is compatible with the stored state."""
