@@ -2368,7 +2368,77 @@ data:
           "type": "prometheus",
           "uid": "${datasource}"
          },
-         "description": "Size of each member's Raft log on disk. Normal: a sawtooth pattern, because old segments are deleted after each snapshot. If the log grows for hours, snapshots are failing (see 'Snapshots'), or a snapshot transfer or a slow peer still needs the segments.",
+         "description": "Entries per second that each member reads from its Raft log on disk, and failed reads. Normal: zero, except while a member catches up. A failed read indicates a damaged disk.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 8,
+            "lineWidth": 1,
+            "showPoints": "auto"
+           },
+           "unit": "ops"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 8,
+          "w": 8,
+          "x": 0,
+          "y": 78
+         },
+         "id": 41,
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "sum by (pod) (rate(oarlock_wal_read_entries_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
+           "instant": false,
+           "legendFormat": "{{pod}}",
+           "range": true,
+           "refId": "A"
+          },
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "sum by (pod) (rate(oarlock_wal_read_failures_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
+           "instant": false,
+           "legendFormat": "{{pod}} failed",
+           "range": true,
+           "refId": "B"
+          }
+         ],
+         "title": "Log reads",
+         "transparent": false,
+         "type": "timeseries"
+        },
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "description": "Size of each member's Raft log on disk. Normal: up to 256 MiB, plus the log that retained snapshots need. If the log grows for hours, checkpoints or snapshots are failing (see 'Snapshots'), or a snapshot transfer or a slow peer still needs the segments.",
          "fieldConfig": {
           "defaults": {
            "custom": {
@@ -2385,10 +2455,10 @@ data:
          "gridPos": {
           "h": 8,
           "w": 8,
-          "x": 0,
+          "x": 8,
           "y": 78
          },
-         "id": 41,
+         "id": 42,
          "options": {
           "legend": {
            "calcs": [
@@ -2444,10 +2514,10 @@ data:
          "gridPos": {
           "h": 8,
           "w": 8,
-          "x": 8,
+          "x": 16,
           "y": 78
          },
-         "id": 42,
+         "id": 43,
          "options": {
           "legend": {
            "calcs": [
@@ -2514,10 +2584,10 @@ data:
          "gridPos": {
           "h": 8,
           "w": 8,
-          "x": 16,
-          "y": 78
+          "x": 0,
+          "y": 86
          },
-         "id": 43,
+         "id": 44,
          "options": {
           "legend": {
            "calcs": [
@@ -2583,9 +2653,9 @@ data:
         "h": 1,
         "w": 24,
         "x": 0,
-        "y": 86
+        "y": 94
        },
-       "id": 44,
+       "id": 45,
        "panels": [
         {
          "datasource": {
@@ -2610,9 +2680,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 87
+          "y": 95
          },
-         "id": 45,
+         "id": 46,
          "interval": "1m",
          "options": {
           "legend": {
@@ -2685,7 +2755,7 @@ data:
           "type": "prometheus",
           "uid": "${datasource}"
          },
-         "description": "Log entries that each member has applied since its last snapshot, and may have to replay after a crash. Normal: a sawtooth pattern. If the value grows for hours, snapshots are failing.",
+         "description": "Log entries since the last snapshot, for the members that retain snapshots. Normal: a sawtooth pattern. If the value grows for hours, snapshots are failing.",
          "fieldConfig": {
           "defaults": {
            "custom": {
@@ -2703,9 +2773,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 8,
-          "y": 87
+          "y": 95
          },
-         "id": 46,
+         "id": 47,
          "options": {
           "legend": {
            "calcs": [
@@ -2728,7 +2798,7 @@ data:
             "type": "prometheus",
             "uid": "${datasource}"
            },
-           "expr": "max by (pod) (oarlock_raft_applied_index{namespace=\"$namespace\",pod=~\"$pod\"} - oarlock_snapshot_last_index{namespace=\"$namespace\",pod=~\"$pod\"})",
+           "expr": "max by (pod) (oarlock_raft_applied_index{namespace=\"$namespace\",pod=~\"$pod\"} - oarlock_snapshot_last_index{namespace=\"$namespace\",pod=~\"$pod\"} unless oarlock_snapshots_retained{namespace=\"$namespace\",pod=~\"$pod\"} == 0)",
            "instant": false,
            "legendFormat": "{{pod}}",
            "range": true,
@@ -2744,7 +2814,7 @@ data:
           "type": "prometheus",
           "uid": "${datasource}"
          },
-         "description": "Size of each member's latest snapshot. Normal: it grows and shrinks with the data. The volume needs space for two snapshots in addition to the log and the store.",
+         "description": "Size of each member's latest snapshot. Normal: it grows and shrinks with the data. The volume needs space for one more snapshot, in addition to the retained snapshots, the log and the store.",
          "fieldConfig": {
           "defaults": {
            "custom": {
@@ -2762,9 +2832,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 16,
-          "y": 87
+          "y": 95
          },
-         "id": 47,
+         "id": 48,
          "options": {
           "legend": {
            "calcs": [
@@ -2821,9 +2891,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 95
+          "y": 103
          },
-         "id": 48,
+         "id": 49,
          "options": {
           "legend": {
            "calcs": [
@@ -2880,9 +2950,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 8,
-          "y": 95
+          "y": 103
          },
-         "id": 49,
+         "id": 50,
          "options": {
           "legend": {
            "calcs": [
@@ -2939,9 +3009,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 16,
-          "y": 95
+          "y": 103
          },
-         "id": 50,
+         "id": 51,
          "options": {
           "legend": {
            "calcs": [
@@ -2985,9 +3055,9 @@ data:
         "h": 1,
         "w": 24,
         "x": 0,
-        "y": 103
+        "y": 111
        },
-       "id": 51,
+       "id": 52,
        "panels": [
         {
          "datasource": {
@@ -3012,9 +3082,9 @@ data:
           "h": 8,
           "w": 12,
           "x": 0,
-          "y": 104
+          "y": 112
          },
-         "id": 52,
+         "id": 53,
          "options": {
           "legend": {
            "calcs": [
@@ -3071,9 +3141,9 @@ data:
           "h": 8,
           "w": 12,
           "x": 12,
-          "y": 104
+          "y": 112
          },
-         "id": 53,
+         "id": 54,
          "options": {
           "legend": {
            "calcs": [
@@ -3130,9 +3200,9 @@ data:
           "h": 8,
           "w": 12,
           "x": 0,
-          "y": 112
+          "y": 120
          },
-         "id": 54,
+         "id": 55,
          "options": {
           "legend": {
            "calcs": [
@@ -3189,9 +3259,9 @@ data:
           "h": 8,
           "w": 12,
           "x": 12,
-          "y": 112
+          "y": 120
          },
-         "id": 55,
+         "id": 56,
          "interval": "1m",
          "options": {
           "legend": {
@@ -3249,9 +3319,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 120
+          "y": 128
          },
-         "id": 56,
+         "id": 57,
          "options": {
           "legend": {
            "calcs": [
@@ -3330,9 +3400,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 8,
-          "y": 120
+          "y": 128
          },
-         "id": 57,
+         "id": 58,
          "options": {
           "legend": {
            "calcs": [
@@ -3411,9 +3481,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 16,
-          "y": 120
+          "y": 128
          },
-         "id": 58,
+         "id": 59,
          "interval": "1m",
          "options": {
           "legend": {
@@ -3480,9 +3550,9 @@ data:
         "h": 1,
         "w": 24,
         "x": 0,
-        "y": 128
+        "y": 136
        },
-       "id": 59,
+       "id": 60,
        "panels": [
         {
          "datasource": {
@@ -3507,9 +3577,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 129
+          "y": 137
          },
-         "id": 60,
+         "id": 61,
          "options": {
           "legend": {
            "calcs": [
@@ -3566,9 +3636,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 8,
-          "y": 129
+          "y": 137
          },
-         "id": 61,
+         "id": 62,
          "options": {
           "legend": {
            "calcs": [
@@ -3625,9 +3695,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 16,
-          "y": 129
+          "y": 137
          },
-         "id": 62,
+         "id": 63,
          "options": {
           "legend": {
            "calcs": [
@@ -3684,9 +3754,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 137
+          "y": 145
          },
-         "id": 63,
+         "id": 64,
          "options": {
           "legend": {
            "calcs": [
@@ -3754,9 +3824,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 8,
-          "y": 137
+          "y": 145
          },
-         "id": 64,
+         "id": 65,
          "options": {
           "legend": {
            "calcs": [
@@ -3813,9 +3883,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 16,
-          "y": 137
+          "y": 145
          },
-         "id": 65,
+         "id": 66,
          "interval": "1m",
          "options": {
           "legend": {
@@ -3882,9 +3952,9 @@ data:
         "h": 1,
         "w": 24,
         "x": 0,
-        "y": 145
+        "y": 153
        },
-       "id": 66,
+       "id": 67,
        "panels": [
         {
          "datasource": {
@@ -3909,9 +3979,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 146
+          "y": 154
          },
-         "id": 67,
+         "id": 68,
          "options": {
           "legend": {
            "calcs": [
@@ -3968,9 +4038,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 8,
-          "y": 146
+          "y": 154
          },
-         "id": 68,
+         "id": 69,
          "options": {
           "legend": {
            "calcs": [
@@ -4027,9 +4097,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 16,
-          "y": 146
+          "y": 154
          },
-         "id": 69,
+         "id": 70,
          "interval": "1m",
          "options": {
           "legend": {
@@ -4120,9 +4190,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 154
+          "y": 162
          },
-         "id": 70,
+         "id": 71,
          "options": {
           "legend": {
            "calcs": [
@@ -4190,9 +4260,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 8,
-          "y": 154
+          "y": 162
          },
-         "id": 71,
+         "id": 72,
          "options": {
           "legend": {
            "calcs": [
@@ -4249,9 +4319,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 16,
-          "y": 154
+          "y": 162
          },
-         "id": 72,
+         "id": 73,
          "options": {
           "legend": {
            "calcs": [
@@ -4295,9 +4365,9 @@ data:
         "h": 1,
         "w": 24,
         "x": 0,
-        "y": 162
+        "y": 170
        },
-       "id": 73,
+       "id": 74,
        "panels": [
         {
          "datasource": {
@@ -4322,9 +4392,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 163
+          "y": 171
          },
-         "id": 74,
+         "id": 75,
          "interval": "1m",
          "options": {
           "legend": {
@@ -4404,9 +4474,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 8,
-          "y": 163
+          "y": 171
          },
-         "id": 75,
+         "id": 76,
          "options": {
           "legend": {
            "calcs": [
@@ -4474,9 +4544,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 16,
-          "y": 163
+          "y": 171
          },
-         "id": 76,
+         "id": 77,
          "options": {
           "legend": {
            "calcs": [
@@ -4520,9 +4590,9 @@ data:
         "h": 1,
         "w": 24,
         "x": 0,
-        "y": 171
+        "y": 179
        },
-       "id": 77,
+       "id": 78,
        "panels": [
         {
          "datasource": {
@@ -4547,9 +4617,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 172
+          "y": 180
          },
-         "id": 78,
+         "id": 79,
          "options": {
           "legend": {
            "calcs": [
@@ -4606,9 +4676,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 8,
-          "y": 172
+          "y": 180
          },
-         "id": 79,
+         "id": 80,
          "options": {
           "legend": {
            "calcs": [
@@ -4665,9 +4735,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 16,
-          "y": 172
+          "y": 180
          },
-         "id": 80,
+         "id": 81,
          "interval": "1m",
          "options": {
           "legend": {
@@ -4758,9 +4828,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 180
+          "y": 188
          },
-         "id": 81,
+         "id": 82,
          "interval": "1m",
          "options": {
           "legend": {
@@ -4818,9 +4888,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 8,
-          "y": 180
+          "y": 188
          },
-         "id": 82,
+         "id": 83,
          "interval": "1m",
          "options": {
           "legend": {
@@ -4889,9 +4959,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 16,
-          "y": 180
+          "y": 188
          },
-         "id": 83,
+         "id": 84,
          "interval": "1m",
          "options": {
           "legend": {
@@ -4949,9 +5019,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 188
+          "y": 196
          },
-         "id": 84,
+         "id": 85,
          "options": {
           "legend": {
            "calcs": [
@@ -4995,9 +5065,9 @@ data:
         "h": 1,
         "w": 24,
         "x": 0,
-        "y": 196
+        "y": 204
        },
-       "id": 85,
+       "id": 86,
        "panels": [
         {
          "datasource": {
@@ -5022,9 +5092,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 197
+          "y": 205
          },
-         "id": 86,
+         "id": 87,
          "options": {
           "legend": {
            "calcs": [
@@ -5081,9 +5151,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 8,
-          "y": 197
+          "y": 205
          },
-         "id": 87,
+         "id": 88,
          "options": {
           "legend": {
            "calcs": [
@@ -5140,9 +5210,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 16,
-          "y": 197
+          "y": 205
          },
-         "id": 88,
+         "id": 89,
          "options": {
           "legend": {
            "calcs": [
@@ -5210,9 +5280,9 @@ data:
           "h": 8,
           "w": 16,
           "x": 0,
-          "y": 205
+          "y": 213
          },
-         "id": 89,
+         "id": 90,
          "options": {
           "legend": {
            "calcs": [
@@ -5269,9 +5339,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 16,
-          "y": 205
+          "y": 213
          },
-         "id": 90,
+         "id": 91,
          "interval": "1m",
          "options": {
           "legend": {
@@ -5316,9 +5386,9 @@ data:
         "h": 1,
         "w": 24,
         "x": 0,
-        "y": 213
+        "y": 221
        },
-       "id": 91,
+       "id": 92,
        "panels": [
         {
          "datasource": {
@@ -5343,9 +5413,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 214
+          "y": 222
          },
-         "id": 92,
+         "id": 93,
          "options": {
           "legend": {
            "calcs": [
@@ -5402,9 +5472,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 8,
-          "y": 214
+          "y": 222
          },
-         "id": 93,
+         "id": 94,
          "options": {
           "legend": {
            "calcs": [
@@ -5472,9 +5542,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 16,
-          "y": 214
+          "y": 222
          },
-         "id": 94,
+         "id": 95,
          "interval": "1m",
          "options": {
           "legend": {
@@ -5532,9 +5602,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 222
+          "y": 230
          },
-         "id": 95,
+         "id": 96,
          "options": {
           "legend": {
            "calcs": [
@@ -5602,9 +5672,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 8,
-          "y": 222
+          "y": 230
          },
-         "id": 96,
+         "id": 97,
          "interval": "1m",
          "options": {
           "legend": {
@@ -5662,9 +5732,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 16,
-          "y": 222
+          "y": 230
          },
-         "id": 97,
+         "id": 98,
          "interval": "1m",
          "options": {
           "legend": {
@@ -5722,9 +5792,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 230
+          "y": 238
          },
-         "id": 98,
+         "id": 99,
          "options": {
           "legend": {
            "calcs": [
@@ -5781,9 +5851,9 @@ data:
           "h": 8,
           "w": 16,
           "x": 8,
-          "y": 230
+          "y": 238
          },
-         "id": 99,
+         "id": 100,
          "interval": "1m",
          "options": {
           "legend": {

@@ -1294,7 +1294,9 @@ spec:
                 type: object
               snapshots:
                 description: Triggers for additional snapshots. Regardless of this
-                  field, each member takes snapshots automatically as its log grows.
+                  field, each member truncates its log automatically. A member that
+                  does not retain snapshots (see `retainSnapshots`) deletes each additional
+                  snapshot after two minutes.
                 properties:
                   entries:
                     description: Number of applied log entries after which a member
@@ -1656,6 +1658,10 @@ spec:
                             It is 0 if the member has no snapshot yet.
                           format: int64
                           type: integer
+                        pendingRequest:
+                          description: The request for which this member is still
+                            taking a snapshot.
+                          type: string
                         request:
                           default: ""
                           description: The last snapshot request that the operator

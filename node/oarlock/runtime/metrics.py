@@ -140,6 +140,7 @@ class Counters:
         "oarlock_wal_read_failures_total",
         "counter",
         "Damaged or unreadable parts of the Raft log that were found after startup.",
+        unit="failures",
     )
     checkpoint_seconds: Histogram = metric_field(
         Histogram,

@@ -129,10 +129,11 @@ async def change_configuration(
             "timeout",
             "the membership change was not committed in time, but it may be committed later; check the configuration",
         )
-    known_term = core.term_at(index)
+    # The entry may have left memory, but only a leader of a later term can have replaced it.
+    known_term = term if core.term == term else core.term_at(index)
     if known_term is None:
         why = (
-            "a snapshot replaced this member's log before the outcome of the membership change was known; check the"
+            "this member's log was compacted before the outcome of the membership change was known; check the"
             " configuration"
         )
         raise unknown_outcome("snapshot_installed", why)
