@@ -52,6 +52,7 @@ LAST_SUB: Final = (1 << 32) - 1
 
 _GROUP = 8
 _ZERO = b"\0"
+_LEASED_FLAG = bytes((LEASED,))
 _MORE = b"\x08"
 _COUNTS = tuple(bytes((n,)) for n in range(_GROUP))
 _TWO_GROUPS = struct.Struct("8sB8sB")  # "8s" truncates longer input and pads shorter input with zeros.
@@ -183,6 +184,23 @@ def version_digest(
     digest = _UNSALTED.copy()  # Copying is faster than calling the constructor, which parses keyword arguments.
     digest.update(data)
     return digest.digest()
+
+
+def pack_version(
+    revision: int, create_revision: int, version: int, key: bytes, value: bytes, sub: int = 0, lease: int = 0
+) -> tuple[bytes, bytes, bytes, bytes]:
+    """Returns the results of `pack_revision`, `pack_meta`, `pack_record` and `version_digest` for a put.
+
+    They consist of the same numbers, so it is faster to pack those only once.
+    """
+    numbers = _DIGESTED.pack(revision, sub, create_revision, version, len(key))
+    content = key + value
+    salt = lease.to_bytes(8, "big") if lease else b""
+    hasher = blake2b(digest_size=DIGEST_BYTES, salt=salt) if lease else _UNSALTED.copy()
+    hasher.update(numbers + content)
+    digest = hasher.digest()
+    meta = (_LEASED_FLAG if lease else _ZERO) + numbers[REVISION_BYTES:-2] + digest + salt
+    return numbers[:REVISION_BYTES], meta, _ZERO + numbers[-2:] + content, digest
 
 
 def matches_digest(position: bytes, key: bytes, meta: bytes, record: bytes) -> bool:

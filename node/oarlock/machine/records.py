@@ -115,8 +115,9 @@ class RecordTree:
         """Returns the content of a record, or None if it does not exist. The call may move `cursor`."""
         data = trees.txn.get(key, None, trees.named[self.name])
         if data is not None:
-            return self.read(trees, key, data)
-        if self.find(trees, cursor or self.cursor(trees), key, 0)[0] == key:
+            is_intact = data[:3] == self._header and crc32c(key + data) == INTACT
+            return data[CONTENT] if is_intact else self.read(trees, key, data)
+        if self.find(trees, cursor or trees.txn.cursor(trees.named[self.name]), key, 0)[0] == key:
             raise damaged(self.name, key, "cannot be found by its key")
         return None
 

@@ -10,13 +10,12 @@ from oarlock.kv.commands import Begin, Compact, Delete, Put, pack_number
 from oarlock.kv.encoding import (
     MAX_KEY_BYTES,
     MAX_VALUE_BYTES,
-    META,
     TOMBSTONE,
     TOMBSTONE_META,
     escape,
     pack_record,
     pack_revision,
-    version_digest,
+    pack_version,
 )
 from oarlock.machine import ApplyContext, Result, Status
 
@@ -41,9 +40,8 @@ def apply_put(store: WritableStore, put: Put, context: ApplyContext) -> Result:
     version += 1
     if not current:
         create_revision = revision
-    new = version_digest(revision, create_revision, version, key, value)
-    meta = META.pack(0, create_revision, version, new)
-    store.write_version(escaped, pack_revision(revision), meta, pack_record(0, key, value), new, digest)
+    position, meta, record, new = pack_version(revision, create_revision, version, key, value)
+    store.write_version(escaped, position, meta, record, new, digest)
     return Result(_OK if current else _CREATED, revision, pack_number(version))
 
 

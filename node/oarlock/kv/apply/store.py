@@ -21,14 +21,11 @@ from oarlock.kv.encoding import (
     TOMBSTONE_META,
     escape,
     lease_of,
-    pack_meta,
-    pack_record,
-    pack_revision,
     pack_revisions,
     pack_tombstones,
+    pack_version,
     revision_of,
     unescape,
-    version_digest,
 )
 from oarlock.kv.key_ranges import ONE_KEY, escaped_bounds
 from oarlock.kv.leases import LeaseTable
@@ -42,6 +39,7 @@ from oarlock.machine.tree_check import running_sum
 CHUNK_KEYS: Final = 256  # the number of keys that are processed between two yields
 
 _ABSENT = 0, 0, 0, bytes(DIGEST_BYTES), 0
+_NO_SEARCH = b"", (b"", b"")
 _number = int.from_bytes  # big-endian
 
 Work: TypeAlias = Generator[None, None, Result]
@@ -55,6 +53,7 @@ class WritableStore:
         "_changed_ms",
         "_digest",
         "_keys_cursor",
+        "_last_search",
         "_leases",
         "_revisions_cursor",
         "_running_sum",
@@ -77,6 +76,7 @@ class WritableStore:
         self._digest = _number(metadata.digest)  # `finish` reduces it modulo DIGEST_MODULUS.
         self._leases: LeaseTable | None = None  # created on first use
         self._running_sum = running_sum(trees, KEYS, self._digest)
+        self._last_search = _NO_SEARCH  # A conditional put searches for its key twice.
         self.has_checksums = False  # The session sets it for each command, from the cluster version.
 
     @property
@@ -96,7 +96,9 @@ class WritableStore:
 
     def current_version(self, escaped: bytes) -> tuple[int, int, int, bytes, int]:
         """Returns the key's mod_revision, create_revision, version, digest and lease ID, or zeros if it is absent."""
-        tree_key, meta = VERSIONS.find(self.trees, self._keys_cursor, escaped)
+        if self._last_search[0] != escaped:
+            self._last_search = escaped, VERSIONS.find(self.trees, self._keys_cursor, escaped)
+        tree_key, meta = self._last_search[1]
         if tree_key[:-REVISION_BYTES] == escaped:
             if type(meta) is PlainRecord:
                 value_at(self.trees, tree_key, unescape(escaped), meta)  # This checks the version's digest.
@@ -176,6 +178,7 @@ class WritableStore:
             record += crc32c(position + record).to_bytes(4, "little")
         elif self.has_checksums:
             meta, record = add_checksum(tree_key, meta), checked_record(self.trees, position, record)
+        self._last_search = _NO_SEARCH
         self._keys_cursor.put(tree_key, meta)
         if not self._revisions_cursor.put(position, record, True, True, True):
             raise damaged(REVISIONS, position, "cannot be appended, because a later revision exists")
@@ -201,9 +204,8 @@ class RevisionWriter:
         version += 1
         if not current:
             create_revision = revision
-        new = version_digest(revision, create_revision, version, key, value, sub, lease)
-        meta = pack_meta(create_revision, version, new, lease)
-        store.write_version(escaped, pack_revision(revision, sub), meta, pack_record(0, key, value), new, digest)
+        position, meta, record, new = pack_version(revision, create_revision, version, key, value, sub, lease)
+        store.write_version(escaped, position, meta, record, new, digest)
         if lease:
             store.leases.attach(lease, escaped, key, new, revision)
         return version
@@ -236,6 +238,7 @@ class RevisionWriter:
         if store.has_checksums:
             tombstones = [(tree_key, add_checksum(tree_key, meta)) for tree_key, meta in tombstones]
             changes = [(position, add_checksum(position, record)) for position, record in changes]
+        store._last_search = _NO_SEARCH
         store._keys_cursor.putmulti(tombstones)
         if store._revisions_cursor.putmulti(changes, append=True)[1] != len(changes):
             raise damaged(REVISIONS, positions[0], "cannot be appended, because a later revision exists")
