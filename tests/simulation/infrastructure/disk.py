@@ -6,6 +6,7 @@ after a power loss. The files in `state/` are only real, and state_files.py mode
 
 from __future__ import annotations
 
+import math
 import os
 import random
 import shutil
@@ -15,7 +16,7 @@ from pathlib import Path
 from typing import Any
 
 from tests.simulation.infrastructure.scheduler import THREAD_SECONDS, Loop
-from tests.simulation.infrastructure.state_files import StateFile, StateFiles
+from tests.simulation.infrastructure.state_files import PAGE_BYTES, StateFile, StateFiles
 from tests.support.disk.fake_filesystem import Crash, SimulatedFiles, _File, healthy
 
 from oarlock.runtime.wal_thread import Durable, Item, Submission, WalThread
@@ -35,6 +36,7 @@ class Disk(SimulatedFiles):
         self.aside: Path | None = None  # where its real part lies while another is in its place
         self.slow = False
         self.hung = False
+        self.has_flips = False  # whether a bit has ever flipped on this disk
         self.waiting: list[Callable[[], None]] = []  # threads in a hung system call
         self._rotten: dict[Path, bytes] = {}  # the content of each published snapshot that was silently damaged
         self._opened: dict[int, tuple[StateFile, Path]] = {}  # the open files of `state/`, by handle
@@ -120,7 +122,8 @@ class Disk(SimulatedFiles):
         try:
             self._begin_real("write", path)
         except (OSError, Crash):
-            file.write(data[: int(self.rng.random() * (len(data) + 1))], offset)
+            pages = self.rng.randint(0, math.ceil(len(data) / PAGE_BYTES))  # The kernel copies whole pages.
+            file.write(data[: pages * PAGE_BYTES], offset)
             raise
         file.write(data, offset)
 
@@ -221,6 +224,7 @@ class Disk(SimulatedFiles):
         return path.read_bytes() if self._is_real(path) else super().contents(path)
 
     def flip(self, path: Path, offset: int, bit: int) -> None:
+        self.has_flips = True
         if self._is_real(path):
             self.state.file(path).flip(offset, bit)
             return
@@ -236,9 +240,9 @@ class Disk(SimulatedFiles):
 
     @property
     def rotten(self) -> bool:
-        """Whether such a snapshot is still there. A member can fetch an intact snapshot to the same path."""
+        """Whether a damaged state file or snapshot is still there. An intact snapshot can get the same path."""
         present = self._rotten.keys() & self.snapshot_files()
-        return any(self._holds(path, self._rotten[path]) for path in present)
+        return self.state.has_flips or any(self._holds(path, self._rotten[path]) for path in present)
 
     def _holds(self, path: Path, content: bytes) -> bool:
         try:
@@ -316,6 +320,7 @@ class LogThread(WalThread):
         self._taken: list[Item] = []
         self._busy = False
         self._round = 0
+        self.is_routine = True  # False during a step that writes a snapshot marker, or runs a call
         self._joined = loop.create_future()
 
     def start(self) -> None:
@@ -368,7 +373,9 @@ class LogThread(WalThread):
         if self.disk.holds(lambda: self._simulated.after(0.0, self._written)):
             return
         taken, self._taken = self._taken, []
+        self.is_routine = all(isinstance(item, Submission) and item.frame.marker is None for item in taken)
         due = self.step(taken)
+        self.is_routine = True
         self._simulated.handover("a write is done")
         if not self._simulated.dead:
             self._next(due)

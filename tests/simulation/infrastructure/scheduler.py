@@ -13,11 +13,12 @@ from __future__ import annotations
 
 import asyncio
 import heapq
+import inspect
 import math
 import random
 import zlib
 from collections import Counter
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Mapping
 from contextvars import Context
 from typing import Any
 
@@ -47,6 +48,7 @@ class World:
         self.wrong: set[tuple[int, str]] = set()  # (index, hash) of such states
         self.strayed: set[str] = set()  # node ids that ever had one
         self.after_event: Callable[[Loop], None] = lambda _: None
+        self.on_log: Callable[[str, Mapping[str, Any]], None] = lambda name, event: None
         self.graveyard: list[list[asyncio.Task[Any]]] = []  # of killed processes: what they held must not be closed yet
         self._heap: list[tuple[float, int, Loop, asyncio.Handle]] = []
         self._sequence = 0
@@ -165,6 +167,9 @@ class Loop(asyncio.AbstractEventLoop):
     def kill(self) -> None:
         self.dead = True
         self.world.graveyard.append(self._tasks)
+        for task in self._tasks:  # Python would warn about a coroutine that has never started.
+            if inspect.iscoroutine(work := task.get_coro()) and inspect.getcoroutinestate(work) == inspect.CORO_CREATED:
+                work.close()
         for result in self.finished.values():
             if hasattr(result, "close"):
                 result.close()  # what a thread opened for a task that will never take it

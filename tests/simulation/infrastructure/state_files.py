@@ -31,6 +31,7 @@ class StateFile:
     durable: bytes = b""  # The content on the medium.
     clean: bytes = b""  # The content that the kernel considers written. It differs from `durable` after a failed sync.
     rewritten: frozenset[int] = field(default_factory=frozenset)  # Offsets of pages that are dirty even if unchanged.
+    has_flips: bool = False
 
     def write(self, data: bytes, offset: int) -> None:
         with self.link.open("r+b") as file:
@@ -75,6 +76,7 @@ class StateFile:
         with self.link.open("r+b") as file:
             file.write(content)
         self.durable, self.clean = flipped(self.durable), flipped(self.clean)
+        self.has_flips = True
 
     def _written(self, live: bytes, rng: random.Random, outcomes: Sequence[str]) -> bytes:
         """Returns the content of the medium after each dirty page has had one of `outcomes`."""
@@ -110,6 +112,11 @@ class StateFiles:
             self._files[inode] = StateFile(self._links / str(inode))
             self._files[inode].link.hardlink_to(path)
         return self._files[inode]
+
+    @property
+    def has_flips(self) -> bool:
+        """Whether a file with a flipped bit has not been deleted yet."""
+        return any(file.has_flips and file.link.stat().st_nlink > 1 for file in self._files.values())
 
     def sync_directory(self) -> None:
         self._durable = self._live()
