@@ -7,6 +7,7 @@ atomically, and any copy of the file identifies the log entries that it covers.
 from __future__ import annotations
 
 from hashlib import blake2b
+from itertools import product
 from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
@@ -122,12 +123,16 @@ def check(txn: lmdb.Transaction[bytes], tree: Tree, machine: str) -> bool:
     return True
 
 
-def check_trees_exist(txn: lmdb.Transaction[bytes], tree: Tree, names: tuple[str, ...]) -> None:
-    """Raises RecordDamaged if a file of format 2 lacks a tree. Opening the tree would create it, without its data."""
-    if state_records.has_checksums(txn, tree):
-        existing = {name.rstrip(b"\0") for name in txn.cursor().iternext(values=False)}
-        if missing := [name for name in names if name.encode() not in existing]:
-            raise RecordDamaged(f"the tree {missing[0]!r} is missing")
+def check_tree_names(txn: lmdb.Transaction[bytes], names: tuple[str, ...]) -> None:
+    """Raises RecordDamaged if a tree's name has a flipped bit. Opening the tree would create it, without its data.
+
+    A tree that is merely missing or unknown is not damage, because a new version may add trees.
+    """
+    existing = {name[:-1] for name in txn.cursor().iternext(values=False)}  # LMDB ends each name with a zero.
+    expected = {name.encode() for name in names}
+    for missing, unknown in product(expected - existing, existing - expected):
+        if (int.from_bytes(missing) ^ int.from_bytes(unknown)).bit_count() == 1:
+            raise RecordDamaged(f"the tree {missing.decode()!r} is missing")
 
 
 def _visit_record(trees: Trees, key: bytes, content: bytes, previous: bytes) -> int:

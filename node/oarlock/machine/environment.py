@@ -90,7 +90,7 @@ class Environment:
         with env.begin(write=True) as txn:
             if not applied_metadata.check(txn, own.state, machine.name):
                 applied_metadata.create(txn, own.state, machine.name)
-            applied_metadata.check_trees_exist(txn, own.state, machine.trees)
+            applied_metadata.check_tree_names(txn, machine.trees)
         named = {name: _open_tree(env, name) for name in machine.trees}
         self._named = self.handles = TreeHandles(named, dict(zip(_OWN_TREES, own, strict=True)))
         with env.begin() as txn:

@@ -150,10 +150,21 @@ def test_scrub_finds_every_missing_and_extra_record(old: Driver, version: int) -
 def test_failed_reads_do_not_exhaust_the_reader_slots(new: Driver) -> None:
     gc.disable()
     try:
-        for _ in range(130):  # LMDB has 126 slots.
+        for _ in range(new.environment._env.max_readers() + 1):
             with new.environment.reader() as trees:
                 assert get(trees, b"a") is None
                 cycle: list[object] = [trees]  # An exception and its traceback form such a cycle.
                 cycle.append(cycle)
     finally:
         gc.enable()
+
+
+def test_new_version_can_add_a_tree_and_be_rolled_back(new: Driver) -> None:
+    class Newer(KvMachine):
+        trees = (*KvMachine.trees, "added")  # type: ignore[assignment]
+
+    state_hash = new.environment.state_hash
+    for machine in (Newer(), KvMachine()):
+        new.machine = machine
+        new.reopen()
+        assert new.environment.state_hash == state_hash
