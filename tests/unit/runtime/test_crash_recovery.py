@@ -116,7 +116,7 @@ def test_state_without_a_checkpoint_is_reused_only_after_a_clean_stop(home: Home
 def test_state_larger_than_half_its_map_is_rebuilt_from_the_snapshot(
     home: Home, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Its file never shrinks, and the copy of the snapshot is compact (rule 5)."""
+    """The file keeps its free pages, but the copy of the snapshot is compact (rule 5)."""
     home.log(Frame(HardState(1, "", 7), entries(1, 9)))
     home.snapshot(entries(1, 5))
     size = home.state(entries(1, 7)).stat().st_size
