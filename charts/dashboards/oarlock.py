@@ -24,6 +24,7 @@ LEFT_OUT = {
     "oarlock_machine_index_entries": "It describes the data of a particular class, not the health of the cluster.",
     "oarlock_defragmentations_total": "Defragmentations are rare, and the free disk space shows their effect.",
     "oarlock_defragmentation_failures_total": "A failure changes nothing, and the member logs its cause.",
+    "oarlock_cold_reads": "It helps to size the memory. The latency panels show its effect on clients.",
     "oarlock_tokens": "At the limit, the request that creates a token returns an error.",
     "oarlock_operator_leader": "The panel 'Availability and last observation' shows whether any replica is active.",
     "process_virtual_memory_bytes": "It is not informative, because the store always maps 1 TiB of address space.",

@@ -35,6 +35,8 @@ _HAS_PWRITEV = hasattr(os, "pwritev")
 _RWF_DSYNC: int = getattr(os, "RWF_DSYNC", 0)
 
 _ZEROS_BYTES = 1 << 20
+_ADVICE_BYTES = 128 << 10  # Linux ignores the part of a request that exceeds the device's read-ahead.
+_MADV_NORMAL, _MADV_RANDOM = 0, 1
 _SYNC_FILE_RANGE_WRITE = 2
 _FALLOC_FL_KEEP_SIZE = 1
 _PR_SET_CHILD_SUBREAPER = 36
@@ -199,6 +201,43 @@ def copy_in_kernel(source: int, destination: int, size: int) -> bool:
         remaining -= copied
         _evict(source, size - remaining)  # Otherwise the page cache would hold the data twice.
     return True
+
+
+def start_reading(handle: int, length: int) -> None:
+    """Asks the kernel to read the start of a file into the page cache, if the system supports that."""
+    advise, will_need = getattr(os, "posix_fadvise", None), getattr(os, "POSIX_FADV_WILLNEED", None)
+    if advise is not None and will_need is not None:
+        with contextlib.suppress(OSError):
+            for offset in range(0, length, _ADVICE_BYTES):
+                advise(handle, offset, _ADVICE_BYTES, will_need)
+
+
+def set_read_ahead(path: Path, *, enabled: bool) -> None:
+    """Switches read-ahead for this process's memory maps of a file. Does nothing without /proc or ctypes."""
+    if (madvise := _libc_function("madvise")) is None:
+        return
+    import ctypes
+
+    with contextlib.suppress(OSError):
+        name = b" " + os.fsencode(path.resolve())
+        for line in Path("/proc/self/maps").read_bytes().splitlines():
+            if line.endswith(name):
+                start, end = (int(address, 16) for address in line.split()[0].split(b"-"))
+                madvise(ctypes.c_void_p(start), ctypes.c_size_t(end - start), _MADV_NORMAL if enabled else _MADV_RANDOM)
+
+
+def transferred_bytes() -> tuple[int, int] | None:
+    """Returns the bytes that this process has read from disks and passed to write calls, or None without /proc."""
+    try:
+        counters = dict(line.split(": ") for line in Path("/proc/self/io").read_text().splitlines())
+        return int(counters["read_bytes"]), int(counters["wchar"])
+    except (OSError, KeyError, ValueError):
+        return None
+
+
+def major_faults() -> int:
+    """Returns the number of page faults that waited for a disk, in this thread or, on macOS, in the whole process."""
+    return resource.getrusage(getattr(resource, "RUSAGE_THREAD", resource.RUSAGE_SELF)).ru_majflt
 
 
 def _evict(handle: int, length: int) -> None:

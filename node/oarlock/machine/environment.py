@@ -34,6 +34,7 @@ from oarlock.machine import applied_metadata, meta_page
 from oarlock.machine.applied_metadata import EXPIRY, RECORDS, STATE, Applied
 from oarlock.machine.apply import AppliedState, ApplyJob, OwnTrees
 from oarlock.machine.auth import AuthState, read_auth_state
+from oarlock.machine.compact_copy import write_compact_copy
 from oarlock.machine.errors import (
     EnvironmentClosed,
     NewerState,
@@ -42,8 +43,10 @@ from oarlock.machine.errors import (
     WrongState,
     convert_space_errors,
 )
-from oarlock.machine.interface import UNCONSTRAINED, MaintenanceLimits, StateMachine, Tree, Trees
+from oarlock.machine.interface import UNCONSTRAINED, MaintenanceLimits, PinnedTrees, StateMachine, Tree, Trees
+from oarlock.machine.interruption import ReadInterrupted, interruptible
 from oarlock.machine.map_size import map_bytes
+from oarlock.machine.read_ahead import preload_if_small
 from oarlock.machine.shared_transaction import Reader, SharedTransaction, Transaction, begin_reading
 from oarlock.machine.thread_reader import ThreadReader
 from oarlock.machine.tree_handles import TreeHandles
@@ -115,16 +118,16 @@ class Environment:
         self.lineage = object()  # A defragmented copy inherits this object, because it has the same history.
         self.shared: Trees | None = None  # see `share_reader`
         self._thread_readers: set[ThreadReader] = set()
-        self._lock = threading.Lock()  # Guards the next two fields, because copies run in the snapshot thread.
-        self._copies = 0
+        self._lock = threading.Condition()  # Guards the next three fields, which other threads use too.
+        self._copies = self._page_loads = 0
         self._closing = False
 
     @classmethod
-    def open(cls, path: Path, machine: StateMachine, *, pinned: bool = False) -> Environment:
+    def open(cls, path: Path, machine: StateMachine, *, pinned: bool = False, read_ahead: bool = False) -> Environment:
         """Opens the state file, or creates an empty state at applied index 0.
 
         `<path>-lock` is LMDB's lock file, which is reinitialized each time. A process must not open the same state file
-        twice, because LMDB does not allow that. With `pinned`, the file's current transaction is pinned (see `pin`).
+        twice, because LMDB does not allow that. `read_ahead` is for a pass over the whole state (see read_ahead.py). With `pinned`, the file's current transaction is pinned (see `pin`).
 
         Raises WrongState, NewerState, CannotApply or StateOutOfSpace, or lmdb.Error if the file cannot be read.
         """
@@ -133,12 +136,14 @@ class Environment:
             raise ValueError(f"tree names must not start with an underscore: {reserved_names}")
         with convert_space_errors:
             _reserve_lock(path)
+            preload_if_small(path)
             env = lmdb.open(
                 str(path),
                 map_size=map_bytes(),
                 subdir=False,
                 sync=False,
                 metasync=False,
+                readahead=read_ahead,
                 mode=0o600,
                 max_dbs=len(_OWN_TREES) + len(machine.trees),
                 max_spare_txns=_SPARE_READERS,
@@ -321,6 +326,30 @@ class Environment:
         self._thread_readers.add(reader)
         return reader
 
+    def load_pages(self, read: Callable[[Trees], object]) -> bool:
+        """Runs `read` on the file's last commit, in any thread, so that its pages are in memory afterward.
+
+        Returns False if the read fails. Closing the environment interrupts the read.
+        """
+
+        def check_open() -> None:
+            if self._closing:
+                raise ReadInterrupted
+
+        with self._lock:
+            self._page_loads += 1
+        try:
+            check_open()
+            with self._env.begin() as txn:
+                interruptible(check_open, read, PinnedTrees(txn, self._named))
+        except Exception:
+            return False
+        finally:
+            with self._lock:
+                self._page_loads -= 1
+                self._lock.notify_all()
+        return True
+
     @contextmanager
     def share_reader(self) -> Iterator[None]:
         """Opens one read transaction and publishes it as `shared`, so that all readers can use the same transaction.
@@ -391,7 +420,7 @@ class Environment:
                 handle = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
                 try:
                     with relay or nullcontext(handle) as target:
-                        self._env.copyfd(target, compact=True)
+                        write_compact_copy(self._env, target)
                 finally:
                     os.close(handle)
                 return contents(path)
@@ -424,6 +453,9 @@ class Environment:
             if self._closing:
                 return
             self._closing = True
+            self._copies += 1  # Otherwise, a copy that ends during the wait would close the file.
+            self._lock.wait_for(lambda: not self._page_loads)
+            self._copies -= 1
             should_close = not self._copies
         if should_close:
             self._env.close()

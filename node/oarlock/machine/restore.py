@@ -21,6 +21,7 @@ from oarlock.machine.environment import Environment, StateContent
 from oarlock.machine.errors import CannotRestore
 from oarlock.machine.idempotency import LIFETIME_MS, delete_records
 from oarlock.machine.interface import StateMachine, Trees
+from oarlock.machine.read_ahead import bounded_read_ahead
 from oarlock.machine.tree_handles import with_own_trees
 from oarlock.machine.verify import inspect
 from oarlock.raft.types import Configuration, PlacedConfiguration
@@ -82,14 +83,14 @@ def restore(
 
     later(before.head.revision)
     is_old = 0 < before.written_ms < wall_seconds * 1000 - LIFETIME_MS
-    environment = Environment.open(path, machine)
+    environment = Environment.open(path, machine, read_ahead=True)
     try:
-        with environment.write_offline() as (own, trees):
+        with bounded_read_ahead(path), environment.write_offline() as (own, trees):
             position, placed = _reset_metadata(
                 own, trees, configuration, keep_tokens=keep_tokens, keep_records=not prefix and not is_old
             )
             machine.prepare_restore(trees, later, prefix)
-        with environment.reader() as trees:
+        with bounded_read_ahead(path), environment.reader() as trees:
             revision, content = machine.head(trees).revision, machine.verify_content(trees, b"")
         if content != before.content:
             raise AssertionError(f"the restore changed the content from {before.content} to {content}")

@@ -35,6 +35,7 @@ from oarlock.machine.errors import (
 )
 from oarlock.machine.interface import ContentSummary, Inspector, StateSummary, Tree, Trees
 from oarlock.machine.page_check import page_problems
+from oarlock.machine.read_ahead import bounded_read_ahead
 from oarlock.machine.tree_check import check_trees
 from oarlock.raft.types import PlacedConfiguration
 
@@ -202,6 +203,7 @@ def _open_read_only(path: Path, *, readahead: bool = True) -> Iterator[lmdb.Envi
                 max_dbs=_MAX_TREES,
                 lib_version=1,
             ) as env,
+            bounded_read_ahead(path),
         ):
             yield env
     except (lmdb.Error, msgspec.MsgspecError, struct.error, ValueError, LookupError) as error:

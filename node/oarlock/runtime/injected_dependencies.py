@@ -14,6 +14,7 @@ import time
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 
+from oarlock import system
 from oarlock.machine.interface import Inspector
 from oarlock.machine.verify import Check, Verdict
 from oarlock.peers.client import PeerClient
@@ -44,6 +45,7 @@ def tune_gc() -> None:
 class Host:
     monotonic: Callable[[], float] = time.monotonic  # seconds; the member's clock
     work_clock: Callable[[], float] = time.perf_counter  # seconds; measures the duration of work
+    major_faults: Callable[[], int] = system.major_faults  # the page faults for which this thread has waited
     wall_ms: Callable[[], int] = read_wall_ms
     rng: random.Random = field(default_factory=random.SystemRandom)
     files: FileSystem = field(default_factory=RealFiles)

@@ -109,6 +109,14 @@ class Counters:
         " disk space. Invalid requests, missing permissions and failed conditions are not counted.",
         unit="commands",
     )
+    cold_reads: int = metric_field(
+        int,
+        Section.COMMANDS,
+        "oarlock_cold_reads",
+        "counter",
+        "Reads that waited for a thread to load their data from disk. A steady rate means that more memory would help.",
+        unit="reads",
+    )
     reads: int = metric_field(
         int,
         Section.COMMANDS,

@@ -309,6 +309,7 @@ class Node(NodeState):
                 await finish_writes(driver, deadline - driver.now())
             await self.stop_driver()
             await self.transport.close()
+            self.cold_reads.loader.close()
             await asyncio.to_thread(self.directory.close)
         log.info("member_stopped", node_id=self.node_id)
 

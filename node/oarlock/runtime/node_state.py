@@ -18,6 +18,7 @@ from oarlock.peers.transport import Transport
 from oarlock.raft.types import NOBODY, NodeId
 from oarlock.runtime.auth_gate import AuthGate
 from oarlock.runtime.client_drain import ClientDrain
+from oarlock.runtime.cold_reads import ColdReads, PageLoader
 from oarlock.runtime.driver import Driver
 from oarlock.runtime.errors import Disabled, RequestError
 from oarlock.runtime.identity_writer import IdentityWriter
@@ -115,6 +116,7 @@ class NodeState:
         self.changed = asyncio.Event()  # set and replaced whenever the leader, the configuration or the state changes
         self.on_applied: list[Callable[[], None]] = []  # called after entries have been applied
         self.pins = Pins(lambda: self.active_driver().environment, host.monotonic)
+        self.cold_reads = ColdReads(host, PageLoader(self.pins.environment, self.metrics))
 
         identity = directory.identity
         self.auth = AuthGate(identity.access_at, lambda: self.driver)

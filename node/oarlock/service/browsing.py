@@ -6,12 +6,15 @@ loop iteration, as safety rule 25 (short read transactions) requires.
 
 from __future__ import annotations
 
+from contextlib import AbstractContextManager
+from copy import copy
 from typing import Final, NamedTuple
 
 from oarlock.kv import browsing
 from oarlock.kv.browsing import Group, KeySummary, Level, LockSummary, PreviewReader
 from oarlock.kv.metadata import read_metadata
 from oarlock.kv.query import PAGE_STEPS
+from oarlock.machine import Trees
 from oarlock.service.consensus import Consensus
 from oarlock.service.context import RequestContext
 from oarlock.service.long_operations import FairQueue, WaitForDisconnect, WaitingClient
@@ -45,8 +48,9 @@ class Browsing:
         examined, previews = 0, PreviewReader()
         with WaitingClient(disconnect, self._queue) as client:
             while True:
-                with self._node.environment.reader() as trees:
-                    part = browsing.list_level(trees, prefix, start, limit - len(entries), previews)
+                part, previews = await self._node.cold_reads.run(
+                    _level, self._reader, prefix, start, limit - len(entries), previews
+                )
                 entries += part.entries
                 examined += part.examined
                 if part.next_start is None or part.examined < PAGE_STEPS or examined >= MAX_EXAMINED:
@@ -57,8 +61,8 @@ class Browsing:
     async def history(self, context: RequestContext, key: bytes, before: int | None, limit: int) -> KeyHistory:
         context.caller.check_read(key)
         await self._consensus.wait_until_fresh(context, LINEARIZABLE)
-        with self._node.environment.reader() as trees:
-            changes = browsing.list_versions(trees, key, before, limit + 1)
+        changes = await self._node.cold_reads.run(browsing.list_versions, self._reader, key, before, limit + 1)
+        with self._reader() as trees:
             return KeyHistory(changes[:limit], len(changes) > limit, read_metadata(trees).floor)
 
     async def locks(
@@ -67,6 +71,16 @@ class Browsing:
         """Returns the held locks that the caller may see, and the name at which the next page starts, if any."""
         await self._consensus.wait_until_fresh(context, LINEARIZABLE)
         ranges = browsing.visible_lock_names(context.caller.permissions, prefix)
-        with self._node.environment.reader() as trees:
-            held_locks = browsing.list_locks(trees, ranges, start, limit + 1)
+        held_locks = await self._node.cold_reads.run(browsing.list_locks, self._reader, ranges, start, limit + 1)
         return held_locks[:limit], held_locks[limit].name if len(held_locks) > limit else None
+
+    def _reader(self) -> AbstractContextManager[Trees]:
+        return self._node.environment.reader()
+
+
+def _level(
+    trees: Trees, prefix: bytes, start: bytes, limit: int, previews: PreviewReader
+) -> tuple[Level, PreviewReader]:
+    """Leaves `previews` unchanged, so that the read can be repeated."""
+    previews = copy(previews)
+    return browsing.list_level(trees, prefix, start, limit, previews), previews

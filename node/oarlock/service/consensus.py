@@ -6,6 +6,7 @@ A request is a proposal for the log, a read barrier, or a request that the leade
 from __future__ import annotations
 
 import asyncio
+from functools import partial
 from hashlib import blake2b
 from typing import Any, Protocol, TypeVar
 
@@ -14,6 +15,7 @@ from oarlock.kv.commands import Fenced, encode
 from oarlock.kv.lessor import LeaseRequest, encode_lease_request
 from oarlock.machine import Result, Status
 from oarlock.machine.command import ANYBODY, MEMBER, Command
+from oarlock.runtime.cold_reads import ColdRead
 from oarlock.runtime.node import Node
 from oarlock.service.auth import ANONYMOUS, check_still_valid
 from oarlock.service.context import RequestContext
@@ -72,7 +74,10 @@ class Consensus:
         """Runs an operation in the calling task. `freshness` applies to reads."""
         if isinstance(operation, PreparedRead):
             await self.wait_until_fresh(context, freshness)
-            return operation.finish(0)
+            try:
+                return operation.finish(0)
+            except ColdRead as cold:
+                return await cold.retry(partial(operation.finish, 0))
         if isinstance(operation, PreparedKeepalive):
             return operation.finish(await self.keep_alive(context, operation.request))
         proposed = self.node.propose(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
@@ -9,6 +10,8 @@ from oarlock.kv import compaction, encode_compact
 from oarlock.kv.metadata import read_metadata
 from oarlock.kv.revision_hash import RevisionHasher
 from oarlock.machine import Status
+from oarlock.machine.interruption import ReadInterrupted, interruptible
+from oarlock.runtime.cold_reads import FaultBudget
 from oarlock.service.auth import audit
 from oarlock.service.consensus import Consensus
 from oarlock.service.context import RequestContext
@@ -75,10 +78,11 @@ class History:
         floor, current = self._compact_revision(), node.revision
         hasher = RevisionHasher(revision if revision > 0 else current)
         check_revision(node, hasher.revision)
+        budget = FaultBudget(node.host)
         with node.pins.hold(hasher.revision) as pin, WaitingClient(disconnect, self._queue) as client:
             while True:
-                with pin.reader() as trees:
-                    if hasher.step(trees):
+                with pin.reader() as trees, suppress(ReadInterrupted):  # The hasher keeps its progress.
+                    if interruptible(budget.check, hasher.step, trees):
                         return RevisionHash(hasher.value, hasher.revision, floor, current)
                 await client.yield_to_others()
 

@@ -86,10 +86,10 @@ class Keys:
         environment = self._node.active_driver().environment
         # If several linearizable reads become ready together, they share one LMDB transaction.
         if revision is None and environment.shared is not None:
-            return version_from(environment.shared, key, b"")
+            return self._node.cold_reads.attempt(version_from, environment.shared, key, b"")
         with environment.reader() as trees:
             try:
-                return kv.get(trees, key, revision)
+                return self._node.cold_reads.attempt(kv.get, trees, key, revision)
             except kv.RevisionUnavailable as error:
                 raise revision_error(error) from None
 
@@ -107,6 +107,7 @@ class Keys:
         context.caller.check_read(key)
         await self._consensus.wait_until_fresh(context, freshness)
         deadline = self._node.loop.time() + seconds
+        await self._node.cold_reads.run(last_change, lambda: self._node.environment.reader(), key)  # Loads the pages.
         with WaitingClient(disconnect) as client:
             while not self._has_changed(key, seen_revision):
                 with self._watches.next_change(key) as changed:

@@ -132,7 +132,7 @@ class PreparedRead(Struct, Generic[T], frozen=True):
     """A read that is ready to run.
 
     `finish` performs the read. Its argument is the index of the last log entry that the member has applied. `finish`
-    reads the state immediately, without yielding to the event loop.
+    reads the state immediately, without yielding to the event loop. If it raises ColdRead, the caller must retry it.
     """
 
     finish: Callable[[int], T]

@@ -242,6 +242,7 @@ class Process:
         host = Host(
             monotonic=loop.time,
             work_clock=work_clock,
+            major_faults=lambda: 0,
             wall_ms=lambda: self.world.wall_ms() + self.wall_offset_ms,
             rng=self.world.rng,
             files=self.disk,

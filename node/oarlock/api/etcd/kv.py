@@ -32,6 +32,7 @@ from oarlock.kv import MAX_KEY_BYTES, KeyValue
 from oarlock.kv.commands import DeleteRange
 from oarlock.kv.lease_ids import unsigned
 from oarlock.runtime.client_lifecycle import Kind
+from oarlock.runtime.cold_reads import ColdRead
 from oarlock.service.context import RequestContext
 from oarlock.service.errors import ServiceError
 from oarlock.service.memory_budget import MemoryBudget
@@ -84,7 +85,10 @@ class KvService:
         if not request.serializable:
             return PreparedRead(lambda index: self._one_key(read(index)))
         self._node.apply_now()
-        return self._one_key(read(0)) if self._node.revision >= self._headers.highest_revision else None
+        try:
+            return self._one_key(read(0)) if self._node.revision >= self._headers.highest_revision else None
+        except ColdRead:
+            return None  # `range` can wait for the disk.
 
     def _one_key(self, item: KeyValue | None) -> bytes:
         return one_key_response(self._header(self._node.revision), item)

@@ -18,6 +18,7 @@ from google.protobuf.message import DecodeError, Message
 from oarlock.api.etcd.errors import own_error, to_retried_status, to_status, to_stream_status
 from oarlock.api.rpc import Call, Code, RpcError
 from oarlock.runtime.client_lifecycle import Kind
+from oarlock.runtime.cold_reads import ColdRead
 from oarlock.runtime.errors import RequestError
 from oarlock.runtime.node import Node
 from oarlock.runtime.pins import Pin
@@ -248,6 +249,8 @@ class Rpc:
             else:
                 self._owner.deadlines.forget(self)  # A large response may take longer than the operation's deadline.
                 self._owner.finish_in_task(self, response)
+        except ColdRead as cold:
+            cold.retry_for(self, result)
         except Exception as error:
             self.set_exception(error)
 

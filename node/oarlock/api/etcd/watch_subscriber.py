@@ -25,6 +25,7 @@ from oarlock.api.etcd.watch_responses import (
 )
 from oarlock.api.rpc import Code
 from oarlock.etcd_messages import etcdserverpb as pb
+from oarlock.runtime.cold_reads import ColdRead
 from oarlock.runtime.errors import RequestError
 from oarlock.runtime.node import Node
 from oarlock.service.errors import WatchCompacted
@@ -120,7 +121,11 @@ class EtcdSubscriber:
             if size >= PIECE_BYTES:
                 last = False
                 break
-            encoded.append(encode_event(event, with_previous))
+            try:
+                encoded.append(encode_event(event, with_previous))
+            except ColdRead:
+                last = False
+                break
             size += len(encoded[-1])
         self._large_bytes += size
         if self._large_bytes > UNRESERVED_BYTES:

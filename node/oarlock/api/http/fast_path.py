@@ -24,6 +24,7 @@ from oarlock.api.http.header_bytes import HeaderBytes, encode_headers
 from oarlock.api.http.request_headers import NO_HEADERS, RequestHeaders
 from oarlock.api.http.response_writer import WriteResponse
 from oarlock.event_logging import log
+from oarlock.runtime.cold_reads import ColdRead
 from oarlock.service.deadlines import DeadlineExceeded, Deadlines
 from oarlock.service.types import Prepared
 
@@ -85,6 +86,8 @@ class FastRequest:
     def set_result(self, result: Any) -> None:
         try:
             status, lines, body, revision = self.encode(self.finish(result))
+        except ColdRead as cold:
+            cold.retry_for(self, result)
         except Exception as error:
             self.set_exception(error)
         else:

@@ -14,6 +14,7 @@ from msgspec import UNSET, Struct, UnsetType
 from oarlock.api.http.json_values import OptionalText, text_fields
 from oarlock.api.kv.responses import KeyResponse, item_json
 from oarlock.api.routing.event_stream import PIECE_BYTES, EventStream
+from oarlock.runtime.cold_reads import ColdRead
 from oarlock.service.watch.events import Event, EventBatch
 
 
@@ -78,7 +79,10 @@ class WatchStream(EventStream):
         for event in events:
             if size >= PIECE_BYTES:
                 break
-            text = self._encode(event)
+            try:
+                text = self._encode(event)
+            except ColdRead:
+                break
             if not self._sent_bytes:
                 parts.append(self._separator)
                 self._separator = b","

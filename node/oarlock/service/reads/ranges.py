@@ -59,7 +59,9 @@ class Ranges:
         """Returns a reader. While it is open, compaction cannot delete `revision` or any later revision."""
         pin = self._node.pins.hold(revision)
         self._counts.use_state(pin.lineage)
-        return PinnedReader(pin, self._queue, self.sort_memory, disconnect, outlasts_pin=outlasts_pin)
+        return PinnedReader(
+            pin, self._queue, self._node.cold_reads, self.sort_memory, disconnect, outlasts_pin=outlasts_pin
+        )
 
     def select(self, view: View, query: RangeQuery) -> Selection:
         return Selection(view, query, self._counts)

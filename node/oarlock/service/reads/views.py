@@ -19,6 +19,8 @@ from oarlock.kv import KeyValue, Page
 from oarlock.kv.key_ranges import ONE_KEY
 from oarlock.kv.query import MAX_PAGE_KEYS, PAGE_BYTES
 from oarlock.machine import Trees
+from oarlock.machine.interruption import current
+from oarlock.runtime.cold_reads import ColdReads
 from oarlock.runtime.pins import Pin
 from oarlock.service.errors import revision_error
 from oarlock.service.long_operations import FairQueue, WaitForDisconnect, WaitingClient
@@ -45,12 +47,13 @@ class PinnedReader:
     because it has no time limit for a streamed list. A read can also raise Disconnected or another RequestError.
     """
 
-    __slots__ = ("_client", "_outlasts_pin", "_pin", "_queue", "_work", "sort_memory")
+    __slots__ = ("_client", "_outlasts_pin", "_pin", "_queue", "_work", "cold_reads", "sort_memory")
 
     def __init__(
         self,
         pin: Pin,
         queue: FairQueue,
+        cold_reads: ColdReads,
         sort_memory: MemoryBudget,
         disconnect: WaitForDisconnect,
         *,
@@ -59,6 +62,7 @@ class PinnedReader:
         self._pin, self._outlasts_pin = pin, outlasts_pin
         self.sort_memory = Reservation(sort_memory)
         self._queue, self._client = queue, WaitingClient(disconnect, queue)
+        self.cold_reads = cold_reads
         self._work = 0
 
     def __enter__(self) -> PinnedReader:
@@ -115,8 +119,9 @@ class View(NamedTuple):
         reader = self.reader
         await reader.pause(before_long_step=end != ONE_KEY)
         try:
-            with reader.trees() as trees:
-                page = kv.range_page(trees, key, end, after, limit, keys_only, count_only, self.revision, self.changes)
+            page = await reader.cold_reads.run(
+                kv.range_page, reader.trees, key, end, after, limit, keys_only, count_only, self.revision, self.changes
+            )
         except kv.RevisionUnavailable as error:
             raise revision_error(error) from None
         ended_early = page.more and (count_only or page.count < limit)
@@ -149,14 +154,20 @@ class View(NamedTuple):
         reader, position = self.reader, 0
         while position < len(items):
             await reader.pause()
-            page: list[KeyValue] = []
-            value_bytes = 0
-            with reader.trees() as trees:
-                while position < len(items) and value_bytes < PAGE_BYTES:
-                    item = kv.get(trees, items[position].key, self.revision, self.changes)
-                    assert item is not None, "a key has disappeared from a pinned revision"
-                    page.append(item)
-                    value_bytes += len(item.value)
-                    position += 1
+            page, value_bytes = await reader.cold_reads.run(self._read_values, reader.trees, items, position)
+            position += len(page)
             reader.add_work(_SEEK_WORK * len(page) + value_bytes // WORK_BYTES)
             yield page
+
+    def _read_values(self, trees: Trees, items: Sequence[KeyValue], position: int) -> tuple[list[KeyValue], int]:
+        """Returns the page that starts at `items[position]`, and the size of its values."""
+        page: list[KeyValue] = []
+        value_bytes = 0
+        while position < len(items) and value_bytes < PAGE_BYTES:
+            current.check()
+            item = kv.get(trees, items[position].key, self.revision, self.changes)
+            assert item is not None, "a key has disappeared from a pinned revision"
+            page.append(item)
+            value_bytes += len(item.value)
+            position += 1
+        return page, value_bytes

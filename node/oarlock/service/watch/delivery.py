@@ -20,6 +20,7 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from functools import partial
 from itertools import groupby
 from typing import Final
@@ -29,6 +30,7 @@ from oarlock.kv.encoding import LAST_SUB
 from oarlock.kv.history import KeyChange
 from oarlock.kv.metadata import read_metadata
 from oarlock.machine import Environment, Trees
+from oarlock.runtime.cold_reads import ColdRead, ColdReads
 from oarlock.runtime.errors import RequestError
 from oarlock.runtime.node import Node
 from oarlock.service.errors import WatchCompacted
@@ -73,7 +75,9 @@ class Delivery:
         self._catch_up: Feed | None = None
         self._queued: dict[Watcher, None] = {}
         self._sending: deque[Watcher] = deque()
-        self._reader = HistoryReader()
+        # Watches have their own budget for page faults, so that the cold reads of other clients cannot starve them.
+        self._reader = HistoryReader(ColdReads(node.host, node.cold_reads.loader))
+        self._loading: set[Callable[[], None]] = set()  # the stages of the delivery that are waiting for the disk
         # The last slice that was read. It is cached because most watchers of that revision need the same slice next.
         self._slice: RevisionSlice | None = None
         self._budget = 0  # bytes that may still be written in this iteration
@@ -166,20 +170,44 @@ class Delivery:
             return
         live = self.live
         with environment.reader() as self._reader.trees:
-            self._budget = ITERATION_BYTES
-            while self._sending and self._budget > 0:
-                self._send_piece(self._sending[0])
+            if self._sending:
+                self._run_stage(self._send_pieces)
             if not self._sending:
                 self._slice = None
-            self._budget = ITERATION_BYTES
             if live.watchers and live.position < environment.revision:
-                self._send_part(live, environment.revision)
+                self._run_stage(self._advance_live)
             if self._catch_up is not None or self._queued:
-                self._budget = ITERATION_BYTES  # A separate budget keeps continuous writes from starving this feed.
-                self._advance_catch_up()
+                self._run_stage(self._advance_catch_up)
         catching_up = self._catch_up is not None or self._queued
-        if self._sending or catching_up or (live.watchers and live.position < environment.revision):
+        if (
+            (self._sending and self._send_pieces not in self._loading)
+            or (catching_up and self._advance_catch_up not in self._loading)
+            or (live.watchers and live.position < environment.revision and self._advance_live not in self._loading)
+        ):
             self._schedule()
+
+    def _run_stage(self, stage: Callable[[], None]) -> None:
+        """Runs one stage of the delivery. While a thread loads the data for a stage, the other stages continue."""
+        if stage in self._loading:
+            return
+        self._budget = ITERATION_BYTES  # Separate budgets keep continuous writes from starving the catch-up feed.
+        with suppress(ColdRead):
+            stage()
+        cold, self._reader.interrupted = self._reader.interrupted, None
+        if cold is not None:
+            self._loading.add(stage)
+            cold.load_then(partial(self._on_loaded, stage))
+
+    def _on_loaded(self, stage: Callable[[], None]) -> None:
+        self._loading.remove(stage)
+        self._schedule()
+
+    def _send_pieces(self) -> None:
+        while self._sending and self._budget > 0 and self._reader.interrupted is None:
+            self._send_piece(self._sending[0])
+
+    def _advance_live(self) -> None:
+        self._send_part(self.live, self._node.revision)
 
     def _advance_catch_up(self) -> None:
         if self._catch_up is None:
@@ -213,7 +241,7 @@ class Delivery:
         if broadcast and broadcast.revision == feed.position + 1 and not self._send_broadcast(feed, broadcast):
             return
         start = (feed.position, LAST_SUB) if feed.large is None else (feed.position + 1, feed.large_sub)
-        key_changes, more = history.changes(self._reader.trees, *start, end, PART_CHANGES)
+        key_changes, more = self._reader.read(history.changes, *start, end, PART_CHANGES)
         if feed.large is not None or (more and key_changes[0].revision == key_changes[-1].revision):
             self._scan_large_revision(feed, key_changes, more)
             return
@@ -301,16 +329,20 @@ class Delivery:
             if watcher.subscriber.paused:
                 self.stall(watcher, revision - 1)
                 continue
-            if broadcast.later is not None and watcher.subscriber.merges_revisions and not watcher.starts_at_floor:
-                batch = merged.get(watcher.interest)
-                if batch is None:
-                    following = [event for event in broadcast.later if watcher.wants(event.change)]
-                    batch = merged[watcher.interest] = _shared_batch((*events, *following), batches)
-                if self._send(watcher, batch, weight):
-                    continue
-                broadcast.later = None  # The revisions are too large for one message.
-            if not self._send(watcher, _shared_batch(tuple(events), batches)):
-                self._start_pieces(watcher, revision, events[0].change.sub, events[-1].change.sub)
+            try:
+                if broadcast.later is not None and watcher.subscriber.merges_revisions and not watcher.starts_at_floor:
+                    batch = merged.get(watcher.interest)
+                    if batch is None:
+                        following = [event for event in broadcast.later if watcher.wants(event.change)]
+                        batch = merged[watcher.interest] = _shared_batch((*events, *following), batches)
+                    if self._send(watcher, batch, weight):
+                        continue
+                    broadcast.later = None  # The revisions are too large for one message.
+                if not self._send(watcher, _shared_batch(tuple(events), batches)):
+                    self._start_pieces(watcher, revision, events[0].change.sub, events[-1].change.sub)
+            except ColdRead:
+                remaining.appendleft((watcher, events))
+                break
         feed.broadcast = broadcast if remaining and feed.watchers else None
         return not remaining
 

@@ -5,13 +5,17 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import Callable, Hashable, Iterator, Sequence
-from typing import Final, Protocol
+from typing import Final, Protocol, TypeVar, TypeVarTuple
 
 from oarlock.kv import KeyValue, history
 from oarlock.kv.encoding import LAST_SUB
 from oarlock.kv.history import KeyChange
 from oarlock.machine import Trees
+from oarlock.runtime.cold_reads import ColdRead, ColdReads
 from oarlock.runtime.errors import RequestError
+
+T = TypeVar("T")
+Arguments = TypeVarTuple("Arguments")
 
 SLICE_CHANGES: Final = 256
 
@@ -25,11 +29,24 @@ class HistoryReader:
 
     trees: Trees
 
+    def __init__(self, cold_reads: ColdReads) -> None:
+        self._cold_reads = cold_reads
+        self.interrupted: ColdRead | None = None  # The delivery continues when this read's pages have been loaded.
+
+    def read(self, function: Callable[[Trees, *Arguments], T], *arguments: *Arguments) -> T:
+        """Returns `function(trees, *arguments)`, or raises ColdRead."""
+        try:
+            return self._cold_reads.attempt(function, self.trees, *arguments)
+        except ColdRead as cold:
+            self.interrupted = cold
+            raise
+
 
 class Event:
     """One change of one key. Its values are loaded on demand, which works only while the hub is calling a subscriber.
 
     All subscribers get the same object, so they can cache the encoded forms of the event in `encoded` and share them.
+    Loading a value can raise ColdRead.
     """
 
     __slots__ = ("_reader", "change", "encoded")
@@ -40,11 +57,11 @@ class Event:
 
     def item(self) -> KeyValue:
         """Returns the key, the value and the metadata that the change wrote. The change must be a put."""
-        return history.item_of(self._reader.trees, self.change)
+        return self._reader.read(history.item_of, self.change)
 
     def previous(self) -> KeyValue | None:
         """Returns the version that the change replaced, or None if there was none or it has been compacted."""
-        return history.previous_version(self._reader.trees, self.change)
+        return self._reader.read(history.previous_version, self.change)
 
 
 class EventBatch:
@@ -96,7 +113,8 @@ class Subscriber(Protocol):
         """Sends the events in one message, and returns the number of bytes written.
 
         If the events are too large for one write, the subscriber may write nothing and return None. The hub then
-        delivers the revision in pieces, through `send_piece`.
+        delivers the revision in pieces, through `send_piece`. If an event raises ColdRead, the subscriber must have
+        written nothing, and must let the exception propagate.
         """
 
     def send_piece(self, revision: int, events: Iterator[Event], *, last: bool) -> int:
@@ -106,7 +124,7 @@ class Subscriber(Protocol):
 
         The subscriber may stop before the iterator `events` is exhausted. The last event that it took from the iterator
         then counts as unsent, and the next call starts with that event. `last` is True if `events` extends to the end
-        of the revision.
+        of the revision. If an event raises ColdRead, the subscriber must end the piece before that event.
         """
 
     def send_progress(self, revision: int, *, resumable: bool) -> None:
@@ -167,7 +185,7 @@ class RevisionSlice:
 
     def __init__(self, reader: HistoryReader, revision: int, after: int, last: int) -> None:
         start = (revision, after) if after >= 0 else (revision - 1, LAST_SUB)
-        changes, more = history.changes(reader.trees, *start, revision, min(SLICE_CHANGES, last - after))
+        changes, more = reader.read(history.changes, *start, revision, min(SLICE_CHANGES, last - after))
         self.start, self.last = (revision, after), last
         self.more = more and changes[-1].sub < last
         self.events = [Event(change, reader) for change in changes]

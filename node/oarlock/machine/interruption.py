@@ -1,0 +1,44 @@
+"""Lets the caller of a long read interrupt it (safety rule 25, short read transactions).
+
+A loop over records calls `current.check()` once in CHECK_STEPS steps. The call does nothing, unless the read runs
+inside `interruptible`. Entries are never applied there, so an interruption cannot affect the result of a command.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable
+from typing import Final, TypeVar, TypeVarTuple
+
+T = TypeVar("T")
+Arguments = TypeVarTuple("Arguments")
+
+CHECK_STEPS: Final = 8
+
+
+class ReadInterrupted(Exception):
+    """A read was abandoned, because it would block its thread for too long. It can be repeated."""
+
+
+def never() -> None:
+    """Lets a read continue."""
+
+
+class _Current(threading.local):
+    def __init__(self) -> None:
+        self.check: Callable[[], None] = never
+
+
+current: Final = _Current()
+
+
+def interruptible(check: Callable[[], None], read: Callable[[*Arguments], T], *arguments: *Arguments) -> T:
+    """Calls `read`, whose loops call `check`, which may raise ReadInterrupted.
+
+    Open the transaction first, because opening it can apply entries again (rule 49, shared transactions).
+    """
+    current.check = check
+    try:
+        return read(*arguments)
+    finally:
+        current.check = never
