@@ -23,6 +23,7 @@ from oarlock.api.peer_port import PeerApp
 from oarlock.kv import KvMachine
 from oarlock.machine import Batch, Command, Environment, StateMachine, encode_batch
 from oarlock.raft.types import Entry, EntryKind
+from oarlock.runtime.injected_dependencies import Host
 from oarlock.runtime.node import Node
 from oarlock.runtime.settings import NodeSettings
 
@@ -65,11 +66,13 @@ async def running_member(
     min_voters: int = 1,
     limits: Limits | None = None,
     machine: StateMachine | None = None,
+    host: Host | None = None,
 ) -> AsyncIterator[RunningMember]:
     failures: list[str] = []
     # A leader steps down if a sync outlasts the election timeout, which would change the term in the middle of a test.
     patient = replace(settings(directory), election_timeout_seconds=1.0)
-    node = await Node.start(patient, machine or KvMachine(), failures.append)
+    host = host or Host(major_faults=lambda: 0)  # Otherwise, the page cache would affect the timing of responses.
+    node = await Node.start(patient, machine or KvMachine(), failures.append, host=host)
     limits = limits or Limits()
     counts = HttpCounts()
 

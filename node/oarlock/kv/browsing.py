@@ -27,7 +27,7 @@ from oarlock.kv.leases import QUEUE_ENTRIES, QUEUES, QueueEntry, queue_of
 from oarlock.kv.metadata import KEYS, read_metadata
 from oarlock.kv.query import PAGE_STEPS
 from oarlock.kv.versions import VERSIONS, value_at
-from oarlock.machine import Trees
+from oarlock.machine import Trees, interruption
 from oarlock.machine.permissions import Permissions
 
 PREVIEW_BYTES: Final = 128
@@ -99,6 +99,7 @@ class PreviewReader:
         """
         flags, create_revision, version, _ = META.unpack_from(meta)
         preview = None
+        interruption.current.check()
         if not flags & TOMBSTONE and self._bytes_left > 0:
             value = value_at(trees, tree_key, key, meta)
             self._bytes_left -= len(value)
@@ -138,6 +139,7 @@ def list_level(trees: Trees, prefix: bytes, start: bytes, limit: int, previews: 
             else:
                 entries.append(previews.summary(trees, key, tree_key, meta))
             examined += 1
+            interruption.current.check()
             tree_key, meta = VERSIONS.find(trees, cursor, following)
     return Level(entries, None, examined)
 

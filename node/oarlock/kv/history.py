@@ -26,7 +26,7 @@ from oarlock.kv.encoding import (
 from oarlock.kv.metadata import REVISIONS, read_metadata
 from oarlock.kv.query import KeyValue, version_from
 from oarlock.kv.versions import CHANGES, VERSIONS, PlainRecord, check_digest, meta_of
-from oarlock.machine import Trees
+from oarlock.machine import Trees, interruption
 
 PART_BYTES = 1 << 20
 
@@ -82,6 +82,7 @@ def changes(trees: Trees, revision: int, sub: int, end: int, limit: int) -> tupl
             flags, key = record_key(record)
             page.append(KeyChange(main, number, key, bool(flags & TOMBSTONE), record))
             size += len(record)
+            interruption.current.check()
             position, record = CHANGES.next(trees, cursor, position)
     return page, False
 

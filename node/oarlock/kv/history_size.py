@@ -17,7 +17,7 @@ from collections import deque
 from oarlock.kv import history
 from oarlock.kv.encoding import LAST_SUB, META, REVISION_BYTES
 from oarlock.kv.history import KeyChange
-from oarlock.machine import Trees
+from oarlock.machine import Trees, interruption
 
 STEP_CHANGES = 1024
 STEP_BYTES = 16 << 20
@@ -40,7 +40,7 @@ class HistoryMeter:
     def measure(self, trees: Trees, start: int, end: int) -> None:
         """Measures the changes after revision `start` up to revision `end`.
 
-        Each call does a limited amount of work, and continues where the previous call stopped.
+        Each call does a limited amount of work, and continues where the previous call stopped or was interrupted.
         """
         if not start <= self._position[0] <= end:
             self._position, self._marks = (start, LAST_SUB), deque([(start, self._total)])
@@ -54,6 +54,7 @@ class HistoryMeter:
                 bytes_left -= self._count_change(trees, change) + len(change.record)
                 if bytes_left <= 0:
                     return
+                interruption.current.check()
 
     def floor_within(self, limit_bytes: int) -> int:
         """Returns the revision to compact to, so that at most `limit_bytes` of the measured history remain.

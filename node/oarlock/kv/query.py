@@ -30,7 +30,7 @@ from oarlock.kv.encoding import (
 from oarlock.kv.key_ranges import end_of_prefix, escaped_bounds
 from oarlock.kv.metadata import KEYS, StoreMetadata, read_metadata
 from oarlock.kv.versions import VERSIONS, value_at
-from oarlock.machine import PinnedTrees, Trees
+from oarlock.machine import PinnedTrees, Trees, interruption
 
 MAX_PAGE_KEYS = 1000
 PAGE_BYTES = 1 << 20
@@ -158,7 +158,10 @@ def range_page(
 
     cursor = trees.txn.cursor(trees.named[KEYS])
     tree_key, meta = VERSIONS.seek(trees, cursor, start)
-    for _ in range(PAGE_STEPS):
+    check, check_steps = interruption.current.check, interruption.CHECK_STEPS if keys_only or count_only else 2
+    for step in range(1, PAGE_STEPS + 1):
+        if not step % check_steps:
+            check()
         if not tree_key:
             return Page(tuple(items), count, False, b"", revision)
         if end is not None and tree_key >= end:

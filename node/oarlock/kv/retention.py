@@ -13,9 +13,12 @@ The samples are part of the replicated state, and there are at most RETAIN_MS / 
 
 from __future__ import annotations
 
+from contextlib import suppress
+
 from oarlock.kv.history_size import HistoryMeter
 from oarlock.kv.metadata import TIME_SAMPLES, StoreMetadata
 from oarlock.machine import Trees
+from oarlock.machine.interruption import ReadInterrupted
 from oarlock.machine.records import RecordTree
 
 RETAIN_MS = 300_000
@@ -49,7 +52,8 @@ def due_floor(
     step = max(1, keep_revisions // 100)
     floor = max(metadata.floor, (metadata.revision - keep_revisions) // step * step)
     if floor < expired:
-        meter.measure(trees, floor, expired)
+        with suppress(ReadInterrupted):
+            meter.measure(trees, floor, expired)
         floor = max(floor, meter.floor_within(extended_history_limit(keep_revisions)))
     floor = min(floor, expired)
     return floor if floor > metadata.floor else None

@@ -11,7 +11,7 @@ from oarlock.kv.encoding import AFTER_KEY, META, REVISION_BYTES, end_of
 from oarlock.kv.metadata import KEYS, read_metadata
 from oarlock.kv.query import PAGE_STEPS, check_revision
 from oarlock.kv.versions import VERSIONS
-from oarlock.machine import Trees
+from oarlock.machine import Trees, interruption
 
 _HASH_MODULUS = 1 << 32
 
@@ -47,4 +47,5 @@ class RevisionHasher:
                     *_, digest = META.unpack_from(meta)  # The digest of a tombstone is zero.
                     self.value = (self.value + int.from_bytes(digest, "big")) % _HASH_MODULUS
                 self._next = escaped + AFTER_KEY
+                interruption.current.check()
         return False

@@ -127,7 +127,9 @@ class Environment:
         """Opens the state file, or creates an empty state at applied index 0.
 
         `<path>-lock` is LMDB's lock file, which is reinitialized each time. A process must not open the same state file
-        twice, because LMDB does not allow that. `read_ahead` is for a pass over the whole state (see read_ahead.py). With `pinned`, the file's current transaction is pinned (see `pin`).
+        twice, because LMDB does not allow that. With `pinned`, the file's current transaction is pinned (see `pin`).
+
+        Pass `read_ahead` only for a pass over the whole state (see read_ahead.py).
 
         Raises WrongState, NewerState, CannotApply or StateOutOfSpace, or lmdb.Error if the file cannot be read.
         """

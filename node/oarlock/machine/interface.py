@@ -31,6 +31,7 @@ from oarlock.machine.command import Result
 from oarlock.machine.errors import CannotApply
 from oarlock.machine.trees import Tree as Tree
 from oarlock.machine.trees import Trees as Trees
+from oarlock.machine.interruption import never
 
 if TYPE_CHECKING:
     from oarlock.machine.permissions import Permissions
@@ -51,6 +52,7 @@ class MaintenanceLimits(NamedTuple):
 
     pinned: int | None = None  # This revision and all later ones must remain readable. See `runtime/pins.py`.
     low_on_space: bool = False
+    check_faults: Callable[[], None] = never  # It raises ReadInterrupted if the step has waited too long for the disk.
 
 
 UNCONSTRAINED = MaintenanceLimits()

@@ -1,7 +1,7 @@
 """Lets the caller of a long read interrupt it (safety rule 25, short read transactions).
 
-A loop over records calls `current.check()` once in CHECK_STEPS steps. The call does nothing, unless the read runs
-inside `interruptible`. Entries are never applied there, so an interruption cannot affect the result of a command.
+A loop over records calls `current.check()` between its steps. The call does nothing, unless the caller of the read has
+installed a check. Entries are never applied under a check, so an interruption cannot affect the result of a command.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ T = TypeVar("T")
 Arguments = TypeVarTuple("Arguments")
 
 CHECK_STEPS: Final = 8
+"""A loop whose steps are very short checks, or yields to the event loop, only once in this many steps."""
 
 
 class ReadInterrupted(Exception):

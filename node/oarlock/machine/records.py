@@ -22,6 +22,7 @@ import struct
 from collections.abc import Collection, Iterator
 from typing import TYPE_CHECKING, Final, TypeAlias
 
+from oarlock.machine import interruption
 from oarlock.machine.checksums import (
     CONTENT,
     INTACT,
@@ -185,6 +186,15 @@ class RecordTree:
             raise damaged(self.name, key, "is missing")
         return len(data) + self._delete_pages(trees, key, data) * PAGE_CONTENT_BYTES
 
+    def load_pages(self, trees: Trees, key: bytes) -> Iterator[None]:
+        """Brings a large record into memory in steps, for a writer, which cannot pause while it reads or deletes it."""
+        data = trees.txn.get(key, b"", trees.named[self.name])
+        if data[:3] == SPLIT and crc32c(key + data) == INTACT:
+            for number, page_key in enumerate(_page_keys(data[CONTENT]), 1):
+                trees.txn.get(page_key, None, trees.named[PAGES])
+                if not number % interruption.CHECK_STEPS:
+                    yield
+
     def _delete_pages(self, trees: Trees, key: bytes, data: bytes) -> int:
         self.read(trees, key, data, 0)
         if self._plain_sizes or data[:3] != SPLIT:
@@ -205,6 +215,7 @@ class RecordTree:
                 raise damaged(self.name, key, "has a damaged or missing page")
             pieces.append(page[CONTENT])
             size -= PAGE_CONTENT_BYTES
+            interruption.current.check()
         return b"".join(pieces)
 
 

@@ -36,6 +36,7 @@ from oarlock.raft.types import Entry, EntryKind, HardState, LogBase, Member, Nod
 from oarlock.runtime.applier import Applier
 from oarlock.runtime.catch_up import catch_up
 from oarlock.runtime.checkpoints.checkpointer import Checkpointer
+from oarlock.runtime.cold_reads import FaultBudget
 from oarlock.runtime.defragmentation.defragmenter import Defragmenter
 from oarlock.runtime.driver_callbacks import ChangeNotifier, DriverCallbacks
 from oarlock.runtime.errors import OUTDATED, RequestError, StateDiverged, disabled_by, stopping
@@ -319,7 +320,7 @@ class Driver:
     def maintain(self, pinned: int | None) -> bool:
         if self.snapshots.copier.is_reading:  # No freed page could be reused, so the sweep would enlarge the file.
             return False
-        limits = MaintenanceLimits(pinned, self.replica.reports.low_on_space)
+        limits = MaintenanceLimits(pinned, self.replica.reports.low_on_space, FaultBudget(self.host).check)
         return not self.halted and self.checkpoints.sweep(lambda: self._applier.maintain(limits))
 
     def checkpoint_ended(self) -> None:

@@ -12,9 +12,11 @@ from collections.abc import Awaitable
 
 from oarlock.event_logging import log
 from oarlock.machine.command import MEMBER, Result
+from oarlock.machine.interruption import interruptible
 from oarlock.raft.state import Role
 from oarlock.raft.types import NOBODY
 from oarlock.runtime.admin import cluster_operations, restore
+from oarlock.runtime.cold_reads import FaultBudget
 from oarlock.runtime.disk_space import ballast_fits, is_low, state_budget
 from oarlock.runtime.driver import Driver
 from oarlock.runtime.errors import RequestError
@@ -28,6 +30,7 @@ from oarlock.storage.wal import Wal
 # A new leader needs a few seconds to compare the members' state hashes. A delayed cluster version is therefore reported
 # only after this many housekeeping rounds.
 DELAYED_ROUNDS = 5
+MEASURING_SECONDS = 0.02  # the budget of each round for page faults, while the leader measures the size of the history
 
 
 async def run_housekeeping(node: NodeState) -> None:
@@ -303,7 +306,10 @@ def _propose_housekeeping(reported: ReportedProblems, driver: Driver) -> None:
     keep_revisions, state_bytes = driver.settings.keep_revisions, driver.environment.page_usage().copy
     short_of_space = NOBODY if keep_revisions == 0 else driver.replica.reports.first_over_budget(state_bytes)
     with driver.environment.reader() as trees:
-        payload = driver.machine.housekeeping(trees, driver.core.next_time_ms, 0 if short_of_space else keep_revisions)
+        check, propose = FaultBudget(driver.host, MEASURING_SECONDS).check, driver.machine.housekeeping
+        payload = interruptible(
+            check, propose, trees, driver.core.next_time_ms, 0 if short_of_space else keep_revisions
+        )
     if not short_of_space:
         reported.has_limited_history = False
     elif payload is not None and not reported.has_limited_history:

@@ -23,9 +23,10 @@ from oarlock.kv.commands import (
     Txn,
 )
 from oarlock.kv.comparisons import Column, column, grouped, holds_for_absent, holds_for_all
-from oarlock.kv.encoding import META, REVISION_BYTES, lease_of, revision_of, unescape
+from oarlock.kv.encoding import META, REVISION_BYTES, inverted, lease_of, revision_of, unescape
 from oarlock.kv.lease_ids import signed
-from oarlock.kv.versions import value_at
+from oarlock.kv.versions import CHANGES, value_at
+from oarlock.machine.interruption import CHECK_STEPS
 
 CHUNK_BYTES: Final = 256 << 10  # the size of the values that are compared between two yields
 
@@ -82,6 +83,8 @@ def _comparisons_hold(
     exists = False
     for chunk in store.scan_range(compares[0].key, compares[0].end):
         exists = exists or bool(chunk)
+        if Target.VALUE in targets:
+            yield from load_values(store, chunk)
         for target in sorted(targets) if chunk else ():
             for fields in _read_columns(store, chunk, target, readers):
                 if not all(holds_for_all(compare, fields) for compare in compares if compare.target == target):
@@ -89,6 +92,14 @@ def _comparisons_hold(
                 yield
         yield
     return exists or all(map(holds_for_absent, compares))
+
+
+def load_values(store: WritableStore, chunk: list[tuple[bytes, bytes]]) -> Iterator[None]:
+    """Brings the values of a chunk into memory, and yields in between, because each page may have to be read."""
+    for count, (tree_key, _) in enumerate(chunk, 1):
+        yield from CHANGES.load_pages(store.trees, inverted(tree_key[-REVISION_BYTES:]))
+        if not count % CHECK_STEPS:
+            yield
 
 
 def _read_columns(

@@ -36,7 +36,7 @@ from oarlock.machine.checksums import WHOLE, add_checksum, crc32c, damaged
 from oarlock.machine.records import PAGE_CONTENT_BYTES, checked_record
 from oarlock.machine.tree_check import running_sum
 
-CHUNK_KEYS: Final = 256  # the number of keys that are processed between two yields
+CHUNK_KEYS: Final = 64  # the number of keys between two yields; in the worst case, each of them causes a page fault
 
 _ABSENT = 0, 0, 0, bytes(DIGEST_BYTES), 0
 _NO_SEARCH = b"", (b"", b"")

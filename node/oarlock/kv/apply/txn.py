@@ -12,7 +12,7 @@ from __future__ import annotations
 from typing import Final
 
 from oarlock.kv import query
-from oarlock.kv.apply.branches import SIGNED_READERS, UNSIGNED_READERS, ChosenStep, choose_steps
+from oarlock.kv.apply.branches import SIGNED_READERS, UNSIGNED_READERS, ChosenStep, choose_steps, load_values
 from oarlock.kv.apply.leases import check_lease
 from oarlock.kv.apply.store import CHUNK_KEYS, RevisionWriter, Work, WritableStore
 from oarlock.kv.commands import (
@@ -112,6 +112,8 @@ def _run_range_txn(store: WritableStore, txn: RangeTxn, context: ApplyContext) -
     numbers: list[int] = []
     for step in steps:
         if isinstance(step, RangePut):
+            if step.keep_value or step.keep_lease:
+                yield from load_values(store, next(store.scan_range(step.key, ONE_KEY)))
             numbers.append(_put_step(store, step, writer, before))
             yield
         elif isinstance(step, DeleteRange):
@@ -163,6 +165,8 @@ def _is_conditional_put(txn: RangeTxn) -> bool:
     The comparison must test a numeric field of a single key.
     """
     if txn.otherwise or len(txn.then) != 1 or type(txn.then[0]) is not RangePut:
+        return False
+    if txn.then[0].keep_value or txn.then[0].keep_lease:  # Reading the old value may take several steps.
         return False
     if len(txn.compares) != 1:
         return not txn.compares
