@@ -30,6 +30,7 @@ of the state file, so they are stored in that file, and a snapshot includes them
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 
 from oarlock.kv.encoding import (
     LAST_SUB,
@@ -46,6 +47,7 @@ from oarlock.kv.metadata import KEYS, KV_RECORDS, REVISIONS, read_metadata
 from oarlock.kv.versions import CHANGES, VERSIONS, WITHOUT_VALUE, PlainRecord, meta_of
 from oarlock.machine import UNCONSTRAINED, MaintenanceLimits, Trees
 from oarlock.machine.checksums import damaged
+from oarlock.machine.interruption import ReadInterrupted
 from oarlock.machine.records import Cursor
 
 LARGE_REVISION_CHANGES = 256
@@ -65,15 +67,15 @@ def sweep_due(trees: Trees, limits: MaintenanceLimits = UNCONSTRAINED) -> bool:
 def sweep(trees: Trees, should_stop: Callable[[], bool], limits: MaintenanceLimits = UNCONSTRAINED) -> None:
     """Deletes compacted versions until none remain, STEP_BYTES are freed, or `should_stop` returns True.
 
-    If there is anything to delete, each call makes progress, even if `should_stop` returns True from the start.
+    If there is anything to delete, each call makes progress, even if `should_stop` returns True from the start. The
+    progress may only be that a part of a large value has been read from disk.
     """
     target = _target_revision(trees, limits)
     if target == 0:
         return
-    if _visit_changes(trees, _SWEPT, swept_to(trees), _sweep_end(trees, target, limits), _discard_change, should_stop):
-        _visit_changes(
-            trees, _FREED, _freed_to(trees), pack_revision(target, LAST_SUB), _free_older_versions, should_stop
-        )
+    discard, free = partial(_discard_change, limits), partial(_free_older_versions, limits)
+    if _visit_changes(trees, _SWEPT, swept_to(trees), _sweep_end(trees, target, limits), discard, should_stop):
+        _visit_changes(trees, _FREED, _freed_to(trees), pack_revision(target, LAST_SUB), free, should_stop)
 
 
 def swept_to(trees: Trees) -> bytes:
@@ -148,8 +150,11 @@ def _visit_changes(
             if not following or following > end:
                 position = end
                 break
+            try:
+                freed_bytes += step(trees, following, change)
+            except ReadInterrupted:  # The next call repeats the step, and finds more of its pages in memory.
+                break
             position = following
-            freed_bytes += step(trees, position, change)
             if should_stop() or freed_bytes >= STEP_BYTES:
                 break
     KV_RECORDS.put(trees, record, position)
@@ -173,24 +178,24 @@ def _change_after(trees: Trees, cursor: Cursor, position: bytes) -> tuple[bytes,
     return following, change
 
 
-def _discard_change(trees: Trees, position: bytes, change: bytes) -> int:
+def _discard_change(limits: MaintenanceLimits, trees: Trees, position: bytes, change: bytes) -> int:
     """Deletes the version that a change superseded, and the change itself if it is a tombstone."""
     flags, key = record_key(change)
     escaped = escape(key)
-    freed_bytes = _delete_versions(trees, escaped, inverted(position) + b"\0")
+    freed_bytes = _delete_versions(trees, escaped, inverted(position) + b"\0", limits)
     if flags & TOMBSTONE:
         trees.txn.delete(position, db=trees.named[REVISIONS])
         VERSIONS.delete(trees, escaped + inverted(position))
     return freed_bytes
 
 
-def _free_older_versions(trees: Trees, position: bytes, change: bytes) -> int:
+def _free_older_versions(limits: MaintenanceLimits, trees: Trees, position: bytes, change: bytes) -> int:
     """Deletes all versions of the changed key from revisions before the revision of `change`."""
     revision, _ = unpack_revision(position)
-    return _delete_versions(trees, escape(record_key(change)[1]), end_of(revision - 1))
+    return _delete_versions(trees, escape(record_key(change)[1]), end_of(revision - 1), limits)
 
 
-def _delete_versions(trees: Trees, escaped: bytes, newest: bytes) -> int:
+def _delete_versions(trees: Trees, escaped: bytes, newest: bytes, limits: MaintenanceLimits) -> int:
     """Deletes one version of a key and all older versions, and returns their size.
 
     `newest` is the newest revision to delete, in the bit-inverted form that the `keys` tree uses. In practice at most
@@ -203,6 +208,8 @@ def _delete_versions(trees: Trees, escaped: bytes, newest: bytes) -> int:
             position = inverted(tree_key[-REVISION_BYTES:])
             if type(meta) is PlainRecord and escape(record_key(CHANGES.require(trees, position))[1]) != escaped:
                 raise damaged(KEYS, tree_key, "refers to a change of a different key")
+            for _ in CHANGES.load_pages(trees, position):
+                limits.check_faults()
             freed_bytes += CHANGES.delete(trees, position)
             cursor.delete()  # This also moves the cursor to the next record.
             tree_key, data = cursor.item()

@@ -25,6 +25,7 @@ from oarlock import system
 from oarlock.machine.errors import StateDamaged, is_damage
 from oarlock.machine.map_size import map_bytes
 from oarlock.machine.read_ahead import bounded_read_ahead, is_large, preload_if_small
+from oarlock.machine.shared_transaction import begin_reading
 
 _PROGRAM = f"from {__name__} import child_main; child_main()"
 _STARTED: Final = "copying"  # The child prints this line before it writes to the target.
@@ -36,7 +37,7 @@ def write_compact_copy(env: lmdb.Environment, target: int) -> None:
     """Writes the copy to the descriptor `target`. Raises StateDamaged, lmdb.Error or OSError."""
     path = Path(env.path())
     if is_large(path):
-        with env.begin():
+        with begin_reading(env):
             if _copy_in_child(path, target):
                 return
     preload_if_small(path)

@@ -342,7 +342,7 @@ class Environment:
             self._page_loads += 1
         try:
             check_open()
-            with self._env.begin() as txn:
+            with begin_reading(self._env) as txn:
                 interruptible(check_open, read, PinnedTrees(txn, self._named))
         except Exception:
             return False

@@ -29,9 +29,9 @@ from msgspec import Struct
 
 from oarlock.machine.command import Result
 from oarlock.machine.errors import CannotApply
+from oarlock.machine.interruption import never
 from oarlock.machine.trees import Tree as Tree
 from oarlock.machine.trees import Trees as Trees
-from oarlock.machine.interruption import never
 
 if TYPE_CHECKING:
     from oarlock.machine.permissions import Permissions

@@ -6,8 +6,11 @@ the steps. A pass checks every record that exists during the whole pass. See tre
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from oarlock.machine import applied_metadata, idempotency
 from oarlock.machine.environment import Environment
+from oarlock.machine.interruption import ReadInterrupted, interruptible, never
 from oarlock.machine.tree_check import TreeWalk
 from oarlock.machine.tree_handles import with_own_trees
 
@@ -36,7 +39,7 @@ class Scrub:
         """True if records are created ahead of the scrub faster than it reads. The next step should not be delayed."""
         return self._walk.sum is not None and self._walk.sum.backlog > 0
 
-    def step(self, max_bytes: int) -> bool:
+    def step(self, max_bytes: int, check_faults: Callable[[], None] = never) -> bool:
         """Checks about `max_bytes` of records. Returns True when the pass is complete, and raises RecordDamaged.
 
         Does nothing between the slices of an apply job, whose writes have been reported for the current position.
@@ -47,7 +50,10 @@ class Scrub:
         with environment.reader() as machine_trees:
             trees = with_own_trees(machine_trees)
             while self._number < len(self._checks):
-                max_bytes = self._walk.step(trees, max_bytes)
+                try:
+                    max_bytes = interruptible(check_faults, self._walk.step, trees, max_bytes)
+                except ReadInterrupted:  # The next step repeats these records, and finds more of them in memory.
+                    max_bytes = 0
                 environment.handles.report_writes_to(None if self._walk.is_done else self._walk.sum)
                 if self._walk.is_done:
                     self._number += 1

@@ -15,6 +15,7 @@ from collections import deque
 from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from oarlock.machine import interruption
 from oarlock.machine.checksums import damaged
 from oarlock.machine.errors import RecordDamaged
 from oarlock.machine.records import ALL, RecordTree, has_checksums
@@ -119,6 +120,7 @@ class TreeWalk:
         if key and key == previous:
             key, content = records.next(trees, cursor, key)
         while key and (budget > 0 or not count):
+            interruption.current.check()
             digest = visit(trees, key, content, previous)
             if key > end:  # It has been visited nevertheless, because a damaged key must not end the walk.
                 key = b""

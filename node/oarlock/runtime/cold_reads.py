@@ -70,7 +70,7 @@ class ColdRead(Exception):
 
     async def retry(self, repeat: Callable[[], T]) -> T:
         """Loads the pages, and returns `repeat()`, whose reads are not interrupted."""
-        self.__traceback__ = self.__context__ = None  # They refer to the partial result.
+        self._drop_frames()
         await self._reads.loader.load(self._read)
         return self._reads.uninterrupted(repeat)
 
@@ -85,7 +85,12 @@ class ColdRead(Exception):
         self.load_then(repeat, waiter.done)
 
     def load_then(self, callback: Callable[[], None], is_obsolete: Callable[[], bool] = lambda: False) -> None:
+        self._drop_frames()
         self._reads.loader.start(self._read, callback, is_obsolete)
+
+    def _drop_frames(self) -> None:
+        """Frees the partial result, and the transaction, which would otherwise keep one of LMDB's reader slots."""
+        self.__traceback__ = self.__context__ = None
 
 
 class ColdReads:
@@ -118,7 +123,7 @@ class ColdReads:
             with reader() as trees:
                 return self.attempt(read, trees, *arguments)
         except ColdRead:
-            pass  # The exception refers to the partial result, which must not be kept during the wait.
+            del trees  # Even an ended transaction occupies one of LMDB's reader slots until it is freed.
         await self.loader.load(_bound(read, *arguments))
         with reader() as trees:
             return read(trees, *arguments)

@@ -112,7 +112,7 @@ class Counters:
     cold_reads: int = metric_field(
         int,
         Section.COMMANDS,
-        "oarlock_cold_reads",
+        "oarlock_cold_reads_total",
         "counter",
         "Reads that waited for a thread to load their data from disk. A steady rate means that more memory would help.",
         unit="reads",

@@ -16,14 +16,16 @@ from tests.unit.service.support import stays_connected, watch
 
 from oarlock.api.client_port import ClientApp
 from oarlock.machine.checksums import crc32c
+from oarlock.machine.scrub import Scrub
+from oarlock.runtime.cold_reads import FaultBudget
 from oarlock.runtime.injected_dependencies import Host
 from oarlock.service.consensus import Consensus
 from oarlock.service.context import RequestContext
 from oarlock.service.store import Store
 
-KEYS = [b"k%03d" % number for number in range(120)]
+KEYS = [b"k%03d" % number for number in range(128)]  # more than LMDB's reader slots
 ALL = {"key": b"k", "range_end": b"l"}
-MAX_FAULTS = 40  # in one iteration; without interruptions, each of the reads below causes at least 120
+MAX_FAULTS = 40  # in one iteration; without interruptions, each of the reads below causes more than 100
 
 
 class SlowDisk:
@@ -67,6 +69,7 @@ async def client(tmp_path, disk):
             await caller.call("Txn", success=[etcd_kv.put(key, data.randbytes(20)) for key in KEYS])
             await caller.call("Put", key=b"large", value=data.randbytes(900_000))
         await caller.call("Put", key=b"z")
+        member.node.environment.flush()  # Uncommitted pages cannot be cold.
         yield caller
 
 
@@ -105,10 +108,20 @@ async def http_watch(client, begin=1):
     return [message for message in stream.messages if "events" in message]
 
 
+async def scrub(client):
+    walk = Scrub(client.node.environment)
+    while not walk.step(32 << 10, FaultBudget(client.node.host).check):  # noqa: ASYNC110
+        await asyncio.sleep(0)
+
+
 READS = {
     "gets": lambda client: asyncio.gather(*(client.call("Range", key=key) for key in KEYS)),
-    "stale-gets": lambda client: asyncio.gather(*(client.call("Range", key=key, serializable=True) for key in KEYS)),
+    "stale-gets": lambda client: asyncio.gather(
+        *(client.call("Range", key=key, serializable=True) for key in KEYS * 2)
+    ),
     "fast-http-gets": fast_gets,
+    "http-gets": lambda client: asyncio.gather(*(http_get(client, f"/v1/kv/{key.decode()}") for key in KEYS * 2)),
+    "scrub": scrub,
     "large-value": lambda client: client.call("Range", key=b"large"),
     "large-value-in-task": lambda client: http_get(client, "/v1/kv/large"),
     "list": lambda client: client.call("Range", **ALL),
@@ -146,6 +159,7 @@ async def test_thread_loads_the_pages_of_a_revision_that_is_not_committed_to_the
 async def test_live_watchers_receive_cold_previous_values_in_pieces(client, disk):
     await client.call("Put", key=b"large2", value=bytes(900_000))
     await client.call("Put", key=b"large3", value=bytes(800_000))
+    client.node.environment.flush()
     call = WatchCall(adapter_of(client.node))
     call.request(create_request={"key": b"l", "range_end": b"m", "prev_kv": True})
     await until(client.node, lambda: call.responses)
