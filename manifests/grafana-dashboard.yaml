@@ -2309,6 +2309,65 @@ data:
           "type": "prometheus",
           "uid": "${datasource}"
          },
+         "description": "Time for one checkpoint, which syncs the state file. Normal: below one second. If checkpoints take longer, the volume's throughput or IOPS limit is probably slowing down writes.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 8,
+            "lineWidth": 1,
+            "showPoints": "auto"
+           },
+           "unit": "s"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 8,
+          "w": 8,
+          "x": 16,
+          "y": 70
+         },
+         "id": 40,
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "histogram_quantile(0.99, sum by (le, pod) (rate(oarlock_checkpoint_seconds_bucket{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval])))",
+           "instant": false,
+           "legendFormat": "{{pod}}",
+           "range": true,
+           "refId": "A"
+          }
+         ],
+         "title": "Checkpoint duration, p99",
+         "transparent": false,
+         "type": "timeseries"
+        },
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
          "description": "Bytes per second that each member writes to its Raft log. Normal: about equal on all members, and slightly more than the clients write.",
          "fieldConfig": {
           "defaults": {
@@ -2326,10 +2385,10 @@ data:
          "gridPos": {
           "h": 8,
           "w": 8,
-          "x": 16,
-          "y": 70
+          "x": 0,
+          "y": 78
          },
-         "id": 40,
+         "id": 41,
          "options": {
           "legend": {
            "calcs": [
@@ -2385,10 +2444,10 @@ data:
          "gridPos": {
           "h": 8,
           "w": 8,
-          "x": 0,
+          "x": 8,
           "y": 78
          },
-         "id": 41,
+         "id": 42,
          "options": {
           "legend": {
            "calcs": [
@@ -2455,10 +2514,10 @@ data:
          "gridPos": {
           "h": 8,
           "w": 8,
-          "x": 8,
+          "x": 16,
           "y": 78
          },
-         "id": 42,
+         "id": 43,
          "options": {
           "legend": {
            "calcs": [
@@ -2514,10 +2573,10 @@ data:
          "gridPos": {
           "h": 8,
           "w": 8,
-          "x": 16,
-          "y": 78
+          "x": 0,
+          "y": 86
          },
-         "id": 43,
+         "id": 44,
          "options": {
           "legend": {
            "calcs": [
@@ -2584,10 +2643,10 @@ data:
          "gridPos": {
           "h": 8,
           "w": 8,
-          "x": 0,
+          "x": 8,
           "y": 86
          },
-         "id": 44,
+         "id": 45,
          "options": {
           "legend": {
            "calcs": [
@@ -2655,7 +2714,7 @@ data:
         "x": 0,
         "y": 94
        },
-       "id": 45,
+       "id": 46,
        "panels": [
         {
          "datasource": {
@@ -2682,7 +2741,7 @@ data:
           "x": 0,
           "y": 95
          },
-         "id": 46,
+         "id": 47,
          "interval": "1m",
          "options": {
           "legend": {
@@ -2775,7 +2834,7 @@ data:
           "x": 8,
           "y": 95
          },
-         "id": 47,
+         "id": 48,
          "options": {
           "legend": {
            "calcs": [
@@ -2834,7 +2893,7 @@ data:
           "x": 16,
           "y": 95
          },
-         "id": 48,
+         "id": 49,
          "options": {
           "legend": {
            "calcs": [
@@ -2893,7 +2952,7 @@ data:
           "x": 0,
           "y": 103
          },
-         "id": 49,
+         "id": 50,
          "options": {
           "legend": {
            "calcs": [
@@ -2952,7 +3011,7 @@ data:
           "x": 8,
           "y": 103
          },
-         "id": 50,
+         "id": 51,
          "options": {
           "legend": {
            "calcs": [
@@ -3011,7 +3070,7 @@ data:
           "x": 16,
           "y": 103
          },
-         "id": 51,
+         "id": 52,
          "options": {
           "legend": {
            "calcs": [
@@ -3057,7 +3116,7 @@ data:
         "x": 0,
         "y": 111
        },
-       "id": 52,
+       "id": 53,
        "panels": [
         {
          "datasource": {
@@ -3084,7 +3143,7 @@ data:
           "x": 0,
           "y": 112
          },
-         "id": 53,
+         "id": 54,
          "options": {
           "legend": {
            "calcs": [
@@ -3143,7 +3202,7 @@ data:
           "x": 12,
           "y": 112
          },
-         "id": 54,
+         "id": 55,
          "options": {
           "legend": {
            "calcs": [
@@ -3202,7 +3261,7 @@ data:
           "x": 0,
           "y": 120
          },
-         "id": 55,
+         "id": 56,
          "options": {
           "legend": {
            "calcs": [
@@ -3261,7 +3320,7 @@ data:
           "x": 12,
           "y": 120
          },
-         "id": 56,
+         "id": 57,
          "interval": "1m",
          "options": {
           "legend": {
@@ -3321,7 +3380,7 @@ data:
           "x": 0,
           "y": 128
          },
-         "id": 57,
+         "id": 58,
          "options": {
           "legend": {
            "calcs": [
@@ -3402,7 +3461,7 @@ data:
           "x": 8,
           "y": 128
          },
-         "id": 58,
+         "id": 59,
          "options": {
           "legend": {
            "calcs": [
@@ -3483,7 +3542,7 @@ data:
           "x": 16,
           "y": 128
          },
-         "id": 59,
+         "id": 60,
          "interval": "1m",
          "options": {
           "legend": {
@@ -3552,7 +3611,7 @@ data:
         "x": 0,
         "y": 136
        },
-       "id": 60,
+       "id": 61,
        "panels": [
         {
          "datasource": {
@@ -3579,7 +3638,7 @@ data:
           "x": 0,
           "y": 137
          },
-         "id": 61,
+         "id": 62,
          "options": {
           "legend": {
            "calcs": [
@@ -3638,7 +3697,7 @@ data:
           "x": 8,
           "y": 137
          },
-         "id": 62,
+         "id": 63,
          "options": {
           "legend": {
            "calcs": [
@@ -3697,7 +3756,7 @@ data:
           "x": 16,
           "y": 137
          },
-         "id": 63,
+         "id": 64,
          "options": {
           "legend": {
            "calcs": [
@@ -3756,7 +3815,7 @@ data:
           "x": 0,
           "y": 145
          },
-         "id": 64,
+         "id": 65,
          "options": {
           "legend": {
            "calcs": [
@@ -3826,7 +3885,7 @@ data:
           "x": 8,
           "y": 145
          },
-         "id": 65,
+         "id": 66,
          "options": {
           "legend": {
            "calcs": [
@@ -3885,7 +3944,7 @@ data:
           "x": 16,
           "y": 145
          },
-         "id": 66,
+         "id": 67,
          "interval": "1m",
          "options": {
           "legend": {
@@ -3954,7 +4013,7 @@ data:
         "x": 0,
         "y": 153
        },
-       "id": 67,
+       "id": 68,
        "panels": [
         {
          "datasource": {
@@ -3981,7 +4040,7 @@ data:
           "x": 0,
           "y": 154
          },
-         "id": 68,
+         "id": 69,
          "options": {
           "legend": {
            "calcs": [
@@ -4040,7 +4099,7 @@ data:
           "x": 8,
           "y": 154
          },
-         "id": 69,
+         "id": 70,
          "options": {
           "legend": {
            "calcs": [
@@ -4099,7 +4158,7 @@ data:
           "x": 16,
           "y": 154
          },
-         "id": 70,
+         "id": 71,
          "interval": "1m",
          "options": {
           "legend": {
@@ -4192,7 +4251,7 @@ data:
           "x": 0,
           "y": 162
          },
-         "id": 71,
+         "id": 72,
          "options": {
           "legend": {
            "calcs": [
@@ -4262,7 +4321,7 @@ data:
           "x": 8,
           "y": 162
          },
-         "id": 72,
+         "id": 73,
          "options": {
           "legend": {
            "calcs": [
@@ -4321,7 +4380,7 @@ data:
           "x": 16,
           "y": 162
          },
-         "id": 73,
+         "id": 74,
          "options": {
           "legend": {
            "calcs": [
@@ -4367,7 +4426,7 @@ data:
         "x": 0,
         "y": 170
        },
-       "id": 74,
+       "id": 75,
        "panels": [
         {
          "datasource": {
@@ -4394,7 +4453,7 @@ data:
           "x": 0,
           "y": 171
          },
-         "id": 75,
+         "id": 76,
          "interval": "1m",
          "options": {
           "legend": {
@@ -4476,7 +4535,7 @@ data:
           "x": 8,
           "y": 171
          },
-         "id": 76,
+         "id": 77,
          "options": {
           "legend": {
            "calcs": [
@@ -4546,7 +4605,7 @@ data:
           "x": 16,
           "y": 171
          },
-         "id": 77,
+         "id": 78,
          "options": {
           "legend": {
            "calcs": [
@@ -4592,7 +4651,7 @@ data:
         "x": 0,
         "y": 179
        },
-       "id": 78,
+       "id": 79,
        "panels": [
         {
          "datasource": {
@@ -4619,7 +4678,7 @@ data:
           "x": 0,
           "y": 180
          },
-         "id": 79,
+         "id": 80,
          "options": {
           "legend": {
            "calcs": [
@@ -4678,7 +4737,7 @@ data:
           "x": 8,
           "y": 180
          },
-         "id": 80,
+         "id": 81,
          "options": {
           "legend": {
            "calcs": [
@@ -4737,7 +4796,7 @@ data:
           "x": 16,
           "y": 180
          },
-         "id": 81,
+         "id": 82,
          "interval": "1m",
          "options": {
           "legend": {
@@ -4830,7 +4889,7 @@ data:
           "x": 0,
           "y": 188
          },
-         "id": 82,
+         "id": 83,
          "interval": "1m",
          "options": {
           "legend": {
@@ -4890,7 +4949,7 @@ data:
           "x": 8,
           "y": 188
          },
-         "id": 83,
+         "id": 84,
          "interval": "1m",
          "options": {
           "legend": {
@@ -4961,7 +5020,7 @@ data:
           "x": 16,
           "y": 188
          },
-         "id": 84,
+         "id": 85,
          "interval": "1m",
          "options": {
           "legend": {
@@ -5021,7 +5080,7 @@ data:
           "x": 0,
           "y": 196
          },
-         "id": 85,
+         "id": 86,
          "options": {
           "legend": {
            "calcs": [
@@ -5067,7 +5126,7 @@ data:
         "x": 0,
         "y": 204
        },
-       "id": 86,
+       "id": 87,
        "panels": [
         {
          "datasource": {
@@ -5094,7 +5153,7 @@ data:
           "x": 0,
           "y": 205
          },
-         "id": 87,
+         "id": 88,
          "options": {
           "legend": {
            "calcs": [
@@ -5153,7 +5212,7 @@ data:
           "x": 8,
           "y": 205
          },
-         "id": 88,
+         "id": 89,
          "options": {
           "legend": {
            "calcs": [
@@ -5212,7 +5271,7 @@ data:
           "x": 16,
           "y": 205
          },
-         "id": 89,
+         "id": 90,
          "options": {
           "legend": {
            "calcs": [
@@ -5282,7 +5341,7 @@ data:
           "x": 0,
           "y": 213
          },
-         "id": 90,
+         "id": 91,
          "options": {
           "legend": {
            "calcs": [
@@ -5341,7 +5400,7 @@ data:
           "x": 16,
           "y": 213
          },
-         "id": 91,
+         "id": 92,
          "interval": "1m",
          "options": {
           "legend": {
@@ -5388,7 +5447,7 @@ data:
         "x": 0,
         "y": 221
        },
-       "id": 92,
+       "id": 93,
        "panels": [
         {
          "datasource": {
@@ -5415,7 +5474,7 @@ data:
           "x": 0,
           "y": 222
          },
-         "id": 93,
+         "id": 94,
          "options": {
           "legend": {
            "calcs": [
@@ -5474,7 +5533,7 @@ data:
           "x": 8,
           "y": 222
          },
-         "id": 94,
+         "id": 95,
          "options": {
           "legend": {
            "calcs": [
@@ -5544,7 +5603,7 @@ data:
           "x": 16,
           "y": 222
          },
-         "id": 95,
+         "id": 96,
          "interval": "1m",
          "options": {
           "legend": {
@@ -5604,7 +5663,7 @@ data:
           "x": 0,
           "y": 230
          },
-         "id": 96,
+         "id": 97,
          "options": {
           "legend": {
            "calcs": [
@@ -5674,7 +5733,7 @@ data:
           "x": 8,
           "y": 230
          },
-         "id": 97,
+         "id": 98,
          "interval": "1m",
          "options": {
           "legend": {
@@ -5734,7 +5793,7 @@ data:
           "x": 16,
           "y": 230
          },
-         "id": 98,
+         "id": 99,
          "interval": "1m",
          "options": {
           "legend": {
@@ -5794,7 +5853,7 @@ data:
           "x": 0,
           "y": 238
          },
-         "id": 99,
+         "id": 100,
          "options": {
           "legend": {
            "calcs": [
@@ -5853,7 +5912,7 @@ data:
           "x": 8,
           "y": 238
          },
-         "id": 100,
+         "id": 101,
          "interval": "1m",
          "options": {
           "legend": {

@@ -24,6 +24,13 @@ def disk() -> list[Panel]:
             Query(quantile(0.5, m("oarlock_wal_fsync_seconds_bucket")), "{{pod}}"),
         ),
         graph(
+            "Checkpoint duration, p99",
+            "Time for one checkpoint, which syncs the state file. Normal: below one second. If checkpoints take "
+            "longer, the volume's throughput or IOPS limit is probably slowing down writes.",
+            "s",
+            Query(quantile(0.99, m("oarlock_checkpoint_seconds_bucket")), "{{pod}}"),
+        ),
+        graph(
             "Log write throughput",
             "Bytes per second that each member writes to its Raft log. Normal: about equal on all members, and "
             "slightly more than the clients write.",

@@ -171,6 +171,9 @@ async def test_puts_are_accepted_again_once_the_history_that_filled_the_disk_exp
                 assert file is not None
                 assert file.exists()
                 await m.keep_house()
+            if len(driver.snapshots.inventory.metas) == 1:  # The next entry lets the member replace its fallback.
+                await m.put(b"hot", b"")
+                await m.keep_house()
             taken = m.node.metrics.snapshots_taken
             await m.put(b"hot", b"")
             for _ in range(8):
