@@ -51,7 +51,8 @@ def mounted() -> Iterator[pathlib.Path]:
             setting.write_text(str(value))
             stack.callback(setting.write_text, previous)  # The device keeps its settings for its next user.
         run("mount", "-o", "noinit_itable", device, root)
-        stack.callback(run, "umount", root, seconds=300)
+        # The child of a killed member may still have a file open. Otherwise, even a lazy unmount waits for the disk.
+        stack.callback(run, "umount", "--lazy", root, seconds=300)
         yield root
 
 
