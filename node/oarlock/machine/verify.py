@@ -184,7 +184,7 @@ def _verify_records(trees: Trees, own: Mapping[str, Tree], machine: Inspector, p
 @contextmanager
 def _open_verified(path: Path) -> Iterator[lmdb.Environment]:
     _check_pages(path)
-    with _open_read_only(path, readahead=False) as env:  # The values are read in key order, not in file order.
+    with _open_read_only(path) as env:
         yield env
 
 

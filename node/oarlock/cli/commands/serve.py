@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import dataclasses
+import gc
 import os
 import re
 import signal
@@ -484,6 +485,7 @@ async def _run(
     from oarlock.storage.errors import StorageError
     from oarlock.version import __version__
 
+    gc.freeze()  # Otherwise, the collection after the recovery would scan all modules.
     stopping = asyncio.Event()
     loop = asyncio.get_running_loop()
     for number in (signal.SIGTERM, signal.SIGINT):
