@@ -20,6 +20,7 @@ import httpx
 from benchmarks.harness.request_formats import EtcdDialect, OarlockDialect
 from benchmarks.programs import Program
 from tests.support.process_cluster import ProcessCluster, free_ports
+from tests.support.waiting import async_wait_until
 from tools.ci import tiers
 
 NAMES = ("a", "b", "c", "d", "e")
@@ -63,6 +64,11 @@ class Oarlock:
 
     async def begin(self) -> None:
         await self.cluster.begin(*self.names)
+
+        async def accepts_transactions() -> bool:
+            return all(status["cluster_version"] >= 2 for status in (await self.cluster.statuses()).values())
+
+        await async_wait_until(accepts_transactions)
 
     def start(self, name: str) -> None:
         self.cluster.members[name].start()

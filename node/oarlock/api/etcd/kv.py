@@ -10,7 +10,7 @@ reads them from the history after the write.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final
 
@@ -83,15 +83,16 @@ class KvService:
         except ServiceError:
             return None  # `range` reports the missing permission.
         if not request.serializable:
-            return PreparedRead(lambda index: self._one_key(read(index)))
+            return PreparedRead(partial(self._one_key, read))
         self._node.apply_now()
         try:
-            return self._one_key(read(0)) if self._node.revision >= self._headers.highest_revision else None
+            return self._one_key(read, 0) if self._node.revision >= self._headers.highest_revision else None
         except ColdRead:
             return None  # `range` can wait for the disk.
 
-    def _one_key(self, item: KeyValue | None) -> bytes:
-        return one_key_response(self._header(self._node.revision), item)
+    def _one_key(self, read: Callable[[int], KeyValue | None], index: int) -> bytes:
+        item = read(index)
+        return one_key_response(header_field(self._headers.of(self._node.revision)), item)
 
     def prepare_put(self, rpc: Rpc, request: pb.PutRequest) -> PreparedWrite[bytes] | None:
         key, lease = request.key, request.lease
