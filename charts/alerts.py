@@ -73,7 +73,7 @@ def true_condition(matchers: str, *labels: str) -> str:
 # These reasons of the condition Degraded have their own alerts, or are a normal part of a long operation.
 COVERED_REASONS = (
     "NoLeader|MembersUnhealthy|StatesDiffer|DuplicateMember|CertificateExpires|SnapshotFailed|RolledBack"
-    "|MigrationFailed|StorageClassDiffers"
+    "|MigrationFailed|StorageClassDiffers|StateDamaged"
 )
 APPLY_LAG = bridged(by_member, "oarlock_raft_apply_lag_entries")
 FREE_BYTES = bridged(by_member, "oarlock_storage_free_bytes")
@@ -202,6 +202,25 @@ ALERTS = (
         f"In cluster {CLUSTER}, the data of {{{{ $value }}}} of the members differs from the leader's data.",
         "Members have different data after applying the same log, and no majority of them agrees on which data is "
         "correct.",
+    ),
+    Alert(
+        "OarlockStateDamaged",
+        "warning",
+        1,
+        f"{by_member('max', 'oarlock_state_repairing')} > 0\n"
+        f"or {by_member('max', 'increase(oarlock_state_repairs_total[1h])')} > 0\n"
+        # A member that starts with a damaged state can repair it before the first scrape.
+        f"or {by_member('max', 'oarlock_state_repairs_total unless oarlock_state_repairs_total offset 1h')} > 0",
+        f"Member {MEMBER} has found damage in its state, and repairs it automatically. Check its disk and memory.",
+        "A member is repairing its state, or has repaired it in the last hour.",
+    ),
+    Alert(
+        "OarlockStateDamaged",
+        "critical",
+        5,
+        f"{by_member('max', 'oarlock_state_damaged')} > 0",
+        f"The state of member {MEMBER} is damaged, and no intact copy is available.",
+        "A member's state is damaged, and neither its snapshots nor its peers can repair it.",
     ),
     Alert(
         "OarlockDuplicateMember",

@@ -109,6 +109,17 @@ def snapshots() -> list[Panel]:
             ),
         ),
         graph(
+            "State integrity",
+            "Passes of the background scrub, and damage to each member's state. Normal: one pass a day, and nothing "
+            "else. A repair means that the disk or the memory corrupted data. If a member stays damaged, it has no "
+            "intact copy to repair its state from.",
+            "none",
+            Query(rise(m("oarlock_scrub_passes_total")), "{{pod}} scrubbed"),
+            Query(gauge("oarlock_state_repairing"), "{{pod}} repairing"),
+            Query(rise(m("oarlock_state_repairs_total")), "{{pod}} repaired"),
+            Query(gauge("oarlock_state_damaged"), "{{pod}} damaged"),
+        ),
+        graph(
             "Snapshot size",
             "Size of each member's latest snapshot. Normal: it grows and shrinks with the data. The volume needs "
             "space for one more snapshot, in addition to the retained snapshots, the log and the store.",

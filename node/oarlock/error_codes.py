@@ -122,6 +122,12 @@ CLIENT_ERRORS: Final = (
     ErrorCode(503, "superseded", "The write was not applied, because another leader replaced its log entry."),
     ErrorCode(503, "stopping", "The member is stopping, or is sending its clients to other members."),
     ErrorCode(503, "removed", "The member was removed from the cluster."),
+    ErrorCode(
+        503,
+        "state_damaged",
+        "The request needs data that is [damaged](../guides/damaged-state.md) on this member, or the member is"
+        " repairing its state.",
+    ),
     ErrorCode(503, "corrupt", "The member's data is damaged or has diverged."),
     ErrorCode(
         503,

@@ -37,6 +37,9 @@ MEMBER = {
     "oarlock_storage_low_on_space": "0",
     "oarlock_snapshot_failures_total": "0",
     "oarlock_raft_diverged_peers": "0",
+    "oarlock_state_damaged": "0",
+    "oarlock_state_repairing": "0",
+    "oarlock_state_repairs_total": "0",
     "oarlock_peer_duplicates": "0",
     "oarlock_certificate_expires_timestamp_seconds": "8000000",
 }

@@ -151,6 +151,18 @@ CASES = {
         {2: {"oarlock_snapshot_failures_total": "0+0.5"}},
         of(2),
     ),
+    "a state is being repaired": Case(
+        *("StateDamaged", "warning", 1),
+        "Member shop/db-2 has found damage in its state, and repairs it automatically. Check its disk and memory.",
+        {2: {"oarlock_state_repairing": "1"}},
+        of(2),
+    ),
+    "a state cannot be repaired": Case(
+        *("StateDamaged", "critical", 5),
+        "The state of member shop/db-2 is damaged, and no intact copy is available.",
+        {2: {"oarlock_state_damaged": "1"}},
+        of(2),
+    ),
     "two truths": Case(
         *("StatesDiffer", "critical", 1),
         "In cluster shop/db, the data of 1 of the members differs from the leader's data.",

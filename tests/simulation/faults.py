@@ -8,15 +8,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection
 
-import msgspec
 from tests.simulation.admin import Admin
 from tests.simulation.infrastructure.disk import Disk
 from tests.simulation.infrastructure.network import Connection, Network
-from tests.simulation.infrastructure.process import Process
+from tests.simulation.infrastructure.process import ASTRAY, Process
 from tests.simulation.infrastructure.scheduler import Loop, World
 from tests.support.disk.fake_filesystem import crash_at, failing, healthy
 
-from oarlock.kv.metadata import read_metadata, write_metadata
+from oarlock.kv.metadata import KV_RECORDS
 from oarlock.machine.interface import Trees
 from oarlock.storage.segment import SEGMENT_HEADER_BYTES
 
@@ -426,9 +425,11 @@ class Faults:
         environment.flush()
         with environment._env.begin(write=True) as txn:
             trees = Trees(txn, environment._named)
-            head = read_metadata(trees)
-            write_metadata(trees, msgspec.structs.replace(head, digest=bytes(255 - byte for byte in head.digest)))
+            KV_RECORDS.put(trees, ASTRAY, b"differs")
             environment._committed = environment._committed._replace(head=environment.machine.head(trees))
+        hashes = process.node.active_driver().replica.reports.states
+        for table in (hashes._recent, hashes._checkpoints):  # A hash that changes without an entry would be damage.
+            table.pop(environment.applied.index, None)
         self.world.astray[process.node.node_id] = environment
         self.world.strayed.add(process.node.node_id)
         self.world.wrong.add((environment.applied.index, environment.state_hash))

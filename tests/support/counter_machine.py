@@ -10,9 +10,11 @@ from hashlib import blake2b
 
 from oarlock.machine import (
     ApplyContext,
+    ContentSummary,
     MaintenanceLimits,
     Result,
     SessionWithoutVersions,
+    StateDamaged,
     StateSummary,
     Status,
     Trees,
@@ -37,6 +39,12 @@ class CounterMachine(WithoutVersions):
     def head(self, trees: Trees) -> StateSummary:
         data = trees.txn.get(b"total", bytes(24), db=trees.named["totals"])
         return StateSummary(int.from_bytes(data[:8], "big"), data[8:])
+
+    def verify_content(self, trees: Trees, prefix: bytes) -> ContentSummary:
+        digests = [digest(name, int(count)) for name, count in trees.txn.cursor(trees.named["counts"])]
+        if sum(digests) % MODULUS != int.from_bytes(stored := self.head(trees).digest, "big"):
+            raise StateDamaged("the counts do not match their digest")
+        return ContentSummary(len(digests), stored.hex())
 
     def query(self, trees: Trees, request: bytes) -> bytes:
         return trees.txn.get(request, b"0", db=trees.named["counts"])

@@ -19,8 +19,10 @@ from oarlock.api.metrics.etcd import ETCD_METRICS
 from oarlock.api.metrics.machine import MACHINE_METRICS, MachineScrape
 from oarlock.api.metrics.member import MEMBER_METRICS
 from oarlock.api.metrics.scrape import Scrape
+from oarlock.machine.errors import DAMAGE_ERRORS
 from oarlock.metric_declarations import Metric, exported_fields
 from oarlock.peers.options import PeerCounters
+from oarlock.runtime.errors import DamagedState
 from oarlock.runtime.metrics import Counters
 from oarlock.runtime.node import Node
 from oarlock.typed import TypedMachine
@@ -66,14 +68,22 @@ class MemberCollector(Collector):
 
 def _read_values(scrape: Scrape) -> Iterator[tuple[Metric[Any], object]]:
     for metrics in MEMBER_METRICS.values():
-        yield from ((metric, metric.read(scrape)) for metric in metrics)
+        yield from ((metric, _read(metric, scrape)) for metric in metrics)
     for cls, instance_of in COUNTER_CLASSES.items():
         yield from ((metric, getattr(instance_of(scrape), name)) for name, _, metric in exported_fields(cls))
     if isinstance(scrape.node.machine, TypedMachine):
         machine_scrape = MachineScrape(scrape.node.machine, scrape.driver)
         yield from ((metric, metric.read(machine_scrape)) for metric in MACHINE_METRICS)
     if scrape.node.settings.etcd_metrics:
-        yield from ((metric, metric.read(scrape)) for metric in ETCD_METRICS)
+        yield from ((metric, _read(metric, scrape)) for metric in ETCD_METRICS)
+
+
+def _read(metric: Metric[Scrape], scrape: Scrape) -> object:
+    """Omits a metric that needs a damaged record. If the scrape failed, no alert could report the damage."""
+    try:
+        return metric.read(scrape)
+    except (DamagedState, *DAMAGE_ERRORS):
+        return None
 
 
 def _build_family(metric: Metric[Any], value: object) -> Family:

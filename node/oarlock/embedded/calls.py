@@ -22,6 +22,7 @@ from oarlock.errors import Error, MachineError, NotYet, Rejected
 from oarlock.event_logging import log
 from oarlock.machine import Result, Status
 from oarlock.machine.environment import Environment
+from oarlock.machine.errors import is_damage
 from oarlock.machine.idempotency import uuid7_ms
 from oarlock.machine.interface import Trees
 from oarlock.raft.types import NOBODY
@@ -242,7 +243,7 @@ class Calls:
             except (Rejected, VersionNotActive):
                 raise
             except BaseException as error:  # SystemExit would stop the event loop.
-                if is_ctrl_c(error):
+                if is_ctrl_c(error) or is_damage(error):
                     raise
                 log.exception("query_failed", query=call.name)
                 raise MachineError(f"the query {call.name} raised {describe(error)}") from error

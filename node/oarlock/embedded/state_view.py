@@ -13,9 +13,12 @@ from collections.abc import Awaitable, Callable
 from types import TracebackType
 from typing import Generic, TypeVar
 
+from oarlock.embedded.lifecycle import public_error
 from oarlock.machine.environment import Environment
+from oarlock.machine.errors import is_damage
 from oarlock.machine.interface import Trees
 from oarlock.machine.shared_transaction import Reader
+from oarlock.runtime.errors import DamagedState
 from oarlock.typed import Machine
 
 M = TypeVar("M", bound=Machine)
@@ -34,13 +37,14 @@ class StateView(Generic[M]):
         self._state: Machine
 
     async def __aenter__(self) -> M:
-        environment = await self._confirm_read()
+        environment = self._environment = await self._confirm_read()
         reader = environment.reader()
         trees = reader.__enter__()
         try:
             self._state = state = self._view(trees)
-        except BaseException:
+        except BaseException as error:
             reader.__exit__(None, None, None)
+            self._raise_if_damage(error)
             raise
         self._reader = reader
         asyncio.get_running_loop().call_soon(self._close)
@@ -50,6 +54,12 @@ class StateView(Generic[M]):
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         self._close()
+        self._raise_if_damage(error)
+
+    def _raise_if_damage(self, error: BaseException | None) -> None:
+        if error is not None and is_damage(error):
+            self._environment.on_damage(error)
+            raise public_error(DamagedState()) from error
 
     def _close(self) -> None:
         if self._reader is not None:

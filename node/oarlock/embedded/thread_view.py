@@ -14,16 +14,19 @@ from __future__ import annotations
 import asyncio
 import threading
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import Any, cast
 
 import lmdb
 
 from oarlock.embedded.calls import Calls
+from oarlock.embedded.lifecycle import public_error
 from oarlock.embedded.member_thread import MemberThread
 from oarlock.errors import Error
 from oarlock.machine.environment import Environment
+from oarlock.machine.errors import DAMAGE_ERRORS, is_damage
 from oarlock.machine.interface import Trees
+from oarlock.runtime.errors import DamagedState
 from oarlock.typed import Machine
 
 VIEW_SECONDS = 2.0
@@ -50,6 +53,8 @@ class ThreadViews:
             transaction, state = self._thread.run(lambda: self._open(stale), seconds=self._timeout)
             try:
                 yield state
+            except DAMAGE_ERRORS as error:
+                raise transaction.report_damage(error) from error
             finally:
                 transaction.end()
         finally:
@@ -60,8 +65,10 @@ class ThreadViews:
         transaction = _Transaction(environment)
         try:
             state = self._calls.view(transaction.trees)
-        except BaseException:  # The caller releases its slot, so the transaction must not stay open.
+        except BaseException as error:  # The caller releases its slot, so the transaction must not stay open.
             transaction.end()
+            if is_damage(error):
+                raise transaction.report_damage(error) from error
             raise
         asyncio.get_running_loop().call_later(VIEW_SECONDS, transaction.expire)
         return transaction, state
@@ -72,6 +79,7 @@ class _Transaction:
 
     def __init__(self, environment: Environment) -> None:
         self._reader = environment.thread_reader()
+        self._environment, self._loop = environment, asyncio.get_running_loop()
         self._ended = self._expired = False
         self._handles: list[object] = []  # Freeing a cursor accesses LMDB, so cursors live until the transaction ends.
         txn, named = self._reader.trees
@@ -92,6 +100,12 @@ class _Transaction:
                 return result
             self._handles.append(result)
             return _Locked(result, self)
+
+    def report_damage(self, error: BaseException) -> Error:
+        """Reports a damaged record to the member, from any thread, and returns the error for the application."""
+        with suppress(RuntimeError):  # The member may have stopped.
+            self._loop.call_soon_threadsafe(self._environment.on_damage, error)
+        return public_error(DamagedState())
 
     def expire(self) -> None:
         self._expired = True  # This comes first, so that a long scan stops competing for the lock.

@@ -36,6 +36,7 @@ from oarlock.machine.apply import AppliedState, ApplyJob, OwnTrees
 from oarlock.machine.auth import AuthState, read_auth_state
 from oarlock.machine.compact_copy import write_compact_copy
 from oarlock.machine.errors import (
+    DAMAGE_ERRORS,
     EnvironmentClosed,
     NewerState,
     StateDamaged,
@@ -113,6 +114,9 @@ class Environment:
                 f" {machine.version}"
             )
         self._job: ApplyJob | None = None
+        # This function receives the damage that a read finds, and returns the error that the read raises instead.
+        self.on_damage: Callable[[BaseException], BaseException] = lambda error: error
+        self._usage = PageUsage(0, 0, sweeping=False)
         self.pending = SharedTransaction(env, self._replay)
         self._before_pending = self._committed
         self.lineage = object()  # A defragmented copy inherits this object, because it has the same history.
@@ -290,7 +294,7 @@ class Environment:
 
     def reader(self, view_type: type[Trees] = Trees) -> Reader:
         """Returns a view of the applied state, for one loop iteration (rule 25, short read transactions)."""
-        return Reader(self._env, self.pending, self._named, view_type)
+        return Reader(self._env, self.pending, self._named, view_type, self.on_damage)
 
     def pin(self) -> tuple[StateContent, str]:
         """Protects the pages of the last committed transaction from reuse, and returns its content and state hash."""
@@ -301,6 +305,11 @@ class Environment:
         self._pins.append(txn)
         content = StateContent(position.applied, placed, position.cluster_version)
         return content, applied_metadata.state_hash(position, digest, head, access.hash_input)
+
+    def first_pages(self) -> bytes:
+        """Returns both meta pages, from which another process can check the last committed transaction."""
+        with self.path.open("rb") as file:
+            return file.read(_META_PAGES * self._page_bytes)
 
     def release_older_pins(self) -> None:
         while len(self._pins) > 1:
@@ -384,8 +393,19 @@ class Environment:
             return self.machine.maintenance_due(trees, limits)
 
     def page_usage(self) -> PageUsage:
-        """Returns the space usage from LMDB's statistics. The few pages of LMDB's free list are counted as free."""
-        with self.reader() as (txn, _):
+        """Returns the space usage from LMDB's statistics. The few pages of LMDB's free list are counted as free.
+
+        If the statistics are damaged, this method reports that and repeats its last result, so that the member can
+        still manage its log and its disk.
+        """
+        try:
+            self._usage = self._measure_pages()
+        except DAMAGE_ERRORS as error:
+            self.on_damage(error)
+        return self._usage
+
+    def _measure_pages(self) -> PageUsage:
+        with Reader(self._env, self.pending, self._named, Trees, lambda error: error) as (txn, _):
             trees = [self._env.stat(), *(txn.stat(tree) for tree in (*self._own, *self._named.values()))]
             sweeping = self.machine.maintenance_due(Trees(txn, self._named), UNCONSTRAINED)
         used = _META_PAGES + sum(t["branch_pages"] + t["leaf_pages"] + t["overflow_pages"] for t in trees)

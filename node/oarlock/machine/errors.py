@@ -85,7 +85,7 @@ DAMAGE_ERRORS = (
 
 
 def is_damage(error: BaseException) -> bool:
-    return isinstance(error, DAMAGE_ERRORS)
+    return issubclass(type(error), DAMAGE_ERRORS)  # `isinstance` could run code of a user-defined exception.
 
 
 def damage_reason(error: BaseException) -> str:

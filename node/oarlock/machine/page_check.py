@@ -35,6 +35,27 @@ class _WorkingFileVerifier(_PageVerifier):
     """Checks a member's state file, which, unlike a compact copy, has a free list and may have restored meta pages."""
 
     meta_pages = b""
+    free_list_only = False
+
+    def _bigdata(self, ctx: Any, pgno: int, i: int, buf: bytes, doff: int, dsize: int, want_bytes: bool) -> Any:
+        """In an open file, counts the pages of a value without reading them, so that the transaction stays short."""
+        if self.meta_pages and not want_bytes and doff + _EXTENT.size <= self.psize:
+            first, _, count = _EXTENT.unpack_from(buf, doff)
+            if dsize <= count * self.psize - self.hdrsz and first + count <= self.next_pgno:
+                for page in range(first, first + count):
+                    self._mark_live(page, ctx["name"])  # type: ignore[no-untyped-call]
+                ctx["overflow"] += count
+                return None
+        return super()._bigdata(ctx, pgno, i, buf, doff, dsize, want_bytes)
+
+    def _verify_tree(self, name: str, db: Any, key_cmp: Any, dup_cmp: Any, is_free: bool) -> Any:
+        if self.free_list_only and not is_free:
+            return 0, 0
+        return super()._verify_tree(name, db, key_cmp, dup_cmp, is_free)  # type: ignore[no-untyped-call]
+
+    def _check_cover(self) -> None:
+        if not self.free_list_only:
+            super()._check_cover()  # type: ignore[no-untyped-call]
 
     def _read_at(self, off: int, n: int) -> bytes:
         return self.meta_pages[off : off + n] if off < len(self.meta_pages) else os.pread(self.f.fileno(), n, off)
@@ -49,15 +70,16 @@ class _WorkingFileVerifier(_PageVerifier):
         super()._decode_idl(txnid, data[:used])  # type: ignore[no-untyped-call]
 
 
-def page_problems(path: Path, meta_pages: bytes | None = None) -> list[str]:
+def page_problems(path: Path, meta_pages: bytes | None = None, *, free_list_only: bool = False) -> list[str]:
     """Returns the structural problems of the file. Raises OSError, or VerifyError if it is not an LMDB file.
 
     Pass `meta_pages` for a member's state file. If the file is closed, they may be empty. Otherwise, they are the first
     two pages as they were at the start of a read transaction, which must stay open during the check.
     """
     with path.open("rb") as file:
-        verifier = (_PageVerifier if meta_pages is None else _WorkingFileVerifier)(file, path.stat().st_size)
+        kind = _PageVerifier if meta_pages is None else _WorkingFileVerifier
+        verifier = kind(file, path.stat().st_size)  # type: ignore[no-untyped-call]
         if isinstance(verifier, _WorkingFileVerifier) and meta_pages:
-            verifier.meta_pages = meta_pages
+            verifier.meta_pages, verifier.free_list_only = meta_pages, free_list_only
         problems: list[str] = verifier.verify()  # type: ignore[no-untyped-call]
     return problems

@@ -21,7 +21,7 @@ from typing import TypeAlias
 
 import lmdb
 
-from oarlock.machine.errors import convert_space_errors
+from oarlock.machine.errors import convert_space_errors, is_damage
 from oarlock.machine.interface import Tree, Trees
 from oarlock.raft.types import Entry
 
@@ -108,15 +108,21 @@ class SharedTransaction:
 class Reader:
     """`with environment.reader() as trees:` gives one consistent view of the state after the last finished job."""
 
-    __slots__ = ("_end", "_env", "_named", "_pending", "_view_type")
+    __slots__ = ("_end", "_env", "_named", "_on_damage", "_pending", "_view_type")
 
     def __init__(
-        self, env: lmdb.Environment, pending: SharedTransaction, named: Mapping[str, Tree], view_type: type[Trees]
+        self,
+        env: lmdb.Environment,
+        pending: SharedTransaction,
+        named: Mapping[str, Tree],
+        view_type: type[Trees],
+        on_damage: Callable[[BaseException], BaseException],
     ) -> None:
         self._env = env
         self._pending = pending
         self._named = named
         self._view_type = view_type
+        self._on_damage = on_damage
 
     def __enter__(self) -> Trees:
         if self._pending.entries:
@@ -126,8 +132,10 @@ class Reader:
             self._end = txn.abort
         return self._view_type(txn, self._named)
 
-    def __exit__(self, *_: object) -> None:
+    def __exit__(self, kind: object, error: BaseException | None, trace: object) -> None:
         self._end()
+        if error is not None and is_damage(error):
+            raise self._on_damage(error)
 
 
 def begin_reading(env: lmdb.Environment) -> Transaction:

@@ -66,6 +66,7 @@ class Check(msgspec.Struct, frozen=True):
     path: bytes
     meta_pages: bytes | None = None
     records: bool = True
+    free_list_only: bool = False
 
 
 class Verdict(msgspec.Struct, frozen=True):
@@ -85,7 +86,7 @@ def run_check(check: Check, machine: Inspector) -> Verdict:
     """Verifies a file. Unlike `inspect`, this accepts an empty state and runs no code of a custom state machine."""
     path = Path(os.fsdecode(check.path))
     try:
-        _check_pages(path, check.meta_pages)
+        _check_pages(path, check.meta_pages, free_list_only=check.free_list_only)
         if not check.records:
             return Verdict("intact")
         readahead = all(tree.reads_in_file_order for tree in machine.tree_checks)
@@ -212,13 +213,13 @@ def _open_read_only(path: Path, *, readahead: bool = True) -> Iterator[lmdb.Envi
         raise StateDamaged(f"{type(error).__name__}: {error}") from error
 
 
-def _check_pages(path: Path, meta_pages: bytes | None = None) -> None:
+def _check_pages(path: Path, meta_pages: bytes | None = None, *, free_list_only: bool = False) -> None:
     with path.open("rb") as file:
         unpack = _COMPRESSED.get(file.read(2))
     if unpack is not None:
         raise WrongState(f"the file is compressed; decompress it with `{unpack}` first")
     try:
-        problems = page_problems(path, meta_pages)
+        problems = page_problems(path, meta_pages, free_list_only=free_list_only)
     except VerifyError:
         raise WrongState(FOREIGN) from None
     if problems:

@@ -7,7 +7,7 @@ positions never change, but a field with a default may be added at the end. This
 from __future__ import annotations
 
 from collections.abc import Callable
-from enum import StrEnum
+from enum import IntEnum, StrEnum
 from typing import Annotated, TypeAlias, get_args
 
 import msgspec
@@ -98,6 +98,7 @@ class Report(Struct, frozen=True, array_like=True, tag=16):
       If the state exceeds any member's budget, the leader compacts all history older than five minutes. A member of an
       older release does not send this field, so its budget counts as 0. The cluster therefore keeps only five minutes
       of history until that member is upgraded.
+    * `is_damaged` asks for a StateCondition. A member with a damaged state sends such a report to every peer.
     * `defragmentation` is 1 if the follower is waiting for its turn to defragment, and 2 if it is defragmenting.
 
     Older members ignore the fields that they do not know.
@@ -113,6 +114,7 @@ class Report(Struct, frozen=True, array_like=True, tag=16):
     origin: tuple[int, StateHash] = (0, "")
     state_budget: int | None = 0
     defragmentation: int = 0
+    is_damaged: bool = False
 
 
 class Diverged(Struct, frozen=True, array_like=True, tag=17):
@@ -153,12 +155,45 @@ class TakeState(Struct, frozen=True, array_like=True, tag=19):
     The member replaces its state with the snapshot that the message identifies, and then applies the later log entries.
     Only members with a custom state machine receive this message. Every release that supports custom state machines can
     decode the message.
+
+    With `is_requested`, the message is instead the reply to WantState, and any member can send or receive it.
     """
 
     sender: NodeId
     to: NodeId
     term: int
     meta: SnapshotMeta
+    is_requested: bool = False
+
+
+class Fitness(IntEnum):
+    """How well a member can serve clients, best first. See safety rule 51 (damage never spreads)."""
+
+    INTACT = 0
+    DAMAGED = 1
+    OUT_OF_SERVICE = 2
+
+
+class StateCondition(Struct, frozen=True, array_like=True, tag=23):
+    """The reply to a Report with `is_damaged`. `is_copying` is True while the sender is taking a snapshot."""
+
+    sender: NodeId
+    to: NodeId
+    fitness: int
+    applied_index: int
+    is_copying: bool
+
+
+class WantState(Struct, frozen=True, array_like=True, tag=24):
+    """Asks for a snapshot that includes the entry `index`. It is sent only to a peer that has sent a StateCondition.
+
+    With `is_rejected`, it instead reports that the snapshot at `index` could not be fetched or verified.
+    """
+
+    sender: NodeId
+    to: NodeId
+    index: int
+    is_rejected: bool = False
 
 
 # The next three messages are sent only by members with a custom state machine, and only from cluster version 3 on.
@@ -201,7 +236,16 @@ class StopWaiting(Struct, frozen=True, array_like=True, tag=22):
 
 ExecutionMessage: TypeAlias = ClusterTime | Wake | StopWaiting
 PeerMessage: TypeAlias = (
-    RaftMessage | Forward | ForwardReply | Report | Diverged | Compared | TakeState | ExecutionMessage
+    RaftMessage
+    | Forward
+    | ForwardReply
+    | Report
+    | Diverged
+    | Compared
+    | TakeState
+    | StateCondition
+    | WantState
+    | ExecutionMessage
 )
 
 _encoder = msgspec.msgpack.Encoder()

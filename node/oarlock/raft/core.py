@@ -248,6 +248,10 @@ class Core(Views):
         transfer.start(state, target)
         self._settle()
 
+    def abstain(self, abstains: bool) -> None:
+        """Keeps this member from campaigning. It still votes. See safety rule 51 (damage never spreads)."""
+        self._state.abstains = abstains
+
     def persisted(self, token: PersistToken, now: float) -> None:
         """Records that every Ready up to and including the Ready with `token` is durable."""
         state = self._state

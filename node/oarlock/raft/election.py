@@ -29,6 +29,8 @@ def may_campaign(state: RaftState) -> bool:
     needs the vote of A, but A denies the vote because B's log is shorter. Only A can win the election and commit the
     configuration that removes A.
     """
+    if state.abstains:
+        return False
     committed = quorum.halves(state.configurations.at(state.commit).configuration)
     has_seat = state.is_voter(state.id) or any(state.id in half for half in committed)
     return has_seat and not state.removed and state.installing is None and not state.disk_hangs

@@ -76,6 +76,7 @@ class RaftState:
     role: Role = Role.FOLLOWER
     leader: NodeId = NOBODY
     last_leader: NodeId = NOBODY
+    abstains: bool = False  # See `Core.abstain`.
     leader_contact_at: float | None = None
     known_commit: int | None = None  # The highest commit index that a leader reported. It can be beyond the local log.
     removed: bool = False

@@ -26,7 +26,7 @@ import lmdb
 from oarlock.machine.apply import ApplyJob, SliceExceeded
 from oarlock.machine.command import Result
 from oarlock.machine.environment import Environment
-from oarlock.machine.errors import StateDamaged, StateOutOfSpace, convert_space_errors
+from oarlock.machine.errors import DAMAGE_ERRORS, StateDamaged, StateOutOfSpace, convert_space_errors
 from oarlock.machine.interface import MaintenanceLimits
 from oarlock.raft.types import Entry, SnapshotMeta
 from oarlock.runtime.replica.state_hash_comparison import job_length
@@ -93,6 +93,9 @@ class Applier:
         self._flush_timer: asyncio.Handle | None = None
         self.may_share: Callable[[], bool] = lambda: False  # whether a job may be acknowledged before LMDB commits it
         self.is_held: Callable[[], bool] = lambda: False  # No job starts while this is true. Call `resume` afterward.
+        self.on_damage: Callable[[BaseException], None] = on_failure
+        self.on_switch: Callable[[Environment], None] = lambda environment: None
+        self._is_stalled = False
         self.out_of_space = ""  # why a committed entry is waiting for space; the member is not ready while this is set
         self.no_space_to_maintain = False  # Maintenance frees pages, but it needs a few free pages to do so.
 
@@ -109,6 +112,18 @@ class Applier:
         The `swap` callback must then apply those entries to the new state too.
         """
         self._queue.append(StateSwap(meta, has_marker))
+        if self._is_stalled:
+            self.stall()
+
+    def stall(self) -> None:
+        """Applies no entries until the damaged state is replaced. See safety rule 51 (damage never spreads).
+
+        The entries stay queued, unless a received snapshot covers them.
+        """
+        self._is_stalled = True
+        if any(isinstance(item, StateSwap) and item.has_marker for item in self._queue):
+            while isinstance(self._queue[0], list):
+                self._queue.popleft()
 
     def marker_durable(self) -> None:
         """Allows the next queued snapshot to replace the state.
@@ -167,6 +182,12 @@ class Applier:
             self._queue.appendleft(self._entries)
             self._next_run = self._loop.call_later(NO_SPACE_SECONDS, self._run)
             return
+        except DAMAGE_ERRORS as e:
+            self._job = None
+            if self._entries:
+                self._queue.appendleft(self._entries)
+            self.stall()
+            self.on_damage(e)
         except Exception as e:
             self.halt()
             self._on_failure(e)
@@ -188,6 +209,9 @@ class Applier:
         except StateOutOfSpace as e:
             self.out_of_space = str(e)
             self._flush_after(NO_SPACE_SECONDS)
+        except DAMAGE_ERRORS as e:
+            self.stall()
+            self.on_damage(e)
         except Exception as e:
             self.halt()
             self._on_failure(e)
@@ -203,6 +227,8 @@ class Applier:
         if self._swap_task is not None or not self._queue or self._is_paused or self.is_held():
             return True
         head = self._queue[0]
+        if self._is_stalled and isinstance(head, list):
+            return True
         return isinstance(head, StateSwap) and head.has_marker and not self._durable_markers
 
     def maintain(self, limits: MaintenanceLimits) -> bool:
@@ -219,6 +245,9 @@ class Applier:
             has_more = self.environment.maintain(MAINTAIN_SECONDS, self._work_clock, limits)
         except StateOutOfSpace:
             self.no_space_to_maintain = True
+            return False
+        except DAMAGE_ERRORS as e:
+            self.environment.on_damage(e)
             return False
         self.no_space_to_maintain = False
         return has_more
@@ -253,6 +282,8 @@ class Applier:
                 break
             self._queue.popleft()
         self.out_of_space, self.no_space_to_maintain = "", False
+        self._is_stalled = False
+        self.on_switch(environment)
         return previous
 
     def halt(self) -> None:

@@ -25,7 +25,7 @@ from oarlock.runtime.client_lifecycle import (
     Phase,
 )
 from oarlock.runtime.driver import Driver
-from oarlock.runtime.errors import RequestError, no_leader, stopping
+from oarlock.runtime.errors import DamagedState, RequestError, no_leader, stopping
 from oarlock.runtime.node_state import NodeState
 from oarlock.runtime.replica.replica import members_of
 from oarlock.runtime.status import LAG_ENTRIES
@@ -101,6 +101,8 @@ class ClientGate:
         if node.participation.removed:
             return Phase.REMOVED
         driver = node.driver
+        if driver is not None and not driver.halted and (integrity := driver.integrity).is_out_of_service:
+            return Phase.REPAIRING if integrity.is_repairable or integrity.is_unusable else Phase.STALLED
         if driver is None or node.participation.disabled is not None or driver.halted or _is_replaying(driver):
             if node.drain.has_started:
                 return Phase.STOPPED
@@ -130,9 +132,11 @@ class ClientGate:
         if phase in (Phase.DRAINING, Phase.STOPPED):
             return stopping()
         try:
-            self._node.active_driver()
+            driver = self._node.active_driver()
         except RequestError as error:
             return error
+        if phase in (Phase.REPAIRING, Phase.STALLED):
+            return DamagedState(driver.integrity.explanation)
         # etcd's Go client gives a watch or a lease up after `no leader`, so a starting member does not send that error.
         if phase in (Phase.ELECTING, Phase.NO_LEADER) or (phase is Phase.ALONE and kind is Kind.CALL):
             return no_leader()

@@ -29,6 +29,8 @@ class Phase(Enum):
     STOPPED = auto()
     REMOVED = auto()
     INACTIVE = auto()  # The member is Idle, Corrupt, Outdated, Frozen or Copied.
+    REPAIRING = auto()  # The member is replacing its damaged state, or has no state that it can open.
+    STALLED = auto()  # The next entry needs damaged data, and no intact copy is available.
 
 
 class Kind(Enum):
@@ -65,6 +67,8 @@ _ROWS: Final = {
     Phase.STOPPED:   (REJECT,     SERVE,  REJECT,     REJECT, REJECT, REJECT,      REJECT),
     Phase.REMOVED:   (REJECT,     SERVE,  REJECT,     REJECT, REJECT, REJECT,      REJECT),
     Phase.INACTIVE:  (SERVE,      SERVE,  REJECT,     REJECT, REJECT, REJECT,      REJECT),
+    Phase.REPAIRING: (REJECT,     SERVE,  REJECT,     REJECT, REJECT, REJECT,      REJECT),
+    Phase.STALLED:   (SERVE,      SERVE,  SERVE,      REJECT, REJECT, REJECT,      REJECT),
 }
 # fmt: on
 

@@ -15,16 +15,29 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Sequence
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar, cast
 
 from oarlock.event_logging import log
 from oarlock.machine.command import MEMBER, Command, Result, changes_access
 from oarlock.machine.environment import Environment
+from oarlock.machine.errors import StateDamaged
 from oarlock.machine.execution import ExecutingMachine
 from oarlock.machine.interface import MaintenanceLimits, StateMachine
 from oarlock.peers.handshake import Handshake
-from oarlock.peers.messages import ClusterTime, Forward, ForwardReply, PeerMessage, StopWaiting, TakeState, Wake
+from oarlock.peers.messages import (
+    ClusterTime,
+    Forward,
+    ForwardReply,
+    PeerMessage,
+    Report,
+    StateCondition,
+    StopWaiting,
+    TakeState,
+    Wake,
+    WantState,
+)
 from oarlock.peers.transport import Transport
 from oarlock.raft.core import Core
 from oarlock.raft.errors import InvariantViolated
@@ -44,6 +57,7 @@ from oarlock.runtime.event_history import EventHistory
 from oarlock.runtime.execution.coordinator import ExecutionCoordinator
 from oarlock.runtime.injected_dependencies import Host
 from oarlock.runtime.integrity.monitor import Integrity
+from oarlock.runtime.integrity.scrubber import Scrubber
 from oarlock.runtime.leader_state_requests import LeaderRequests
 from oarlock.runtime.log_tail import LogTail
 from oarlock.runtime.metrics import Counters
@@ -149,6 +163,13 @@ class Driver:
             self.execution = ExecutionCoordinator(self, cast(ExecutingMachine, machine).executor)
         self.log_tail.restrict_peers()
         self._wal.start()
+        self.scrubber = Scrubber(self, recovered.integrity, lambda: self.snapshots.retention.awaits_verification)
+        self._applier.on_damage, self._applier.on_switch = self.integrity.stall, self.integrity.follow
+        self.integrity.follow(recovered.environment)
+        self.scrubber.start()
+        if recovered.damage:
+            self.integrity.stall(StateDamaged(recovered.damage), is_unusable=True)
+        self.metrics.state_repairs += recovered.is_repaired
         self.wake()
 
     # -- public interface -------------------------------------------------------------------------------------------
@@ -228,8 +249,12 @@ class Driver:
         if self.halted:
             return
         try:
-            if message.__class__ is TakeState:
-                self.state_repair.on_offer(message)
+            if message.__class__ in _URGENT_TYPES:
+                self.replica.receive(message, self.now())
+            elif isinstance(message, (TakeState, WantState, StateCondition)) or (
+                isinstance(message, Report) and message.is_damaged
+            ):
+                self.state_repair.receive(message)
             elif self.execution is not None and isinstance(message, (ClusterTime, Wake, StopWaiting)):
                 self.execution.receive(message)
                 return
@@ -323,6 +348,21 @@ class Driver:
         limits = MaintenanceLimits(pinned, self.replica.reports.low_on_space, FaultBudget(self.host).check)
         return not self.halted and self.checkpoints.sweep(lambda: self._applier.maintain(limits))
 
+    @property
+    def applier(self) -> Applier:
+        return self._applier
+
+    def integrity_changed(self) -> None:
+        if self.halted:
+            return
+        self.replica.writes.is_stalled = self.integrity.is_stalled
+        if self.integrity.is_stalled:
+            self._applier.stall()
+        if self.integrity.damaged:
+            self.state_repair.start()
+        self.loop.call_soon(self.scrubber.save)
+        self.loop.call_soon(self._callbacks.changed)  # The request that found the damage is still running.
+
     def checkpoint_ended(self) -> None:
         self.log_tail.release()
         self._applier.resume()
@@ -346,6 +386,8 @@ class Driver:
     async def close(self) -> None:
         """Stops the threads, takes a last checkpoint, and closes the log and the state. Must be called after `halt`."""
         assert self.halted, "halt first"
+        await self.state_repair.close()
+        await self.scrubber.close()
         await self._applier.close()  # This comes first, because a swap in progress needs the snapshot thread.
         await self.defragmenter.close()
         await self.snapshots.close()
@@ -510,6 +552,8 @@ class Driver:
         self._note_state(replica)
         self.checkpoints.applied(entries, results)
         self.state_repair.applied()
+        if self.scrubber.is_replaying:
+            self.scrubber.applied()
         self._deliver(replica.outputs.take())
         if self._leader_requests.deferred:
             self._leader_requests.retry()
@@ -555,18 +599,26 @@ class Driver:
     def _on_swapped(self, meta: SnapshotMeta) -> None:
         if self.halted:
             return
-        self._note_access()
         self.metrics.snapshots_installed += 1
-        self._note_versions(self.replica)
-        if meta.index > self.replica.applied_index:
-            self.replica.installed(meta)
-        else:
-            self.replica.reports.installed()
+        if meta.index <= self.replica.applied_index:
             self.snapshot_published(meta)
         self.state_repair.finish()
-        self._note_state(self.replica)
         self.history.record("snapshot_installed", meta.term, meta.index)
         log.info("snapshot_installed", index=meta.index, term=meta.term, bytes=meta.size_bytes)
+        self.state_replaced()
+
+    def state_replaced(self) -> None:
+        """Continues with a state that has been installed or repaired. It can be ahead of the previous state."""
+        if self.halted:
+            return
+        self._note_access()
+        self._note_versions(self.replica)
+        if self.environment.applied.index > self.replica.applied_index:
+            self.replica.installed(self.environment.applied)
+        else:
+            self.replica.reports.installed()
+        self._note_state(self.replica)
+        self.scrubber.applied()
         self._leader_requests.retry()
         for callback in self._callbacks.applied:
             callback()
@@ -581,16 +633,14 @@ class Driver:
         self._applier.run()
 
     def fetch(self, source: NodeId, meta: SnapshotMeta) -> None:
+        self.snapshots.fetch(source, meta, partial(self.download, source, meta))
+
+    async def download(self, source: NodeId, meta: SnapshotMeta, destination: Path, pace: Pace) -> None:
         participant = self.participant(source)
         url = participant.peer_url if participant is not None else self._transport.url_of(source)
         if url is None:
-            self.snapshot_refused(meta, f"the address of {source} is not known")
-            return
-
-        async def transfer(destination: Path, pace: Pace) -> None:
-            await self._transport.fetch_snapshot(Member(source, url, ""), meta, destination, pace=pace)
-
-        self.snapshots.fetch(source, meta, transfer)
+            raise ConnectionError(f"the address of {source} is not known")
+        await self._transport.fetch_snapshot(Member(source, url, ""), meta, destination, pace=pace)
 
     def snapshot_published(self, meta: SnapshotMeta) -> None:
         """Makes a durable local snapshot available to peers, and discards the log entries that are no longer needed.
@@ -621,6 +671,7 @@ class Driver:
     def _create_core(
         self, hard_state: HardState, entries: Sequence[Entry], snapshot: SnapshotMeta | None, base: LogBase
     ) -> Core:
+        applied = max(base.index, self.environment.applied.index)  # A lost state is represented by an empty one.
         base, entries = part_in_memory(base, entries)
         return Core(
             self.directory.identity.node_id,
@@ -636,7 +687,7 @@ class Driver:
             base=base,
             stored_from=self.log_tail.stored_from,
             entries=entries,
-            applied=self.environment.applied.index,
+            applied=applied,
         )
 
     def _create_replica(self, core: Core) -> Replica:
@@ -677,7 +728,9 @@ class Driver:
         version. The process then keeps running to report the problem. After any other error, the member's condition is
         unknown, so the process exits.
         """
-        if isinstance(error, (InvariantViolated, Corrupt, StateDiverged, *OUTDATED)):
+        if isinstance(error, StateDiverged) and self.integrity.damaged:  # The repair removes the difference.
+            self.integrity.stall(error, is_unusable=True)
+        elif isinstance(error, (InvariantViolated, Corrupt, StateDiverged, *OUTDATED)):
             self.halt()
             disabled = disabled_by(error)
             if isinstance(error, StateDiverged) and self.machine.class_version and not self.replica.writes.executes:

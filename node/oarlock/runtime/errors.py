@@ -70,6 +70,13 @@ class WriteInterrupted(RequestError):
     variant = "interrupted"
 
 
+class DamagedState(RequestError):
+    """The request needs a part of this member's state that is damaged. See safety rule 51 (damage never spreads)."""
+
+    def __init__(self, why: str = "the request needs data that is damaged on this member") -> None:
+        super().__init__("state_damaged", f"{why}; use another member, or try again later", retry_after_seconds=1.0)
+
+
 class AdminConflict(RequestError):
     """An admin request that the member cannot carry out in its current state.
 

@@ -19,7 +19,7 @@ from oarlock.runtime.admin import cluster_operations, restore
 from oarlock.runtime.cold_reads import FaultBudget
 from oarlock.runtime.disk_space import ballast_fits, is_low, state_budget
 from oarlock.runtime.driver import Driver
-from oarlock.runtime.errors import RequestError
+from oarlock.runtime.errors import DamagedState, RequestError
 from oarlock.runtime.node_state import DiskUsage, NodeState, ReportedProblems
 from oarlock.runtime.replica.state_hash_comparison import DivergenceFinding
 from oarlock.runtime.snapshots.schedule import LogBytes
@@ -43,6 +43,8 @@ async def run_housekeeping(node: NodeState) -> None:
     async def attempt(task_name: str, work: Awaitable[None]) -> None:
         try:
             await work
+        except DamagedState:
+            pass  # The read has reported the damage.
         except Exception as e:
             failures[task_name] = repr(e)
             if node.reported.failures.get(task_name) != failures[task_name]:
@@ -170,6 +172,9 @@ async def _snapshot_and_compact(disk: DiskUsage, driver: Driver) -> None:
 async def _maintain_machine(node: NodeState, driver: Driver) -> None:
     _report_divergence(node.reported, driver)
     _report_upgrade(node.reported, driver)
+    driver.scrubber.tick()
+    if driver.integrity.is_out_of_service:
+        return
     driver.state_repair.offer()
     _propose_housekeeping(node.reported, driver)
     await _dry_run_migration(node.reported, driver)
@@ -200,7 +205,7 @@ async def _dry_run_migration(reported: ReportedProblems, driver: Driver) -> None
             for _ in driver.machine.dry_run_migration(trees, driver.core.next_time_ms):
                 await asyncio.sleep(0)
     except Exception as error:
-        if driver.environment is environment and not driver.halted:
+        if driver.environment is environment and not driver.halted and not isinstance(error, DamagedState):
             reported.failed_migration = version
             log.error("migration_failed", version=version, exc_info=error, effect="the previous version stays active")
     else:

@@ -7,12 +7,16 @@ reproduce the run of a whole cluster from one seed.
 from __future__ import annotations
 
 import asyncio
+import faulthandler
 import gc
+import os
 import random
 import secrets
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass, field
+from pathlib import Path
 
 from oarlock import system
 from oarlock.machine.interface import Inspector
@@ -41,6 +45,20 @@ def tune_gc() -> None:
     gc.set_threshold(100_000, 50, 100)
 
 
+@contextmanager
+def trace_faults(path: Path) -> Iterator[None]:
+    """Appends a traceback to a file if a fatal signal kills the process, unless the program has its own handler."""
+    if faulthandler.is_enabled():
+        yield
+        return
+    with open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600), "ab") as file:
+        faulthandler.enable(file, all_threads=False)
+        try:
+            yield
+        finally:
+            faulthandler.disable()
+
+
 @dataclass(frozen=True, slots=True)
 class Host:
     monotonic: Callable[[], float] = time.monotonic  # seconds; the member's clock
@@ -53,6 +71,7 @@ class Host:
     command_thread: Callable[[asyncio.AbstractEventLoop, Callable[[], None]], CommandThread] = CommandThread
     peer_client: Callable[[ClusterTokens], PeerClient] = PeerClient
     verify: Callable[[Check, Inspector, bool], Awaitable[Verdict]] = verify_file
+    trace_faults: Callable[[Path], AbstractContextManager[object]] = trace_faults
     after_startup: Callable[[], None] = tune_gc  # called once startup has finished
     process_id: Callable[[], str] = lambda: secrets.token_hex(8)  # new for each start; rule 39 (duplicate processes)
 

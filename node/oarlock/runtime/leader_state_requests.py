@@ -16,6 +16,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from typing import Final, Protocol
 
 import msgspec
@@ -23,12 +24,13 @@ import msgspec
 from oarlock.event_logging import log
 from oarlock.machine.command import MEMBER, Command, Result, decode_batch
 from oarlock.machine.environment import Environment
+from oarlock.machine.errors import DAMAGE_ERRORS
 from oarlock.machine.interface import LeaderState, Trees
 from oarlock.peers.messages import RESULT, Forward, ForwardedCommand, ForwardReply, ForwardResult
 from oarlock.raft.core import Core
 from oarlock.raft.state import Role
 from oarlock.raft.types import Entry, EntryKind
-from oarlock.runtime.errors import RequestError, leader_changed
+from oarlock.runtime.errors import DamagedState, RequestError, leader_changed
 from oarlock.runtime.injected_dependencies import Host
 from oarlock.runtime.replica.forwarding import ForwardSlot, PendingWrite, leader_requests_of
 from oarlock.runtime.replica.types import ResultWaiter
@@ -96,7 +98,8 @@ class LeaderRequests:
         leader_state.on_applied(applied.index)
         if applied.term != self._term:
             return
-        with driver.environment.reader() as trees:
+        payloads: list[bytes] = []
+        with suppress(DamagedState), driver.environment.reader() as trees:
             payloads = leader_state.due_commands(trees, driver.now())
         access = driver.environment.access
         for payload in payloads:
@@ -137,8 +140,10 @@ class LeaderRequests:
                     )
                     continue
                 results = [self._evaluate(leader_state, command, index, trees, now) for command in request.commands]
-                if None not in results:
-                    outcome = tuple([ForwardResult(RESULT, r.status, r.revision, r.body) for r in results if r])
+                outcome = tuple(
+                    [ForwardResult(RESULT, r.status, r.revision, r.body) for r in results if type(r) is Result]
+                )
+                if len(outcome) == len(results):
                     driver.reply(ForwardReply(request.to, request.sender, request.request, outcome))
                     continue
                 for pending, result in zip(leader_requests_of(request), results, strict=True):
@@ -196,7 +201,7 @@ class LeaderRequests:
 
     def _evaluate(
         self, leader_state: LeaderState, request: Command | ForwardedCommand, index: int, trees: Trees, now: float
-    ) -> Result | None:
+    ) -> Result | RequestError | None:
         driver = self._driver
         access, applied = driver.environment.access, driver.environment.applied.index
         behind = applied < index
@@ -204,11 +209,15 @@ class LeaderRequests:
             return None
         if access.on and access.rejects(request.by, driver.host.wall_ms()):
             return None if behind else Result(access.rejection(request.by), 0)
-        return leader_state.handle_request(
-            request.payload, trees, now, access.permissions_of(request.by), behind=behind
-        )
+        try:
+            return leader_state.handle_request(
+                request.payload, trees, now, access.permissions_of(request.by), behind=behind
+            )
+        except DAMAGE_ERRORS as error:
+            driver.environment.on_damage(error)
+            return DamagedState("the request needs data that is damaged on the leader")
 
-    def _respond_or_defer(self, pending: PendingWrite, index: int, result: Result | None) -> None:
+    def _respond_or_defer(self, pending: PendingWrite, index: int, result: Result | RequestError | None) -> None:
         if result is None:
             self.deferred.append((index, pending))
         else:

@@ -173,6 +173,22 @@ class Counters:
         "Defragmentations that failed or were abandoned. The previous state file then stays in use.",
         unit="runs",
     )
+    state_repairs: int = metric_field(
+        int,
+        Section.DISK,
+        "oarlock_state_repairs_total",
+        "counter",
+        "Times that the member has replaced a damaged state.",
+        unit="repairs",
+    )
+    scrub_passes: int = metric_field(
+        int,
+        Section.DISK,
+        "oarlock_scrub_passes_total",
+        "counter",
+        "Passes of the background scrub that found no damage. A member completes about one pass a day.",
+        unit="passes",
+    )
     snapshot_seconds: Histogram = metric_field(
         lambda: Histogram(SLOW_SECONDS),
         Section.SNAPSHOTS,

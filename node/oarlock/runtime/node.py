@@ -28,6 +28,7 @@ from oarlock.raft.types import NOBODY, Member, NodeId, SnapshotMeta
 from oarlock.revision_jump import DEFAULT_JUMP, RevisionJump
 from oarlock.runtime import copy_detection, peer_admission
 from oarlock.runtime.admin import cluster_operations, force_new_cluster
+from oarlock.runtime.admin.divergence_check import repair_if_damaged
 from oarlock.runtime.admin.freeze import FreezeResult, freeze, start_frozen, unfreeze, wait_until_frozen
 from oarlock.runtime.admin.reset import reset
 from oarlock.runtime.admin.restore import RestoreSource, receive_backup, restore_cluster
@@ -160,9 +161,9 @@ class Node(NodeState):
         except (Corrupt, *OUTDATED) as e:
             self._disable(disabled_by(e))
             return
-        if recovered.damage:
-            recovered.close()
-            self._disable(disabled_by(Corrupt(f"the state cannot be rebuilt ({recovered.damage})")))
+        except machine_errors.DAMAGE_ERRORS as e:
+            log.error("state_damaged", why=machine_errors.damage_reason(e), remedy="check this host's disk and memory")
+            self._disable(disabled_by(Corrupt("there is no usable checkpoint, and the snapshot's content is damaged")))
             return
         if (copy := await self._bind_scope(recovered)) is not None:
             copy_detection.disable_copy(self, copy)
@@ -558,3 +559,5 @@ class Node(NodeState):
             log.error("member_disabled", state=disabled.state, why=disabled.why)
             self.identity_writer.save_divergence(self.participation.disabled)
             self.notify_changed()
+            if disabled.survives_restart and self.driver is not None:
+                self._run_shielded(repair_if_damaged(self, self, self.driver))

@@ -20,7 +20,7 @@ from oarlock.runtime.auth_gate import AuthGate
 from oarlock.runtime.client_drain import ClientDrain
 from oarlock.runtime.cold_reads import ColdReads, PageLoader
 from oarlock.runtime.driver import Driver
-from oarlock.runtime.errors import Disabled, RequestError
+from oarlock.runtime.errors import DamagedState, Disabled, RequestError
 from oarlock.runtime.identity_writer import IdentityWriter
 from oarlock.runtime.injected_dependencies import Host
 from oarlock.runtime.metrics import Counters
@@ -208,6 +208,8 @@ class NodeState:
             raise RequestError(
                 "idle", "this member does not belong to a cluster yet; bootstrap it, or add it to a cluster"
             )
+        if driver.integrity.is_unusable:
+            raise DamagedState(driver.integrity.explanation)
         return driver
 
     def fatal(self, why: str) -> None:

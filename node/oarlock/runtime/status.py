@@ -52,6 +52,7 @@ class StorageStatus:
     failure: str | None
     quarantines: tuple[Quarantine, ...]
     quarantines_known: bool  # False until this process has scanned for quarantines
+    integrity: str = "intact"  # See `Integrity.condition`.
 
 
 @dataclass(frozen=True, slots=True)
@@ -151,6 +152,7 @@ def status_of(node: NodeState) -> NodeStatus:
             failure=failure,
             quarantines=node.disk.quarantines,
             quarantines_known=node.disk.quarantines_known,
+            integrity=driver.integrity.condition if driver is not None else "intact",
         ),
         snapshot=snapshots.newest or snapshots.inventory.expired if snapshots is not None else None,
         retains_snapshots=snapshots is None or snapshots.retains,
@@ -221,6 +223,8 @@ def state_of(node: NodeState) -> tuple[State, str]:
         return "Replaying", node.machine.hold or "reading the snapshot and the log"
     if node.cluster_id is None:
         return "Idle", "waiting to be bootstrapped or added to a cluster"
+    if driver.integrity.is_out_of_service:  # The state Corrupt would make the operator replace this member.
+        return "Lagging", driver.integrity.explanation
     core = driver.core
     applied = driver.environment.applied.index
     if applied < driver.replay_target:
@@ -244,7 +248,7 @@ def state_of(node: NodeState) -> tuple[State, str]:
     known_commit = max(core.commit_index, core.known_commit or 0)
     if known_commit - applied > LAG_ENTRIES:
         return "Lagging", f"{known_commit - applied} committed entries are not applied yet"
-    return "Participating", why_version_waits(driver)
+    return "Participating", driver.integrity.explanation or why_version_waits(driver)
 
 
 def why_version_waits(driver: Driver) -> str:

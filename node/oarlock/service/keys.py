@@ -20,6 +20,7 @@ from oarlock.kv.history import last_change, oldest_complete_revision
 from oarlock.kv.query import version_from
 from oarlock.machine import Result, Status
 from oarlock.machine.auth import AuthState
+from oarlock.machine.errors import DAMAGE_ERRORS
 from oarlock.service.auth import Caller, check_still_valid
 from oarlock.service.consensus import Consensus, check_version, fenced, idempotency_of
 from oarlock.service.context import RequestContext
@@ -86,7 +87,10 @@ class Keys:
         environment = self._node.active_driver().environment
         # If several linearizable reads become ready together, they share one LMDB transaction.
         if revision is None and environment.shared is not None:
-            return self._node.cold_reads.attempt(version_from, environment.shared, key, b"")
+            try:
+                return self._node.cold_reads.attempt(version_from, environment.shared, key, b"")
+            except DAMAGE_ERRORS as error:
+                raise environment.on_damage(error) from None
         with environment.reader() as trees:
             try:
                 return self._node.cold_reads.attempt(kv.get, trees, key, revision)

@@ -298,6 +298,9 @@ class StorageModel(_Response):
     failure: str | None = None
     quarantines: list[QuarantineModel] = []  # Oldest first.
     quarantines_known: bool = False  # Whether the member has scanned for quarantines. Older versions never set this.
+    integrity: str = (
+        "intact"  # `repairing` if the state is being replaced, or `damaged` if no intact copy is available.
+    )
 
 
 class SnapshotModel(_Response):

@@ -193,6 +193,14 @@ def check_disks(observed: ObservedCluster) -> Iterator[Finding]:
             "docs/runbook.md#oarlockdiskfillingup",
         )
     for pod, member_status in sorted(observed.statuses.items()):
+        if member_status.storage.integrity != "intact":
+            yield Finding(
+                "StateDamaged",
+                f"The state of {pod} is damaged.",
+                member_status.reason,
+                (format_kubectl(observed, f"logs {pod} --since=1h"),),
+                "docs/runbook.md#oarlockstatedamaged",
+            )
         if not member_status.storage.healthy and pod not in short:
             why = member_status.storage.failure or "the member gave no reason"
             inspect_command = format_kubectl(observed, f"logs {pod} --since=10m")

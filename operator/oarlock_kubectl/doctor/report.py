@@ -60,6 +60,7 @@ FINDING_BY_REASON = {
     "QuorumUncertain": "QuorumUncertain",
     "NoLeader": "QuorumUncertain",
     "StatesDiffer": "StatesDiffer",
+    "StateDamaged": "StateDamaged",
     "MembersUnhealthy": "MemberAway",
     "PodCreationBlocked": "VolumeTerminating",
     "CertificateExpires": "CertificateExpires",

@@ -193,6 +193,8 @@ def report_degraded(world: ObservedState, diagnosis: Diagnosis) -> ConditionValu
     if configuration is None:
         return make_condition(None, "NotFounded", "The cluster is not bootstrapped yet.")
     voters = voters_of(configuration)
+    if damage := _describe_damage(world):
+        return make_condition(True, "StateDamaged", f"{damage} {_describe_unreachable(world)}".strip())
     if absent := sorted(voters - diagnosis.participating):
         spare = len(diagnosis.participating) - quorum(len(voters))
         rest = f"{spare} more failure{'s' if spare > 1 else ''}" if spare > 0 else "no further failure"
@@ -348,6 +350,16 @@ def _explain_shared_node(world: ObservedState, voters: frozenset[str]) -> str:
                 "current Node, delete the Pod's PVC instead."
             )
     return ""
+
+
+def _describe_damage(world: ObservedState) -> str:
+    return " ".join(
+        f"{observation.pod.name} is repairing its damaged state."
+        if status.storage.integrity == "repairing"
+        else f"{observation.pod.name} has a damaged state, and no intact copy is available. Keep its volume."
+        for observation, status in iter_statuses(world)
+        if status.storage.integrity != "intact"
+    )
 
 
 def _describe_restarts(world: ObservedState) -> str:

@@ -154,7 +154,9 @@ def _choose_deadline_seconds(world: ObservedState, diagnosis: Diagnosis, conditi
     leader = diagnosis.leader
     peers = leader.status.peers if leader is not None and leader.status is not None else {}
     copying = any(
-        status.state is State.REPLAYING or (status.node_id in peers and peers[status.node_id].progress == "snapshot")
+        status.state is State.REPLAYING
+        or status.storage.integrity == "repairing"
+        or (status.node_id in peers and peers[status.node_id].progress == "snapshot")
         for _, status in iter_statuses(world)
     )
     # A leader that retains no snapshots must take one before a new member can start its download.

@@ -16,6 +16,7 @@ from tests.support.etcd_client import EtcdClient
 from oarlock.api.grpc import detection
 from oarlock.api.grpc.frames import PREFACE
 from oarlock.api.http.limits import Limits
+from oarlock.machine.errors import StateDamaged
 from oarlock.runtime import client_gate
 from oarlock.runtime.client_lifecycle import Kind, Phase
 from oarlock.runtime.node import Node
@@ -37,6 +38,8 @@ EXPECTED = {
     Phase.STOPPED:   (CLOSED,        OK,    "stopping", "stopping", "stopping", "stopping",  "stopping"),
     Phase.REMOVED:   (CLOSED,        OK,    "removed",  "removed",  "removed",  "removed",   "removed"),
     Phase.INACTIVE:  (OK,            OK,    "frozen",   "frozen",   "frozen",   "frozen",    "frozen"),
+    Phase.REPAIRING: (CLOSED,        OK,    "damaged",  "damaged",  "damaged",  "damaged",   "damaged"),
+    Phase.STALLED:   (OK,            OK,    OK,         "damaged",  "damaged",  "damaged",   "damaged"),
 }
 # fmt: on
 ETCD_TEXTS = {
@@ -98,6 +101,11 @@ async def enter(phase, leader, member, monkeypatch) -> None:
         await leader.configure([leader.configured()], [])
     elif phase is Phase.INACTIVE:
         await member.node.freeze("test", member.node.cluster_id)
+    elif phase in (Phase.REPAIRING, Phase.STALLED):
+        driver = member.node.driver
+        monkeypatch.setattr(driver.state_repair, "start", lambda: None)
+        driver.integrity.stall(StateDamaged("a test"))
+        driver.integrity.set_repairable(phase is Phase.REPAIRING)
     await member.reach(phase)
 
 

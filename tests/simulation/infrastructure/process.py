@@ -9,7 +9,7 @@ import asyncio
 import errno
 import itertools
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -31,6 +31,7 @@ from oarlock.api.machine_app import MachineApp
 from oarlock.api.routing.base_app import RawApp
 from oarlock.kv import retention
 from oarlock.kv.machine import KvMachine, KvSession
+from oarlock.kv.metadata import KV
 from oarlock.machine import ApplyContext, Result, StateMachine, StateOutOfSpace, StateSummary, Trees
 from oarlock.machine.environment import Environment
 from oarlock.runtime.injected_dependencies import Host
@@ -41,6 +42,7 @@ from oarlock.storage.errors import Corrupt, StorageError
 from oarlock.typed import TypedMachine
 
 TOKEN = "simulated"
+ASTRAY = b"astray"  # This record changes the state hash, although the state passes every check for damage.
 PORT = 2380  # until it moves
 RETAIN_MS = 3_000  # of history
 KEEP_REVISIONS = 5
@@ -70,6 +72,12 @@ class ForgetfulKv(KvMachine):
 
     def begin(self, trees: Trees) -> KvSession:
         return ForgetfulSession(trees, self.is_full)
+
+    def head(self, trees: Trees) -> StateSummary:
+        summary = super().head(trees)
+        if trees.txn.get(ASTRAY, None, trees.named[KV]) is None:
+            return summary
+        return summary._replace(digest=summary.digest + ASTRAY)
 
     def housekeeping(self, trees: Trees, time_ms: int, keep_revisions: int | None) -> bytes | None:
         return super().housekeeping(trees, time_ms + retention.RETAIN_MS - RETAIN_MS, keep_revisions)
@@ -250,6 +258,7 @@ class Process:
             command_thread=command_thread,  # type: ignore[arg-type]
             peer_client=lambda tokens: Client(self.network, self, tokens),
             verify=verify_in_thread,
+            trace_faults=nullcontext,
             after_startup=lambda: None,
             process_id=lambda: f"{self.name}.{next(self._starts)}",
         )

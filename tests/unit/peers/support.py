@@ -10,9 +10,11 @@ from oarlock.peers.messages import (
     ForwardResult,
     PeerMessage,
     Report,
+    StateCondition,
     StopWaiting,
     TakeState,
     Wake,
+    WantState,
 )
 from oarlock.raft import messages as raft
 from oarlock.raft.types import Configuration, Entry, Member, PlacedConfiguration, SnapshotMeta
@@ -43,5 +45,7 @@ EXAMPLES: list[PeerMessage] = [
     ClusterTime(A, B, 3, 1234),
     Wake(A, B, (7, -1)),
     StopWaiting(B, A, (7,)),
+    StateCondition(A, B, 1, 9, True),
+    WantState(B, A, 9),
 ]
 EXAMPLE_IDS = [type(example).__name__ for example in EXAMPLES]

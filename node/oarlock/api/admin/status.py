@@ -91,6 +91,7 @@ def status_response(
             failure=storage.failure,
             quarantines=[_quarantine_model(quarantine) for quarantine in storage.quarantines],
             quarantines_known=storage.quarantines_known,
+            integrity=storage.integrity,
         ),
         snapshot=_snapshot_model(status),
         retains_snapshots=status.retains_snapshots,

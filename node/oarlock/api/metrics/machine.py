@@ -8,10 +8,12 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 
 from oarlock.api.metrics.scrape import NO_SERIES
 from oarlock.metric_declarations import Metric
 from oarlock.runtime.driver import Driver
+from oarlock.runtime.errors import DamagedState
 from oarlock.typed import TypedMachine
 from oarlock.typed.rows.source import end_of_table
 from oarlock.typed.rows.stored import StoredRows
@@ -29,7 +31,7 @@ class MachineScrape:
         self.index_entries = NO_SERIES
         if driver is None or driver.execution is None or driver.halted:
             return
-        with driver.environment.reader() as trees:
+        with suppress(DamagedState), driver.environment.reader() as trees:
             rows = StoredRows(trees)
             self.timers = rows.length(TIMERS)
             oldest = rows.first(TIMERS, end_of_table(TIMERS))

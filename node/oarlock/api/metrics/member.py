@@ -320,6 +320,20 @@ MEMBER_METRICS: Mapping[Section, Sequence[Metric[Scrape]]] = {
             read=lambda scrape: scrape.status.storage.healthy,
         ),
         Metric(
+            "oarlock_state_damaged",
+            "gauge",
+            "Whether the member's state is damaged and no intact copy is available for a repair.",
+            unit=FLAG,
+            read=lambda scrape: scrape.status.storage.integrity == "damaged",
+        ),
+        Metric(
+            "oarlock_state_repairing",
+            "gauge",
+            "Whether the member is replacing its damaged state.",
+            unit=FLAG,
+            read=lambda scrape: scrape.status.storage.integrity == "repairing",
+        ),
+        Metric(
             "oarlock_storage_quarantine_bytes",
             "gauge",
             "Disk space used by quarantined data.",

@@ -27,6 +27,7 @@ RUNBOOK_SECTIONS: Final = {
     "member_disabled": "OarlockMemberDown",
     "member_isolated": "OarlockMemberDown",
     "states_differ": "OarlockStatesDiffer",
+    "state_damaged": "OarlockStateDamaged",
     "duplicate_member": "OarlockDuplicateMember",
     "disk_low": "OarlockDiskFillingUp",
     "certificate_expires": "OarlockCertificateExpires",
@@ -132,6 +133,9 @@ def _state_problems(observation: Observation, status: StatusResponse) -> Iterato
         yield _problem("duplicate_member", "critical", member, f"{name} runs on a copied data directory", reason)
     elif status.state in _DISABLED:
         yield _problem("member_disabled", "critical", member, f"{name} {_DISABLED[status.state]}", reason)
+    elif status.storage.integrity != "intact":
+        severity: Severity = "warning" if status.storage.integrity == "repairing" else "critical"
+        yield _problem("state_damaged", severity, member, f"{name} has a damaged state", reason)
     elif status.state is State.ISOLATED:
         if observation.leader is not None:  # Without a leader, every voter is isolated.
             detail = "The member is running, but receives no heartbeats. Check the network between the members."

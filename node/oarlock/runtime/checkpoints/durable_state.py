@@ -25,6 +25,7 @@ from oarlock.machine.environment import Environment
 from oarlock.machine.errors import CannotApply, NewerState, StateDamaged, WrongState
 from oarlock.machine.interface import StateMachine
 from oarlock.machine.verify import inspect
+from oarlock.runtime.integrity.crash_check import check_before_opening
 from oarlock.storage.checkpoint_record import Checkpoint, RecordFiles, read_checkpoint
 from oarlock.storage.directory import DataDirectory
 from oarlock.storage.errors import WalFailed
@@ -196,6 +197,7 @@ def open_checkpoint(directory: DataDirectory, record: Checkpoint, machine: State
     Raises StateDamaged, NewerState, CannotApply, StateOutOfSpace or OSError.
     """
     path = roll_back(directory, record)
+    check_before_opening(path, record, machine)
     try:
         if is_live_copy(directory, record):
             inspect(path, machine)

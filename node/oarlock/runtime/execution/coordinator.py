@@ -11,6 +11,7 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from oarlock.event_logging import log
+from oarlock.machine.errors import DAMAGE_ERRORS
 from oarlock.machine.execution import ALL_TICKETS, NEVER_MS, Executor, Ticket
 from oarlock.peers.messages import ClusterTime, ExecutionMessage, StopWaiting, Wake
 from oarlock.raft.errors import Busy
@@ -27,6 +28,7 @@ CHECKPOINT_MS = 600_000
 members restart at the same time, cluster time resumes from the last entry, so the timer fires late. Apart from the
 downtime itself, the delay is at most this interval."""
 
+DAMAGE_SECONDS = 0.1  # the pause after a damaged row, which a timer would otherwise read in a busy loop
 NO_THREAD_SECONDS = 1.0
 MAX_CANCELED = 16 * MAX_WAITING
 
@@ -62,16 +64,25 @@ class ExecutionCoordinator:
                 self._announce_time(*replica.core.peers)  # This also sets the time before any command is proposed.
         pipeline = self._pipeline or self._begin_term()
         if pipeline is not None:
+            self._advance(pipeline)
+        if self._busy_executor() is None:
+            self._limit.unguard()  # The watchdog cannot distinguish a paused process from a frozen process.
+        ready = pipeline is not None and pipeline.accepts_commands and self._owner.now() >= self._not_before
+        replica.writes.executor_busy = replica.writes.executes and not ready
+
+    def _advance(self, pipeline: Pipeline) -> None:
+        try:
             pipeline.advance()
             if self._may_execute(pipeline):
                 self._execute(pipeline)
             if pipeline.idle:
                 self._wake_waiting(pipeline.executor)
                 self._set_alarm(pipeline)
-        if self._busy_executor() is None:
-            self._limit.unguard()  # The watchdog cannot distinguish a paused process from a frozen process.
-        ready = pipeline is not None and pipeline.accepts_commands and self._owner.now() >= self._not_before
-        replica.writes.executor_busy = replica.writes.executes and not ready
+        except DAMAGE_ERRORS as error:
+            self._owner.environment.on_damage(error)
+            if self._owner.now() >= self._not_before:
+                self._not_before = self._owner.now() + DAMAGE_SECONDS
+                self._owner.loop.call_later(2 * DAMAGE_SECONDS, self._owner.wake)
 
     def applied(self) -> None:
         """Called after entries have been applied. Schedules an iteration if the leader was waiting for them."""

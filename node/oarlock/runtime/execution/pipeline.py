@@ -25,12 +25,13 @@ from typing import NamedTuple, Protocol
 
 from oarlock.machine.command import Batch, Result, encode_batch
 from oarlock.machine.environment import Environment
+from oarlock.machine.errors import is_damage
 from oarlock.machine.execution import OWN, Assignment, Executor, PlannedEntry, Round
 from oarlock.machine.thread_reader import ThreadReader
 from oarlock.raft.errors import Busy
 from oarlock.raft.types import EntryKind
 from oarlock.runtime.command_thread import CommandThread, Job
-from oarlock.runtime.errors import RequestError
+from oarlock.runtime.errors import DamagedState, RequestError
 from oarlock.runtime.injected_dependencies import Host
 from oarlock.runtime.replica.forwarding import PendingWrite
 from oarlock.runtime.replica.replica import Replica
@@ -170,6 +171,12 @@ class Pipeline:
         if running.reader.closed:  # A repair has replaced the state during the round.
             self.discard_round()
             return
+        if isinstance(outcome, BaseException) and is_damage(outcome):
+            running.reader.close()
+            self.running = None
+            for pending in running.batch:
+                self._writes.reject(pending, DamagedState("the command needs data that is damaged on the leader"))
+            raise outcome
         if isinstance(outcome, BaseException):
             raise RuntimeError(f"a round of commands failed: {outcome!r}") from outcome
         running.reader.close()

@@ -76,6 +76,17 @@ class PeerReports:
         if self.states_alike and now - self._compared_at > REPORT_VALID_SECONDS:
             self.states_alike = None  # An older leader sends no results, so a mismatch would go unnoticed here.
 
+    def damage_report(self, peer: NodeId) -> Report:
+        """Returns a report that asks `peer` for its condition. An earlier release takes it for an ordinary report."""
+        return Report(
+            self._core.node_id,
+            peer,
+            self.low_on_space,
+            outgrown=self.low_on_address_space,
+            state_budget=self.state_budget,
+            is_damaged=True,
+        )
+
     def on_report(self, report: Report, now: float) -> None:
         """Records a peer's report. Raises StateDiverged if this member is the leader and its own state is wrong."""
         sender = report.sender

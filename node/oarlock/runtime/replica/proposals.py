@@ -23,6 +23,7 @@ from oarlock.raft.errors import Busy
 from oarlock.raft.state import Role
 from oarlock.raft.types import NOBODY, Entry, NodeId
 from oarlock.runtime.errors import (
+    DamagedState,
     RequestError,
     leader_changed,
     no_leader,
@@ -59,6 +60,7 @@ class Proposals:
     ) -> None:
         """On the leader, `queue_leader_request` is called for each leader-only request, such as a keepalive."""
         self.draining = False  # New commands are rejected while this is set.
+        self.is_stalled = False  # This member cannot apply entries, because its state is damaged.
         self.in_flight_bytes = 0
         self._core, self._limits, self._outputs, self._reports = core, limits, outputs, reports
         self._queue_leader_request = queue_leader_request
@@ -89,6 +91,8 @@ class Proposals:
         """
         if self.draining:
             raise stopping()
+        if self.is_stalled:
+            raise DamagedState("this member or its leader cannot apply writes, because its state is damaged")
         size = len(command.payload) + COMMAND_OVERHEAD_BYTES
         if self.in_flight_bytes + size > self._limits.in_flight_bytes + (
             self._limits.leader_request_bytes if is_leader_request else 0

@@ -14,6 +14,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from oarlock.cluster_versions import previous_release_version
+from oarlock.machine.applied_metadata import Applied
 from oarlock.machine.command import Result
 from oarlock.peers.messages import Compared, Diverged, Forward, ForwardReply, PeerMessage, Report, TakeState
 from oarlock.raft.core import Core
@@ -157,7 +158,7 @@ class Replica:
         self._reads.requeue_overdue(now, self.core.options.election_timeout_seconds / 2)
         error = no_leader("the leader is not responding to this member; try again, or use another member")
         self._expire_reads(now, self.limits.undecided_seconds, error)
-        if self.core.role is Role.LEADER:
+        if self.core.role is Role.LEADER and not self.writes.is_stalled:
             self._raise_versions(now)
         self.reports.tick(now)
         return True
@@ -175,7 +176,7 @@ class Replica:
             self.writes.complete_entry(entry, entry_results)
         self._set_applied_index(entries[-1].index)
 
-    def installed(self, meta: SnapshotMeta) -> None:
+    def installed(self, meta: SnapshotMeta | Applied) -> None:
         """Records that the state was replaced by a snapshot."""
         self.reports.installed()
         self.writes.installed(meta.index)

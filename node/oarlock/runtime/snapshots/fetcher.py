@@ -14,6 +14,8 @@ from pathlib import Path
 from oarlock.event_logging import log
 from oarlock.machine.errors import StateDamaged
 from oarlock.raft.types import NodeId, SnapshotMeta
+from oarlock.runtime.injected_dependencies import Host
+from oarlock.runtime.settings import NodeSettings
 from oarlock.runtime.snapshots.inventory import Inventory
 from oarlock.runtime.snapshots.owner import SnapshotOwner
 from oarlock.runtime.snapshots.paced_sync import PACED_STEP_BYTES, timed_sync
@@ -25,6 +27,23 @@ Transfer = Callable[[Path, Pace], Awaitable[None]]
 
 class SyncFailed(Exception):
     """A download could not be synced. It must not be resumed, because a later sync would not report the lost pages."""
+
+
+def download_pace(settings: NodeSettings, host: Host, inventory: Inventory, meta: SnapshotMeta, path: Path) -> Pace:
+    """Returns a function that syncs a large download in steps, and raises SyncFailed."""
+    unsynced_bytes = 0
+
+    async def pace(written_bytes: int) -> None:
+        nonlocal unsynced_bytes
+        unsynced_bytes += written_bytes
+        if meta.size_bytes > settings.paced_copy_bytes and unsynced_bytes >= PACED_STEP_BYTES:
+            unsynced_bytes = 0
+            try:
+                await asyncio.sleep(await inventory.thread.run(timed_sync, path, host))
+            except OSError as e:
+                raise SyncFailed(str(e)) from e
+
+    return pace
 
 
 class Fetcher:
@@ -75,18 +94,7 @@ class Fetcher:
     async def _download(self, meta: SnapshotMeta, transfer: Transfer) -> None:
         owner, inventory, store = self._owner, self._inventory, self._inventory.store
         path = await inventory.thread.run(store.staging, meta)
-        unsynced_bytes = 0
-
-        async def pace(written_bytes: int) -> None:
-            nonlocal unsynced_bytes
-            unsynced_bytes += written_bytes
-            if meta.size_bytes > owner.settings.paced_copy_bytes and unsynced_bytes >= PACED_STEP_BYTES:
-                unsynced_bytes = 0
-                try:
-                    await asyncio.sleep(await inventory.thread.run(timed_sync, path, owner.host))
-                except OSError as e:
-                    raise SyncFailed(str(e)) from e
-
+        pace = download_pace(owner.settings, owner.host, inventory, meta, path)
         try:
             await transfer(path, pace)
             await owner.integrity.verify_copy(path, urgent=True)

@@ -33,11 +33,11 @@ class Retention:
         self.is_format_raised = is_format_raised
         # This is the policy of the previous process, until the first call of `update`.
         self.retains = not is_format_raised or snapshot_count > 1
-        self.should_raise_format = False
+        self.should_raise_format = self.awaits_verification = False
 
     def update(self, state_bytes: int) -> None:
         owner = self._owner
-        self.should_raise_format = False
+        self.should_raise_format = self.awaits_verification = False
         if owner.integrity.damaged:
             return
         checkpoint = owner.checkpoints.durable
@@ -50,6 +50,7 @@ class Retention:
         )
         if not is_wanted and not self.is_format_raised:
             self.should_raise_format = owner.integrity.is_verified
+            self.awaits_verification = not self.should_raise_format
         elif is_wanted != self.retains:
             self.retains = is_wanted
             log.info("snapshot_retention_changed", retains=is_wanted, state_bytes=state_bytes)

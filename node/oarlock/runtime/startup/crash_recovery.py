@@ -41,10 +41,12 @@ from oarlock.runtime.legacy import replay_check
 from oarlock.runtime.space_reserve import reserve_space
 from oarlock.runtime.startup import restore_staging
 from oarlock.storage import errors as storage_errors
+from oarlock.storage import integrity_record
 from oarlock.storage.checkpoint_record import COPIES, Checkpoint, read_checkpoint
 from oarlock.storage.directory import DataDirectory
 from oarlock.storage.errors import Corrupt
 from oarlock.storage.frame import Frame
+from oarlock.storage.integrity_record import IntegrityRecord
 from oarlock.storage.recovery import MEMORY_BYTES, scan
 from oarlock.storage.recovery import RecoveredLog as LogRecovered
 from oarlock.storage.segment import RAISED_FORMAT_VERSION
@@ -72,6 +74,8 @@ class StartupState:
     cut_bytes: int
     reused_state: bool
     free_bytes: int
+    integrity: IntegrityRecord
+    is_repaired: bool  # The recorded state was damaged, and has been rebuilt from a snapshot.
     damage: str = ""  # If this is set, the state at `base` is lost, and `environment` is an empty placeholder.
 
     @property
@@ -125,6 +129,7 @@ class _OpenedState(NamedTuple):
     environment: Environment
     is_reused: bool
     damage: str = ""
+    is_repaired: bool = False
 
 
 def open_log(
@@ -188,7 +193,7 @@ def recover(
         cleanup.callback(opened.wal.close)
         durable_state = DurableState(directory)
         cleanup.callback(durable_state.close)
-        opened, environment, reused, damage = _open_state(directory, machine, opened, durable_state)
+        opened, environment, reused, damage, is_repaired = _open_state(directory, machine, opened, durable_state)
         cleanup.callback(environment.close)
         wal, log, store, base, snapshot, entries, _ = opened
         known_index = max(opened.base_index, environment.applied.index, snapshot.index if snapshot is not None else 0)
@@ -213,6 +218,7 @@ def recover(
             ):
                 reserve_space(directory.ballast, environment.path, ballast_bytes)
         free_bytes = directory.free_bytes()
+        integrity, _ = integrity_record.read_record(environment.path)
         cleanup.pop_all()
     return StartupState(
         wal=wal,
@@ -227,6 +233,8 @@ def recover(
         reused_state=reused,
         free_bytes=free_bytes,
         damage=damage,
+        integrity=integrity,
+        is_repaired=is_repaired,
     )
 
 
@@ -335,7 +343,7 @@ def _open_state(
     record = opened.base
     if not isinstance(record, Checkpoint):
         return _open_without_checkpoint(directory, machine, opened, durable_state)
-    path = directory.state / record.file
+    path, is_damaged = directory.state / record.file, False
     try:
         meta_page.check_engine()
         check_file(directory, record)
@@ -358,14 +366,14 @@ def _open_state(
                 " of the Python package lmdb that Oarlock requires"
             ) from error
     except StateDamaged as error:
-        why = error.reason
+        why, is_damaged = error.reason, True
         if (fallback := opened.without_checkpoint()) is None:
             durable_state.resume(record)
             drop_states(directory, keep=path)
             placeholder = _open_unrecorded(directory.state / f"state-{_number(path) + 1}.mdb", machine, durable_state)
             return _OpenedState(opened._replace(snapshot=None), placeholder, False, why)
     log.warning("checkpoint_not_used", why=why, effect="the state is rebuilt from a snapshot and the log")
-    return _open_without_checkpoint(directory, machine, fallback, durable_state)
+    return _open_without_checkpoint(directory, machine, fallback, durable_state)._replace(is_repaired=is_damaged)
 
 
 def _why_rebuild(directory: DataDirectory, machine: StateMachine, record: Checkpoint, entries: Sequence[Entry]) -> str:
@@ -395,9 +403,10 @@ def _open_without_checkpoint(
         and _is_confirmed_by_log(current, snapshot, entries)
     ):
         drop_states(directory, keep=current)
-        environment = _open_unrecorded(current, machine, durable_state)
-        directory.forget_clean_stop()
-        return _OpenedState(opened, environment, True)
+        with contextlib.suppress(*DAMAGE_ERRORS):  # A damaged file is rebuilt.
+            environment = _open_unrecorded(current, machine, durable_state)
+            directory.forget_clean_stop()
+            return _OpenedState(opened, environment, True)
     if machine.executes_since and replay_check.has_legacy_calls(machine, snapshot, entries):
         is_reproduced = current is not None and _is_reproduced(directory, machine, store, snapshot, entries, current)
         if not is_reproduced:
@@ -527,7 +536,7 @@ def drop_states(directory: DataDirectory, keep: Path | None = None) -> None:
     if not directory.state.is_dir():
         return
     for path in directory.state.iterdir():
-        if path.name not in COPIES and (keep is None or not path.name.startswith(keep.name)):
+        if path.name not in COPIES and (keep is None or not path.name.startswith((keep.name, integrity_record.NAME))):
             path.unlink() if path.is_file() else shutil.rmtree(path)
 
 

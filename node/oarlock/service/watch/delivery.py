@@ -19,7 +19,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from functools import partial
 from itertools import groupby
@@ -30,8 +30,9 @@ from oarlock.kv.encoding import LAST_SUB
 from oarlock.kv.history import KeyChange
 from oarlock.kv.metadata import read_metadata
 from oarlock.machine import Environment, Trees
+from oarlock.machine.errors import DAMAGE_ERRORS
 from oarlock.runtime.cold_reads import ColdRead, ColdReads
-from oarlock.runtime.errors import RequestError
+from oarlock.runtime.errors import DamagedState, RequestError
 from oarlock.runtime.node import Node
 from oarlock.service.errors import WatchCompacted
 from oarlock.service.watch.events import Event, EventBatch, HistoryReader, RevisionCursor, RevisionSlice
@@ -77,6 +78,7 @@ class Delivery:
         self._sending: deque[Watcher] = deque()
         # Watches have their own budget for page faults, so that the cold reads of other clients cannot starve them.
         self._reader = HistoryReader(ColdReads(node.host, node.cold_reads.loader))
+        self._served: Iterable[Watcher] = ()  # the watchers for which the history is being read
         self._loading: set[Callable[[], None]] = set()  # the stages of the delivery that are waiting for the disk
         # The last slice that was read. It is cached because most watchers of that revision need the same slice next.
         self._slice: RevisionSlice | None = None
@@ -191,8 +193,15 @@ class Delivery:
         if stage in self._loading:
             return
         self._budget = ITERATION_BYTES  # Separate budgets keep continuous writes from starving the catch-up feed.
-        with suppress(ColdRead):
-            stage()
+        self._served = self._sending
+        try:
+            with suppress(ColdRead):
+                stage()
+        except DAMAGE_ERRORS as error:  # These watchers would miss events, so their clients must resume elsewhere.
+            self._node.environment.on_damage(error)
+            for watcher in list(self._served):
+                if watcher.state is not WatcherState.CLOSED:
+                    self._fail(watcher, DamagedState())
         cold, self._reader.interrupted = self._reader.interrupted, None
         if cold is not None:
             self._loading.add(stage)
@@ -232,6 +241,7 @@ class Delivery:
 
     def _send_part(self, feed: Feed, end: int) -> None:
         """Reads the next chunk of changes, and sends it to the feed's watchers. Revisions after `end` are not read."""
+        self._served = feed.watchers
         if feed.position + 1 < history.oldest_revision_with_previous(self._reader.trees):
             self._fail_compacted(feed)
             if not feed.watchers:

@@ -1,0 +1,241 @@
+"""Schedules the background scrub, and keeps the integrity record. See safety rule 51 (damage never spreads).
+
+A pass first checks the pages and the free list in a child process, because a damaged page could kill the member. It
+then reads the records in short steps on the event loop. The position is stored, so a restart continues the pass.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import Callable
+from contextlib import ExitStack, suppress
+from typing import Protocol
+
+from msgspec.structs import replace
+
+from oarlock.event_logging import log
+from oarlock.machine.environment import Environment
+from oarlock.machine.errors import DAMAGE_ERRORS, StateDamaged
+from oarlock.machine.interface import StateMachine
+from oarlock.machine.scrub import Scrub
+from oarlock.machine.verify import Check
+from oarlock.runtime.cold_reads import FaultBudget
+from oarlock.runtime.errors import DamagedState, thread_failure_as_os_error
+from oarlock.runtime.injected_dependencies import Host
+from oarlock.runtime.integrity.monitor import Integrity
+from oarlock.runtime.metrics import Counters
+from oarlock.runtime.replica.replica import Replica
+from oarlock.runtime.settings import NodeSettings
+from oarlock.storage import integrity_record
+from oarlock.storage.directory import DataDirectory
+from oarlock.storage.integrity_record import IntegrityRecord
+
+STEP_BYTES = 32 << 10  # In a cold state, each page of a step is a read from disk.
+MIN_BYTES_PER_SECOND = 1 << 20
+MAX_LOOP_SHARE = 0.1
+SOON_SHARE = 1 / 144  # A state that is not verified waits for this share of the period, which is ten minutes of a day.
+PIN_INTERVALS = 4  # The page check is abandoned when it has made the file grow by this many checkpoint intervals.
+POLL_SECONDS = 0.1
+SAVE_SECONDS = 5.0  # the interval at which the position is stored
+
+
+def pause_seconds(step_seconds: float, state_bytes: int, period_seconds: float, *, is_urgent: bool) -> float:
+    """Returns the pause after a step. A pass takes at most a quarter of the period, if the share of the loop allows."""
+    rate = max(MIN_BYTES_PER_SECOND, 4 * state_bytes / period_seconds)
+    return max(step_seconds * (1 / MAX_LOOP_SHARE - 1), 0.0 if is_urgent else STEP_BYTES / rate)
+
+
+def due_ms(stored_ms: int | None, now_ms: int, period_seconds: float, *, is_verified: bool) -> int:
+    """Returns when the next pass is due. The limit also covers a wall clock that has jumped back."""
+    latest = now_ms + int(1000 * period_seconds * (1 if is_verified else SOON_SHARE))
+    return latest if stored_ms is None else min(stored_ms, latest)
+
+
+class ScrubberOwner(Protocol):
+    """The part of the driver that Scrubber uses."""
+
+    settings: NodeSettings
+    host: Host
+    machine: StateMachine
+    metrics: Counters
+    directory: DataDirectory
+    integrity: Integrity
+    replica: Replica
+    loop: asyncio.AbstractEventLoop
+    replay_target: int
+    halted: bool
+
+    @property
+    def environment(self) -> Environment: ...
+
+
+class Scrubber:
+    def __init__(self, owner: ScrubberOwner, record: IntegrityRecord, is_awaited: Callable[[], bool]) -> None:
+        """`is_awaited` returns whether safety rule 47 (snapshot policy) is waiting for a verification."""
+        self._owner, self._is_awaited = owner, is_awaited
+        self._record = self._stored = record
+        self._pass: asyncio.Task[None] | None = None
+        self._saving: asyncio.Task[None] | None = None
+        self._saved_at = self._not_before = owner.host.monotonic()
+        self._cleanup = ExitStack()
+        self.is_replaying = bool(record.replays_from)
+
+    def start(self) -> None:
+        """Restores what the previous process knew."""
+        owner, record = self._owner, self._record
+        if record.is_verified:
+            owner.integrity.mark_verified(owner.environment)
+        if record.damage:
+            owner.integrity.report(StateDamaged(record.damage))
+        with suppress(OSError):
+            self._cleanup.enter_context(owner.host.trace_faults(owner.directory.state / integrity_record.NAME))
+        self.applied()
+
+    def applied(self) -> None:
+        """Records the end of the replay, after which a kill no longer counts as a crash."""
+        if self.is_replaying and self._owner.environment.applied.index >= self._owner.replay_target:
+            self.is_replaying = False
+            self.save()
+
+    def tick(self) -> None:
+        """Starts a pass if one is due. Called once a second."""
+        owner, integrity = self._owner, self._owner.integrity
+        self.save()
+        if self._pass is not None or self.is_replaying or integrity.is_out_of_service:
+            return
+        if (due := self._record.scrub_due_ms) is None or owner.host.monotonic() < self._not_before:
+            return
+        if due <= owner.host.wall_ms() or self._is_urgent:
+            self._pass = owner.loop.create_task(self._run_pass(owner.environment))
+
+    async def close(self) -> None:
+        if self._pass is not None:
+            self._pass.cancel()
+        await asyncio.gather(*filter(None, (self._pass, self._saving)), return_exceptions=True)
+        await self._store()
+        self._cleanup.close()
+
+    @property
+    def _is_urgent(self) -> bool:
+        integrity = self._owner.integrity
+        return self._is_awaited() and not integrity.is_verified and not integrity.damaged
+
+    # -- the record -------------------------------------------------------------------------------------------------
+
+    def save(self) -> None:
+        """Updates the record, and stores it in the background if it has changed."""
+        owner, integrity, environment = self._owner, self._owner.integrity, self._owner.environment
+        if owner.halted or not environment.applied.index:  # An empty state may stand in for the recorded file.
+            return
+        name, is_verified = environment.path.name, integrity.is_verified
+        record = self._record if self._record.file == name else IntegrityRecord(name)
+        self._record = replace(
+            record,
+            damage=integrity.damaged,
+            is_diverged=integrity.is_unusable,
+            is_verified=is_verified,
+            replays_from=record.replays_from if self.is_replaying and not integrity.is_stalled else 0,
+            scrub_due_ms=due_ms(
+                record.scrub_due_ms, owner.host.wall_ms(), owner.settings.scrub_seconds, is_verified=is_verified
+            ),
+        )
+        known = self._stored
+        if owner.host.monotonic() - self._saved_at < SAVE_SECONDS:
+            known = replace(known, scrub_position=self._record.scrub_position)
+        if self._record != known and (self._saving is None or self._saving.done()):
+            self._saving = owner.loop.create_task(self._store())
+
+    async def _store(self) -> None:
+        if (record := self._record) != self._stored:
+            with suppress(OSError), thread_failure_as_os_error():  # The next tick tries again.
+                await asyncio.to_thread(store_record, self._owner.directory, record)
+                self._stored, self._saved_at = record, self._owner.host.monotonic()
+
+    # -- a pass -----------------------------------------------------------------------------------------------------
+
+    def _may_continue(self, environment: Environment) -> bool:
+        owner = self._owner
+        return environment is owner.environment and not owner.halted and not owner.integrity.is_out_of_service
+
+    async def _run_pass(self, environment: Environment) -> None:
+        owner, integrity = self._owner, self._owner.integrity
+        # Only a pass from the beginning checks everything, so only that can verify the state or clear its damage.
+        start = b"" if self._is_urgent or integrity.damaged else self._record.scrub_position
+        started_ms, was_damaged = owner.host.wall_ms(), integrity.damaged
+        try:
+            has_all_pages = not start and await self._check_pages(environment, free_list_only=False)
+            if not start and not has_all_pages and self._may_continue(environment):
+                log.info("page_check_abandoned", effect="this pass checks only the free list and the records")
+                await self._check_pages(environment, free_list_only=True)
+            if await self._check_records(environment, start):
+                if was_damaged and has_all_pages:  # The damage was only in the page cache, or in a copy.
+                    integrity.follow(environment)
+                if not start:
+                    integrity.mark_verified(environment)
+                owner.metrics.scrub_passes += 1
+                log.info("scrub_finished", seconds=(owner.host.wall_ms() - started_ms) // 1000)
+                self._end_pass(started_ms)
+        except (DamagedState, *DAMAGE_ERRORS) as error:
+            if environment is owner.environment:
+                integrity.report(error)
+                self._end_pass(started_ms)
+        except Exception as error:
+            log.warning("scrub_failed", why=repr(error))
+            self._not_before = owner.host.monotonic() + owner.settings.scrub_seconds * SOON_SHARE
+        finally:
+            self._pass = None
+
+    def _end_pass(self, started_ms: int) -> None:
+        next_ms = started_ms + int(1000 * self._owner.settings.scrub_seconds)
+        self._record = replace(self._record, scrub_due_ms=next_ms, scrub_position=b"")
+
+    async def _check_pages(self, environment: Environment, *, free_list_only: bool) -> bool:
+        """Checks the pages of the last transaction. Returns False if there is no result, and raises StateDamaged."""
+        owner = self._owner
+        if not self._may_continue(environment):
+            return False
+        with environment.thread_reader() as pin:  # LMDB must not reuse the pages that the child is reading.
+            check = Check(os.fsencode(environment.path), environment.first_pages(), False, free_list_only)
+            limit = environment.write_position[1] + PIN_INTERVALS * owner.settings.checkpoint_bytes
+            task = asyncio.ensure_future(owner.host.verify(check, owner.machine, False))
+            try:
+                while not (await asyncio.wait([task], timeout=POLL_SECONDS))[0]:
+                    is_wanted = self._may_continue(environment) and not owner.replica.reports.low_on_space
+                    if not is_wanted or environment.write_position[1] > limit:
+                        return False
+            finally:
+                task.cancel()
+            verdict = task.result()
+            if verdict.kind == "damaged" and not pin.closed:
+                raise StateDamaged(verdict.why)
+            return verdict.kind == "intact"
+
+    async def _check_records(self, environment: Environment, start: bytes) -> bool:
+        """Returns False if the pass was interrupted."""
+        owner, scrub = self._owner, Scrub(environment, start)
+        state_bytes = environment.page_usage().copy if self._may_continue(environment) else 0
+        try:
+            while self._may_continue(environment):
+                started_at = owner.host.work_clock()
+                if scrub.step(STEP_BYTES, FaultBudget(owner.host).check):
+                    return True
+                self._record = replace(self._record, scrub_position=scrub.position)
+                seconds = owner.host.work_clock() - started_at
+                pause = pause_seconds(seconds, state_bytes, owner.settings.scrub_seconds, is_urgent=self._is_urgent)
+                await asyncio.sleep(0 if scrub.is_behind else pause)
+        finally:
+            environment.handles.report_writes_to(None)
+        return False
+
+
+def store_record(directory: DataDirectory, record: IntegrityRecord) -> None:
+    """Writes the record, and makes it durable if it reports damage. Blocks, and raises OSError."""
+    integrity_record.write_record(directory.state, record)
+    if record.damage:
+        handle = directory.files.open(directory.state / integrity_record.NAME)
+        try:
+            directory.files.sync(handle)
+        finally:
+            directory.files.close(handle)
+        directory.files.sync_directory(directory.state)

@@ -1,0 +1,128 @@
+"""Builds an intact state beside a damaged one, and switches to it. See safety rule 51 (damage never spreads).
+
+Invariants:
+* The damaged file is not read. It is deleted only after the checkpoint record names its replacement, so a crash at any
+  step leaves one of the two.
+* The replacement is verified, has only committed entries, and is not behind the state that it replaces.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+from typing import Protocol
+
+from oarlock.machine.environment import Environment
+from oarlock.machine.errors import StateDamaged, StateOutOfSpace
+from oarlock.machine.interface import StateMachine
+from oarlock.raft.types import NodeId, SnapshotMeta
+from oarlock.runtime.applier import Applier
+from oarlock.runtime.catch_up import CatchUpOwner, catch_up
+from oarlock.runtime.checkpoints.checkpointer import Checkpointer
+from oarlock.runtime.integrity.monitor import Integrity
+from oarlock.runtime.replica.replica import Replica
+from oarlock.runtime.settings import NodeSettings
+from oarlock.runtime.snapshots.fetcher import Pace, download_pace
+from oarlock.runtime.snapshots.snapshotter import Snapshotter
+from oarlock.runtime.startup.crash_recovery import next_state
+from oarlock.storage.directory import DataDirectory
+
+POLL_SECONDS = 0.05
+
+
+class Superseded(Exception):
+    """A snapshot from the leader replaces the damaged state instead."""
+
+
+class RebuildOwner(CatchUpOwner, Protocol):
+    """The part of the driver that a rebuild uses."""
+
+    settings: NodeSettings
+    machine: StateMachine
+    directory: DataDirectory
+    replica: Replica
+    integrity: Integrity
+    checkpoints: Checkpointer
+    snapshots: Snapshotter
+
+    @property
+    def applier(self) -> Applier: ...
+    @property
+    def environment(self) -> Environment: ...
+    async def download(self, source: NodeId, meta: SnapshotMeta, destination: Path, pace: Pace) -> None: ...
+    async def retire_state(self, environment: Environment) -> None: ...
+    def state_replaced(self) -> None: ...
+
+
+async def from_own_data(owner: RebuildOwner, meta: SnapshotMeta | None) -> None:
+    """Rebuilds the state from a snapshot of this member, or from the whole log. The caller must hold the log."""
+
+    async def fill(path: Path) -> None:
+        if meta is not None:
+            await _check_space(owner, meta)
+            if not await owner.snapshots.inventory.has_intact(meta):
+                raise StateDamaged("the snapshot does not match its digest")
+            await owner.snapshots.copy_to(meta, path)
+            await owner.integrity.verify_copy(path, urgent=True)  # An earlier release may have copied the damage.
+
+    await _rebuild(owner, fill, may_replay_old_calls=True)
+
+
+async def from_peer(owner: RebuildOwner, peer: NodeId, meta: SnapshotMeta) -> None:
+    """Downloads a snapshot directly into the new state file, because the disk may have no room for a third copy."""
+
+    async def fill(path: Path) -> None:
+        await _check_space(owner, meta)
+        await owner.download(
+            peer, meta, path, download_pace(owner.settings, owner.host, owner.snapshots.inventory, meta, path)
+        )
+        await owner.integrity.verify_copy(path, urgent=True)
+
+    await _rebuild(owner, fill, may_replay_old_calls=False)
+
+
+async def _check_space(owner: RebuildOwner, meta: SnapshotMeta) -> None:
+    needed = meta.size_bytes + owner.settings.segment_bytes
+    if (free := await asyncio.to_thread(owner.directory.free_bytes)) < needed:
+        raise StateOutOfSpace(f"the repair needs {needed} bytes, but only {free} bytes are free; expand the volume")
+
+
+async def _rebuild(owner: RebuildOwner, fill: Callable[[Path], Awaitable[None]], *, may_replay_old_calls: bool) -> None:
+    damaged, path, replica = owner.environment, next_state(owner.directory), owner.replica
+    rebuilt = None
+    try:
+        await fill(path)
+        rebuilt = Environment.open(path, owner.machine)
+        start = rebuilt.applied.index
+        while replica.core.commit_index < start:  # noqa: ASYNC110
+            await asyncio.sleep(POLL_SECONDS)  # The member's own log may still have conflicting entries.
+        target = replica.applied_index
+        await catch_up(owner, rebuilt, lambda: target)
+        async with owner.applier.paused():
+            await catch_up(owner, rebuilt, lambda: replica.applied_index)
+            if owner.environment is not damaged or replica.core.installed_index > replica.applied_index:
+                raise Superseded
+            if (
+                may_replay_old_calls
+                and _has_replayed_calls(rebuilt, start)
+                and rebuilt.state_hash != damaged.state_hash
+            ):
+                raise StateDamaged("replaying the calls from before cluster version 3 gave a different state")
+            await owner.checkpoints.adopt(rebuilt)
+            owner.integrity.mark_verified(rebuilt)
+            owner.applier.switch(rebuilt)
+            owner.state_replaced()
+    except (Exception, asyncio.CancelledError):
+        if rebuilt is None:
+            await owner.checkpoints.delete_state(path)
+        else:
+            await owner.retire_state(damaged if rebuilt is owner.environment else rebuilt)
+        raise
+    await owner.retire_state(damaged)
+
+
+def _has_replayed_calls(state: Environment, start: int) -> bool:
+    """Returns whether commands ran again, whose code may have changed (safety rule 40, execution on the leader)."""
+    has_calls = state.cluster_version < state.machine.executes_since or state.legacy_calls_end > start
+    return has_calls and state.applied.index > start
