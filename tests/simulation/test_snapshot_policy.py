@@ -159,3 +159,25 @@ def test_log_format_is_not_raised_before_the_state_is_verified(monkeypatch: pyte
         cluster.sleep(4 * LIFETIME)
         assert files(cluster.leader)
         assert driver(cluster.leader).inspect_log(lambda wal: wal.format_version) == 1
+
+
+def test_temporary_snapshot_makes_way_for_the_next_on_a_small_volume(monkeypatch: pytest.MonkeyPatch) -> None:
+    with started(1) as cluster:
+        member = cluster.leader
+        write(cluster, "a")
+        wait_until_released(cluster)
+        first = cluster.on(member, lambda node: node.take_snapshot())
+        write(cluster, "b", 1)
+        monkeypatch.setattr(member.disk, "free_bytes", lambda _: 0 if member.disk.snapshot_files() else 1 << 30)
+        assert cluster.on(member, lambda node: node.take_snapshot()).index > first.index
+
+
+def test_snapshot_that_was_damaged_while_the_member_was_stopped_is_replaced() -> None:
+    """Rule 19: a start from the checkpoint does not read the snapshot."""
+    with started(1, retain_snapshots=RetainSnapshots.ALWAYS) as cluster:
+        member = cluster.leader
+        damaged = cluster.on(member, lambda node: node.take_snapshot())
+        cluster.on(member, lambda _: driver(member).checkpoints.take())
+        member.disk.rot(member.disk.snapshot_files()[-1])
+        restart(cluster, member)
+        cluster.until(lambda: driver(member).snapshots.newest not in (None, damaged), 35)

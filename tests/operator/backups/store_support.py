@@ -13,6 +13,7 @@ from typing import Any
 from tests.support.backup_files import intact_backup
 
 from oarlock.wire.admin_models import PeerModel, Role, State, StatusResponse
+from oarlock_operator.admin_client import MemberError
 from oarlock_operator.api.backup import Destination
 from oarlock_operator.backups.job_protocol import BackupManifest, BackupOwner, JobOrder
 from oarlock_operator.backups.worker.run_backup import take_backup
@@ -48,6 +49,8 @@ class Members:
 
     @contextlib.asynccontextmanager
     async def snapshot_file(self, endpoint: Endpoint, state_bytes: int) -> AsyncIterator[Any]:
+        if endpoint.ip not in self.snapshots:
+            raise MemberError("the disk is full", "out_of_space", 507)
         data = self.snapshots[endpoint.ip]
 
         async def parts(size: int) -> AsyncIterator[bytes]:

@@ -165,3 +165,10 @@ async def test_backup_that_cannot_be_checked_is_kept(
     assert obstacle in one.unchecked
     assert (tmp_path / "d" / one.file).read_bytes() == members.snapshots["b"]
     assert await taken(members, kept) == one, "a repeated Job must report the same status"
+
+
+async def test_member_that_cannot_take_a_snapshot_is_skipped(tmp_path: pathlib.Path) -> None:
+    members = Members()
+    del members.snapshots["b"]
+    one = await taken(members, open_store(PLACE, "d", {}, str(tmp_path)))
+    assert (one.source, one.damaged_sources) == ("c", ())

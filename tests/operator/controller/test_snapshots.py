@@ -7,20 +7,25 @@ from dataclasses import replace
 from datetime import UTC, datetime
 from typing import Any
 
+import httpx
 import pytest
 from tests.operator.builders import answer, configuration, node_id, world
 from tests.operator.fake.cluster import NAME, Crash, Sim
 
 from oarlock.wire.admin_models import SnapshotModel
 from oarlock_operator import names
+from oarlock_operator.admin_client import MemberClient
 from oarlock_operator.api.spec import Snapshots
 from oarlock_operator.api.status import LastSnapshot, MemberStatus, OperationStatus, Status
+from oarlock_operator.controller.act import try_snapshot
 from oarlock_operator.diagnosis import snapshots
 from oarlock_operator.diagnosis.diagnose import diagnose
 from oarlock_operator.planner.actions import IDLE, TakeSnapshot, Wait
 from oarlock_operator.planner.plan import plan
 from oarlock_operator.state.observed import ObservedState, SnapshotAttempt
 from oarlock_operator.status import cluster_status as status
+from oarlock_operator.status.conditions import ConditionValue
+from oarlock_operator.status.stall_detection import Stall, mark_if_stalled
 
 NOW = datetime(2026, 1, 1, 12, tzinfo=UTC).timestamp()
 
@@ -34,6 +39,7 @@ def asked(
     known: tuple[MemberStatus, ...] = (),
     done: str = "",
     now: float = NOW,
+    reported: dict[str, Any] | None = None,
     **parts: Any,
 ) -> ObservedState:
     """A healthy three, led by 0, whose members applied 100 entries and have snapshots at `taken` (by ordinal)."""
@@ -46,7 +52,7 @@ def asked(
             snapshot=SnapshotModel(
                 index=(taken or {}).get(o, 0), term=1, size_bytes=1, digest="d", failure=(failing or {}).get(o)
             ),
-        )
+        ).model_copy(update=reported)
         for o in range(3)
     }
     found = world(config=config, answers=answers, **parts)
@@ -239,3 +245,41 @@ async def test_a_request_is_carried_out_though_the_operator_dies(effects: int) -
     status = sim.objects[(names.KIND, NAME)]["status"]
     assert status["snapshotNow"] == "a"
     assert all(member["lastSnapshot"]["request"] == "a" for member in status["members"])
+
+
+def test_deleted_temporary_snapshot_is_not_requested_again() -> None:
+    """Rule 47: the members have restarted, and nothing was written since their last snapshots."""
+    known = tuple(member(ordinal, 999, index=100) for ordinal in range(3))
+    found = asked(wanted={"interval_seconds": 30}, known=known, reported={"snapshot": None, "retains_snapshots": False})
+    assert victim(found) is None
+
+
+@pytest.mark.parametrize("retains", [True, False])
+def test_old_failure_ends_only_if_the_member_needs_no_snapshots(retains: bool) -> None:
+    found = asked(taken={1: 50}, known=(member(1, 999, failure="full"),), reported={"retains_snapshots": retains})
+    assert bool(list(snapshots.describe_failures(found))) is retains
+
+
+async def test_snapshot_that_outlasts_its_request_is_neither_a_failure_nor_repeated() -> None:
+    def respond(request: httpx.Request) -> httpx.Response:
+        if request.method == "POST":
+            raise httpx.ReadTimeout("")
+        return httpx.Response(
+            200, content=answer(1, configuration(range(3)), 0, taking_snapshot=True).model_dump_json()
+        )
+
+    found = asked(request="a")
+    async with httpx.AsyncClient(transport=httpx.MockTransport(respond)) as http:
+        attempt = await try_snapshot(plan(found, diagnose(found)), found, MemberClient(http))
+    known = told(replace(found, snapshot_attempt=attempt)).members
+    copying = asked(request="a", known=known, reported={"taking_snapshot": True})
+    assert (victim(copying), list(snapshots.describe_failures(copying))) == (None, [])
+    assert victim(asked(request="a", known=told(copying).members, taken={1: 90})) == 2
+    assert victim(asked(request="a", known=known)) == 1, "a restart has interrupted the snapshot"
+
+
+@pytest.mark.parametrize(("state_bytes", "is_stuck"), [(0, True), (25 << 30, False)])
+def test_new_member_of_a_large_store_gets_more_time(state_bytes: int, is_stuck: bool) -> None:
+    found = asked(reported={"taking_snapshot": True, "state_bytes": state_bytes})
+    condition = mark_if_stalled(ConditionValue(True, "CatchingUp", ""), found, diagnose(found), Stall(3 * 3600))
+    assert (condition.reason == "Stuck") is is_stuck

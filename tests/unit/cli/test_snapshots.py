@@ -29,12 +29,15 @@ class Members:
 
     def __init__(self) -> None:
         self.asked: list[str] = []
+        self.status: dict[str, int] = {}
+        self.timeout_seconds = 0.0
         self.state = intact_backup()
         self.chunks: Chunks = lambda: iter([self.state[:1000], self.state[1000:]])
 
     def answer(self, request: httpx.Request) -> httpx.Response:
         if request.url.path == "/v1/status":
-            return httpx.Response(200)
+            return httpx.Response(200, json=self.status)
+        self.timeout_seconds = request.extensions["timeout"]["read"]
         self.asked.append(request.url.host)
         if request.url.host == "a":
             problem = {"status": 503, "code": "removed", "detail": "a sentence", "outcome": "not_applied"}
@@ -267,3 +270,10 @@ def test_stream_without_scratch_space_is_complete_but_unchecked(members: Members
     assert (result.exit_code, list(tmp_path.iterdir())) == (0, [])
     assert f"saved {len(members.state)} bytes" in result.stderr
     assert "unchecked: its temporary copy cannot be written" in result.stderr
+
+
+@pytest.mark.parametrize(("status", "seconds"), [({}, 300), ({"state_bytes": 50 << 30}, 25_900)])
+def test_timeout_grows_with_the_store(members: Members, tmp_path: Path, status: dict[str, int], seconds: int) -> None:
+    members.status = status
+    assert save(tmp_path / "backup").exit_code == 0
+    assert members.timeout_seconds == seconds

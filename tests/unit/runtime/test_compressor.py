@@ -123,14 +123,11 @@ async def test_member_starts_from_a_compressed_snapshot_and_takes_a_new_one(tmp_
         assert files(tmp_path) == ["state.mdb.zst", "state.mdb"]
 
 
-async def test_rebuilt_state_is_flushed_to_disk_in_steps(tmp_path, monkeypatch):
+async def test_copy_of_a_snapshot_is_flushed_to_disk_in_steps(tmp_path, monkeypatch):
     async with running_member(tmp_path) as member:
-        await two_snapshots(member)
-    for state in (tmp_path / "state").iterdir():
-        state.unlink()
-    steps = []
-    monkeypatch.setattr(paced_sync, "STEP_BYTES", 1 << 20)
-    monkeypatch.setattr(RealFiles, "write_back", lambda _, handle, length, offset: steps.append((offset, length)))
-    async with running_member(tmp_path, bootstrap=False) as member:
-        await until(member.node, lambda: len(steps) == 2)
-    assert steps == [(0, 1 << 20), (1 << 20, 1 << 20)]
+        _, newest = await two_snapshots(member)
+        steps = []
+        monkeypatch.setattr(paced_sync, "STEP_BYTES", 1 << 20)
+        monkeypatch.setattr(RealFiles, "write_back", lambda _, handle, length, offset: steps.append((offset, length)))
+        await member.node.driver.snapshots.copy_to(newest, tmp_path / "copy")
+        assert steps == [(0, 1 << 20), (1 << 20, 1 << 20)]

@@ -19,6 +19,7 @@ from tests.unit.runtime.support import apply, entries, rot
 
 from oarlock.api.http.errors import to_problem
 from oarlock.machine.environment import Environment
+from oarlock.raft.progress import PeerProgress
 from oarlock.raft.types import SnapshotMeta
 from oarlock.runtime.errors import RequestError
 from oarlock.runtime.injected_dependencies import Host
@@ -370,3 +371,29 @@ async def test_stop_fails_a_pending_snapshot_request(tmp_path: Path) -> None:
     with pytest.raises(RequestError) as rejection:
         await waiting
     assert rejection.value.code == "stopping"
+
+
+async def test_pin_of_a_large_snapshot_covers_the_verification_and_the_catch_up(bench: Bench) -> None:
+    """Rule 19: only the log after the snapshot counts, and a responding peer gets time in proportion to the size."""
+    meta = SnapshotMeta(50, 1, 0, bench.driver.environment.placed, 5, 25 << 30, "d")
+    pins, peer = bench.snapshots.pins, PeerProgress("peer", 1, 0.0, offer=meta)
+
+    def is_pinned_at(now: float) -> bool:
+        pins.expire(now, {50: 2 * PIN_CAP_BYTES}.__getitem__, {"peer": peer}, 1000)
+        return pins.is_serving("peer")
+
+    pins.record_progress("peer", meta, 0.0)
+    assert is_pinned_at(6000)
+    peer.offer, peer.match = None, 60
+    assert is_pinned_at(9000)
+    peer.match = 1000
+    assert not is_pinned_at(9001 + PIN_SECONDS)
+
+
+async def test_snapshot_in_progress_keeps_the_log(bench: Bench) -> None:
+    """Rule 47: a peer could not continue from the snapshot otherwise."""
+    assert bench.snapshots.keep_from() == 0
+    bench.snapshots.retention.is_format_raised = True
+    assert bench.snapshots.keep_from() is None
+    bench.snapshots.take_in_background()
+    assert bench.snapshots.keep_from() == 3

@@ -46,3 +46,10 @@ def test_a_report_from_an_earlier_term_is_ignored() -> None:
     cluster.heal()
     assert cluster.until(lambda: member.core.leader not in (NOBODY, node_id(leader)))
     assert member.reports.first_over_budget(1) == NOBODY
+
+
+def test_a_member_without_snapshots_has_twice_the_budget() -> None:
+    assert [state_budget(992 * MIB, 0, 64 * MIB, retains=retains) for retains in (True, False)] == [
+        100 * MIB,
+        200 * MIB,
+    ]

@@ -364,8 +364,9 @@ class Snapshotter:
     async def _make_space(self, directory: Path) -> None:
         """Deletes the temporary snapshots that no peer needs, unless the next one fits beside them with a margin."""
         owner = self._owner
-        if not self.retention.retains and self.inventory.metas:
-            wanted_bytes = owner.environment.page_usage().copy * 3 // 2 + 2 * owner.settings.low_space_bytes
+        if not self.retains and self.inventory.metas and not owner.integrity.damaged:
+            self.retention.update(copy_bytes := owner.environment.page_usage().copy)
+            wanted_bytes = copy_bytes * 3 // 2 + 2 * owner.settings.low_space_bytes
             if await self.inventory.thread.run(owner.host.files.free_bytes, directory) < wanted_bytes:
                 await owner.checkpoints.take()
                 await self._delete_temporary([meta for meta in self.inventory.metas if meta not in self.pins.metas])
