@@ -181,3 +181,36 @@ def test_snapshot_that_was_damaged_while_the_member_was_stopped_is_replaced() ->
         member.disk.rot(member.disk.snapshot_files()[-1])
         restart(cluster, member)
         cluster.until(lambda: driver(member).snapshots.newest not in (None, damaged), 35)
+
+
+@pytest.mark.parametrize("killed", ["never", "after the link", "after the checkpoint"])
+def test_snapshot_is_installed_without_space_for_a_second_copy(killed: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Rule 18: the snapshot stays intact for as long as it is published."""
+    with started(paced_copy_bytes=0) as cluster:
+        write(cluster, "a")
+        wait_until_released(cluster)
+        member = cluster.followers[0]
+        member.kill()
+        write(cluster, "b")
+        cluster.sleep(7)
+
+        def links() -> list[str]:
+            snapshots = member.disk.snapshot_files()
+            return [path.name for path in member.disk.root.glob("state/*.mdb") if any(map(path.samefile, snapshots))]
+
+        monkeypatch.setattr(member.disk, "free_bytes", lambda _: 100_000 if member.disk.snapshot_files() else 1 << 30)
+        member.start()
+        cluster.until(links)
+        if killed == "after the checkpoint":
+            cluster.until(lambda: driver(member).checkpoints.durable.file in links())
+        if killed != "never":
+            inventory = driver(member).snapshots.inventory
+            assert inventory.store.verify(inventory.metas[-1])
+            member.kill()
+            member.start()
+        cluster.until(lambda: has(member, "b39"))
+        assert links() == []
+        monkeypatch.undo()
+        write(cluster, "c", 1)
+        restart(cluster, member)
+        cluster.until(lambda: has(member, "a0") and has(member, "c0"))

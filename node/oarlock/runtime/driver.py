@@ -47,7 +47,6 @@ from oarlock.raft.options import Options
 from oarlock.raft.state import Role
 from oarlock.raft.types import Entry, EntryKind, HardState, LogBase, Member, NodeId, SnapshotMeta
 from oarlock.runtime.applier import Applier
-from oarlock.runtime.catch_up import catch_up
 from oarlock.runtime.checkpoints.checkpointer import Checkpointer
 from oarlock.runtime.cold_reads import FaultBudget
 from oarlock.runtime.defragmentation.defragmenter import Defragmenter
@@ -67,9 +66,10 @@ from oarlock.runtime.replica.replica import Replica
 from oarlock.runtime.replica.types import IterationWork, ReadWaiter, ReplicaLimits, ResultWaiter
 from oarlock.runtime.settings import NodeSettings
 from oarlock.runtime.snapshots.fetcher import Pace
+from oarlock.runtime.snapshots.installation import install
 from oarlock.runtime.snapshots.snapshotter import Snapshotter
 from oarlock.runtime.snapshots.state_repair import StateRepair
-from oarlock.runtime.startup.crash_recovery import StartupState, next_state
+from oarlock.runtime.startup.crash_recovery import StartupState
 from oarlock.runtime.timer import Timer
 from oarlock.runtime.wal_thread import Durable, Submission
 from oarlock.storage.directory import DataDirectory
@@ -133,7 +133,7 @@ class Driver:
             recovered.environment,
             self.loop,
             self._on_applied,
-            self._open_snapshot_state,
+            lambda meta: install(self, self.snapshots.inventory, meta, may_link=not self.snapshots.retains),
             self.retire_state,
             self._on_swapped,
             self._apply_failed,
@@ -569,22 +569,6 @@ class Driver:
 
     def _apply_failed(self, error: BaseException) -> None:
         self._halt_on_error(error)
-
-    async def _open_snapshot_state(self, meta: SnapshotMeta) -> Environment:
-        """Copies the snapshot to a new state file, and opens that file. See safety rule 18 (snapshot installation)."""
-        path = next_state(self.directory)
-        await self.snapshots.copy_to(meta, path)
-        environment = None
-        try:
-            environment = Environment.open(path, self.machine)
-            await catch_up(self, environment, lambda: self.environment.applied.index)
-            await self.checkpoints.adopt(environment)
-        except Exception:
-            if environment is not None:
-                environment.close()
-            await self.checkpoints.delete_state(path)
-            raise
-        return environment
 
     async def retire_state(self, environment: Environment) -> None:
         """Closes and deletes a state that is not in use. Unmapping a large file is slow, so a thread does it."""

@@ -302,6 +302,13 @@ class SnapshotStore:
             self._files.sync_directory(self._directory)
         self._remove_unpublished(names)
 
+    def delete_links_to(self, state: Path) -> None:
+        """Deletes a snapshot that has become the checkpointed state file (rule 18, snapshot installation)."""
+        if state.stat().st_nlink > 1:
+            paths = [(meta, self.path(meta)) for meta in self.metas()]
+            if linked := [meta for meta, path in paths if path.exists() and path.samefile(state)]:
+                self.delete(linked)
+
     def _unpublish(self, names: Sequence[str]) -> None:
         # Rename first, so that a crash during the deletion cannot leave a published snapshot without its file.
         for name in names:

@@ -281,5 +281,7 @@ async def test_snapshot_that_outlasts_its_request_is_neither_a_failure_nor_repea
 @pytest.mark.parametrize(("state_bytes", "is_stuck"), [(0, True), (25 << 30, False)])
 def test_new_member_of_a_large_store_gets_more_time(state_bytes: int, is_stuck: bool) -> None:
     found = asked(reported={"taking_snapshot": True, "state_bytes": state_bytes})
-    condition = mark_if_stalled(ConditionValue(True, "CatchingUp", ""), found, diagnose(found), Stall(3 * 3600))
+    condition = mark_if_stalled(
+        ConditionValue("Progressing", True, "CatchingUp", ""), found, diagnose(found), Stall(3 * 3600)
+    )
     assert (condition.reason == "Stuck") is is_stuck

@@ -7,12 +7,14 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Protocol
 
 from oarlock.machine.environment import Environment
+from oarlock.machine.interface import StateMachine
 from oarlock.raft.core import Core
 from oarlock.raft.types import SnapshotMeta
 from oarlock.runtime.event_history import EventHistory
 from oarlock.runtime.injected_dependencies import Host
 from oarlock.runtime.metrics import Counters
 from oarlock.runtime.settings import NodeSettings
+from oarlock.storage.directory import DataDirectory
 from oarlock.storage.wal import Wal
 
 if TYPE_CHECKING:  # These classes use the snapshots in turn.
@@ -24,6 +26,8 @@ if TYPE_CHECKING:  # These classes use the snapshots in turn.
 class SnapshotOwner(Protocol):
     settings: NodeSettings
     host: Host
+    machine: StateMachine
+    directory: DataDirectory
     metrics: Counters
     history: EventHistory
     checkpoints: Checkpointer

@@ -351,6 +351,7 @@ def _open_state(
         if not why or (fallback := opened.without_checkpoint()) is None:
             durable_state.resume(record)
             drop_states(directory, keep=path)
+            opened.store.delete_links_to(path)
             with contextlib.ExitStack() as cleanup:
                 environment = open_checkpoint(directory, record, machine)
                 cleanup.callback(environment.close)
