@@ -2873,6 +2873,99 @@ data:
           "type": "prometheus",
           "uid": "${datasource}"
          },
+         "description": "Passes of the background scrub, and damage to each member's state. Normal: one pass a day, and nothing else. A repair means that the disk or the memory corrupted data. If a member stays damaged, it has no intact copy to repair its state from.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 8,
+            "lineWidth": 1,
+            "showPoints": "auto"
+           },
+           "unit": "none"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 8,
+          "w": 8,
+          "x": 16,
+          "y": 95
+         },
+         "id": 49,
+         "interval": "1m",
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "sum by (pod) ((last_over_time(oarlock_scrub_passes_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]) - last_over_time(oarlock_scrub_passes_total{namespace=\"$namespace\",pod=~\"$pod\"}[1h] offset $__interval) >= 0 unless on (pod, instance) last_over_time(process_start_time_seconds{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]) - last_over_time(process_start_time_seconds{namespace=\"$namespace\",pod=~\"$pod\"}[1h] offset $__interval) > 0) or last_over_time(oarlock_scrub_passes_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]))",
+           "instant": false,
+           "legendFormat": "{{pod}} scrubbed",
+           "range": true,
+           "refId": "A"
+          },
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "max by (pod) (oarlock_state_repairing{namespace=\"$namespace\",pod=~\"$pod\"})",
+           "instant": false,
+           "legendFormat": "{{pod}} repairing",
+           "range": true,
+           "refId": "B"
+          },
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "sum by (pod) ((last_over_time(oarlock_state_repairs_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]) - last_over_time(oarlock_state_repairs_total{namespace=\"$namespace\",pod=~\"$pod\"}[1h] offset $__interval) >= 0 unless on (pod, instance) last_over_time(process_start_time_seconds{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]) - last_over_time(process_start_time_seconds{namespace=\"$namespace\",pod=~\"$pod\"}[1h] offset $__interval) > 0) or last_over_time(oarlock_state_repairs_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]))",
+           "instant": false,
+           "legendFormat": "{{pod}} repaired",
+           "range": true,
+           "refId": "C"
+          },
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "max by (pod) (oarlock_state_damaged{namespace=\"$namespace\",pod=~\"$pod\"})",
+           "instant": false,
+           "legendFormat": "{{pod}} damaged",
+           "range": true,
+           "refId": "D"
+          }
+         ],
+         "title": "State integrity",
+         "transparent": false,
+         "type": "timeseries"
+        },
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
          "description": "Size of each member's latest snapshot. Normal: it grows and shrinks with the data. The volume needs space for one more snapshot, in addition to the retained snapshots, the log and the store.",
          "fieldConfig": {
           "defaults": {
@@ -2890,10 +2983,10 @@ data:
          "gridPos": {
           "h": 8,
           "w": 8,
-          "x": 16,
-          "y": 95
+          "x": 0,
+          "y": 103
          },
-         "id": 49,
+         "id": 50,
          "options": {
           "legend": {
            "calcs": [
@@ -2949,10 +3042,10 @@ data:
          "gridPos": {
           "h": 8,
           "w": 8,
-          "x": 0,
+          "x": 8,
           "y": 103
          },
-         "id": 50,
+         "id": 51,
          "options": {
           "legend": {
            "calcs": [
@@ -3008,10 +3101,10 @@ data:
          "gridPos": {
           "h": 8,
           "w": 8,
-          "x": 8,
+          "x": 16,
           "y": 103
          },
-         "id": 51,
+         "id": 52,
          "options": {
           "legend": {
            "calcs": [
@@ -3067,10 +3160,10 @@ data:
          "gridPos": {
           "h": 8,
           "w": 8,
-          "x": 16,
-          "y": 103
+          "x": 0,
+          "y": 111
          },
-         "id": 52,
+         "id": 53,
          "options": {
           "legend": {
            "calcs": [
@@ -3114,9 +3207,9 @@ data:
         "h": 1,
         "w": 24,
         "x": 0,
-        "y": 111
+        "y": 119
        },
-       "id": 53,
+       "id": 54,
        "panels": [
         {
          "datasource": {
@@ -3141,9 +3234,9 @@ data:
           "h": 8,
           "w": 12,
           "x": 0,
-          "y": 112
+          "y": 120
          },
-         "id": 54,
+         "id": 55,
          "options": {
           "legend": {
            "calcs": [
@@ -3200,9 +3293,9 @@ data:
           "h": 8,
           "w": 12,
           "x": 12,
-          "y": 112
+          "y": 120
          },
-         "id": 55,
+         "id": 56,
          "options": {
           "legend": {
            "calcs": [
@@ -3259,9 +3352,9 @@ data:
           "h": 8,
           "w": 12,
           "x": 0,
-          "y": 120
+          "y": 128
          },
-         "id": 56,
+         "id": 57,
          "options": {
           "legend": {
            "calcs": [
@@ -3318,9 +3411,9 @@ data:
           "h": 8,
           "w": 12,
           "x": 12,
-          "y": 120
+          "y": 128
          },
-         "id": 57,
+         "id": 58,
          "interval": "1m",
          "options": {
           "legend": {
@@ -3378,9 +3471,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 128
+          "y": 136
          },
-         "id": 58,
+         "id": 59,
          "options": {
           "legend": {
            "calcs": [
@@ -3459,9 +3552,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 8,
-          "y": 128
+          "y": 136
          },
-         "id": 59,
+         "id": 60,
          "options": {
           "legend": {
            "calcs": [
@@ -3540,9 +3633,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 16,
-          "y": 128
+          "y": 136
          },
-         "id": 60,
+         "id": 61,
          "interval": "1m",
          "options": {
           "legend": {
@@ -3609,9 +3702,9 @@ data:
         "h": 1,
         "w": 24,
         "x": 0,
-        "y": 136
+        "y": 144
        },
-       "id": 61,
+       "id": 62,
        "panels": [
         {
          "datasource": {
@@ -3636,9 +3729,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 137
+          "y": 145
          },
-         "id": 62,
+         "id": 63,
          "options": {
           "legend": {
            "calcs": [
@@ -3695,9 +3788,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 8,
-          "y": 137
+          "y": 145
          },
-         "id": 63,
+         "id": 64,
          "options": {
           "legend": {
            "calcs": [
@@ -3754,9 +3847,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 16,
-          "y": 137
+          "y": 145
          },
-         "id": 64,
+         "id": 65,
          "options": {
           "legend": {
            "calcs": [
@@ -3813,9 +3906,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 145
+          "y": 153
          },
-         "id": 65,
+         "id": 66,
          "options": {
           "legend": {
            "calcs": [
@@ -3883,9 +3976,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 8,
-          "y": 145
+          "y": 153
          },
-         "id": 66,
+         "id": 67,
          "options": {
           "legend": {
            "calcs": [
@@ -3942,9 +4035,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 16,
-          "y": 145
+          "y": 153
          },
-         "id": 67,
+         "id": 68,
          "interval": "1m",
          "options": {
           "legend": {
@@ -4011,9 +4104,9 @@ data:
         "h": 1,
         "w": 24,
         "x": 0,
-        "y": 153
+        "y": 161
        },
-       "id": 68,
+       "id": 69,
        "panels": [
         {
          "datasource": {
@@ -4038,9 +4131,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 154
+          "y": 162
          },
-         "id": 69,
+         "id": 70,
          "options": {
           "legend": {
            "calcs": [
@@ -4097,9 +4190,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 8,
-          "y": 154
+          "y": 162
          },
-         "id": 70,
+         "id": 71,
          "options": {
           "legend": {
            "calcs": [
@@ -4156,9 +4249,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 16,
-          "y": 154
+          "y": 162
          },
-         "id": 71,
+         "id": 72,
          "interval": "1m",
          "options": {
           "legend": {
@@ -4249,9 +4342,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 162
+          "y": 170
          },
-         "id": 72,
+         "id": 73,
          "options": {
           "legend": {
            "calcs": [
@@ -4319,9 +4412,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 8,
-          "y": 162
+          "y": 170
          },
-         "id": 73,
+         "id": 74,
          "options": {
           "legend": {
            "calcs": [
@@ -4378,9 +4471,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 16,
-          "y": 162
+          "y": 170
          },
-         "id": 74,
+         "id": 75,
          "options": {
           "legend": {
            "calcs": [
@@ -4424,9 +4517,9 @@ data:
         "h": 1,
         "w": 24,
         "x": 0,
-        "y": 170
+        "y": 178
        },
-       "id": 75,
+       "id": 76,
        "panels": [
         {
          "datasource": {
@@ -4451,9 +4544,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 171
+          "y": 179
          },
-         "id": 76,
+         "id": 77,
          "interval": "1m",
          "options": {
           "legend": {
@@ -4533,9 +4626,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 8,
-          "y": 171
+          "y": 179
          },
-         "id": 77,
+         "id": 78,
          "options": {
           "legend": {
            "calcs": [
@@ -4603,9 +4696,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 16,
-          "y": 171
+          "y": 179
          },
-         "id": 78,
+         "id": 79,
          "options": {
           "legend": {
            "calcs": [
@@ -4649,9 +4742,9 @@ data:
         "h": 1,
         "w": 24,
         "x": 0,
-        "y": 179
+        "y": 187
        },
-       "id": 79,
+       "id": 80,
        "panels": [
         {
          "datasource": {
@@ -4676,9 +4769,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 180
+          "y": 188
          },
-         "id": 80,
+         "id": 81,
          "options": {
           "legend": {
            "calcs": [
@@ -4735,9 +4828,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 8,
-          "y": 180
+          "y": 188
          },
-         "id": 81,
+         "id": 82,
          "options": {
           "legend": {
            "calcs": [
@@ -4794,9 +4887,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 16,
-          "y": 180
+          "y": 188
          },
-         "id": 82,
+         "id": 83,
          "interval": "1m",
          "options": {
           "legend": {
@@ -4887,9 +4980,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 188
+          "y": 196
          },
-         "id": 83,
+         "id": 84,
          "interval": "1m",
          "options": {
           "legend": {
@@ -4947,9 +5040,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 8,
-          "y": 188
+          "y": 196
          },
-         "id": 84,
+         "id": 85,
          "interval": "1m",
          "options": {
           "legend": {
@@ -5018,9 +5111,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 16,
-          "y": 188
+          "y": 196
          },
-         "id": 85,
+         "id": 86,
          "interval": "1m",
          "options": {
           "legend": {
@@ -5078,9 +5171,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 196
+          "y": 204
          },
-         "id": 86,
+         "id": 87,
          "options": {
           "legend": {
            "calcs": [
@@ -5124,9 +5217,9 @@ data:
         "h": 1,
         "w": 24,
         "x": 0,
-        "y": 204
+        "y": 212
        },
-       "id": 87,
+       "id": 88,
        "panels": [
         {
          "datasource": {
@@ -5151,9 +5244,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 205
+          "y": 213
          },
-         "id": 88,
+         "id": 89,
          "options": {
           "legend": {
            "calcs": [
@@ -5210,9 +5303,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 8,
-          "y": 205
+          "y": 213
          },
-         "id": 89,
+         "id": 90,
          "options": {
           "legend": {
            "calcs": [
@@ -5269,9 +5362,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 16,
-          "y": 205
+          "y": 213
          },
-         "id": 90,
+         "id": 91,
          "options": {
           "legend": {
            "calcs": [
@@ -5339,9 +5432,9 @@ data:
           "h": 8,
           "w": 16,
           "x": 0,
-          "y": 213
+          "y": 221
          },
-         "id": 91,
+         "id": 92,
          "options": {
           "legend": {
            "calcs": [
@@ -5398,9 +5491,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 16,
-          "y": 213
+          "y": 221
          },
-         "id": 92,
+         "id": 93,
          "interval": "1m",
          "options": {
           "legend": {
@@ -5445,9 +5538,9 @@ data:
         "h": 1,
         "w": 24,
         "x": 0,
-        "y": 221
+        "y": 229
        },
-       "id": 93,
+       "id": 94,
        "panels": [
         {
          "datasource": {
@@ -5472,9 +5565,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 222
+          "y": 230
          },
-         "id": 94,
+         "id": 95,
          "options": {
           "legend": {
            "calcs": [
@@ -5531,9 +5624,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 8,
-          "y": 222
+          "y": 230
          },
-         "id": 95,
+         "id": 96,
          "options": {
           "legend": {
            "calcs": [
@@ -5601,9 +5694,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 16,
-          "y": 222
+          "y": 230
          },
-         "id": 96,
+         "id": 97,
          "interval": "1m",
          "options": {
           "legend": {
@@ -5661,9 +5754,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 230
+          "y": 238
          },
-         "id": 97,
+         "id": 98,
          "options": {
           "legend": {
            "calcs": [
@@ -5731,9 +5824,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 8,
-          "y": 230
+          "y": 238
          },
-         "id": 98,
+         "id": 99,
          "interval": "1m",
          "options": {
           "legend": {
@@ -5791,9 +5884,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 16,
-          "y": 230
+          "y": 238
          },
-         "id": 99,
+         "id": 100,
          "interval": "1m",
          "options": {
           "legend": {
@@ -5851,9 +5944,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 238
+          "y": 246
          },
-         "id": 100,
+         "id": 101,
          "options": {
           "legend": {
            "calcs": [
@@ -5910,9 +6003,9 @@ data:
           "h": 8,
           "w": 16,
           "x": 8,
-          "y": 238
+          "y": 246
          },
-         "id": 101,
+         "id": 102,
          "interval": "1m",
          "options": {
           "legend": {

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from contextlib import AbstractContextManager
 from dataclasses import replace
+from itertools import product
 from typing import Any
 
 import pytest
@@ -183,8 +184,12 @@ def test_snapshot_that_was_damaged_while_the_member_was_stopped_is_replaced() ->
         cluster.until(lambda: driver(member).snapshots.newest not in (None, damaged), 35)
 
 
-@pytest.mark.parametrize("killed", ["never", "after the link", "after the checkpoint"])
-def test_snapshot_is_installed_without_space_for_a_second_copy(killed: str, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize(
+    ("killed", "power"), [("never", False), *product(("after the link", "after the checkpoint"), (False, True))]
+)
+def test_snapshot_is_installed_without_space_for_a_second_copy(
+    killed: str, power: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Rule 18: the snapshot stays intact for as long as it is published."""
     with started(paced_copy_bytes=0) as cluster:
         write(cluster, "a")
@@ -206,7 +211,7 @@ def test_snapshot_is_installed_without_space_for_a_second_copy(killed: str, monk
         if killed != "never":
             inventory = driver(member).snapshots.inventory
             assert inventory.store.verify(inventory.metas[-1])
-            member.kill()
+            member.kill(power=power)
             member.start()
         cluster.until(lambda: has(member, "b39"))
         assert links() == []

@@ -123,6 +123,24 @@ groups:
         annotations:
           summary: "In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }}, the data of {{ $value }} of the members differs from the leader's data."
           runbook_url: docs/runbook.md#oarlockstatesdiffer
+      - alert: OarlockStateDamaged
+        expr: |-
+          max by (namespace, job, pod, instance) (label_replace(label_replace(oarlock_state_repairing, "address", "$1", "instance", "(.+)"), "instance", "", "pod", ".+")) > 0
+          or max by (namespace, job, pod, instance) (label_replace(label_replace(increase(oarlock_state_repairs_total[1h]), "address", "$1", "instance", "(.+)"), "instance", "", "pod", ".+")) > 0
+          or max by (namespace, job, pod, instance) (label_replace(label_replace(oarlock_state_repairs_total unless oarlock_state_repairs_total offset 1h, "address", "$1", "instance", "(.+)"), "instance", "", "pod", ".+")) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Member {{ with $labels.namespace }}{{ . }}/{{ end }}{{ or $labels.pod $labels.instance }} has found damage in its state, and repairs it automatically. Check its disk and memory."
+          runbook_url: docs/runbook.md#oarlockstatedamaged
+      - alert: OarlockStateDamaged
+        expr: |-
+          max by (namespace, job, pod, instance) (label_replace(label_replace(oarlock_state_damaged, "address", "$1", "instance", "(.+)"), "instance", "", "pod", ".+")) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "The state of member {{ with $labels.namespace }}{{ . }}/{{ end }}{{ or $labels.pod $labels.instance }} is damaged, and no intact copy is available."
+          runbook_url: docs/runbook.md#oarlockstatedamaged
       - alert: OarlockDuplicateMember
         expr: |-
           max by (namespace, cluster) (label_replace(label_replace(oarlock_peer_duplicates, "cluster", "$1", "job", "(.+)"), "cluster", "$1", "pod", "(.+)-[0-9]+")) > 0
@@ -178,8 +196,8 @@ groups:
           runbook_url: docs/runbook.md#oarlockmigrationfailed
       - alert: OarlockClusterDegraded
         expr: |-
-          (max by (namespace, cluster, reason) (oarlock_operator_condition{status="True",kind="RaftCluster",type="Degraded",reason!~"NoLeader|MembersUnhealthy|StatesDiffer|DuplicateMember|CertificateExpires|SnapshotFailed|RolledBack|MigrationFailed|StorageClassDiffers"})
-            or max by (namespace, cluster, reason) (last_over_time(oarlock_operator_condition{status="True",kind="RaftCluster",type="Degraded",reason!~"NoLeader|MembersUnhealthy|StatesDiffer|DuplicateMember|CertificateExpires|SnapshotFailed|RolledBack|MigrationFailed|StorageClassDiffers"}[3m])))
+          (max by (namespace, cluster, reason) (oarlock_operator_condition{status="True",kind="RaftCluster",type="Degraded",reason!~"NoLeader|MembersUnhealthy|StatesDiffer|DuplicateMember|CertificateExpires|SnapshotFailed|RolledBack|MigrationFailed|StorageClassDiffers|StateDamaged"})
+            or max by (namespace, cluster, reason) (last_over_time(oarlock_operator_condition{status="True",kind="RaftCluster",type="Degraded",reason!~"NoLeader|MembersUnhealthy|StatesDiffer|DuplicateMember|CertificateExpires|SnapshotFailed|RolledBack|MigrationFailed|StorageClassDiffers|StateDamaged"}[3m])))
         for: 30m
         labels: {severity: warning}
         annotations:

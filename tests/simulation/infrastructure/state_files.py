@@ -109,7 +109,9 @@ class StateFiles:
         """Raises FileNotFoundError."""
         inode = path.stat().st_ino
         if inode not in self._files:
-            self._files[inode] = StateFile(self._links / str(inode))
+            # A new file with a second name is a published snapshot, which has been synced.
+            content = path.read_bytes() if path.stat().st_nlink > 1 else b""
+            self._files[inode] = StateFile(self._links / str(inode), content, content)
             self._files[inode].link.hardlink_to(path)
         return self._files[inode]
 

@@ -60,11 +60,11 @@ export const SECTIONS = {
     {"list": [["Expand the volumes: ", {"code": "kubectl patch raft/NAME --type=merge -p '{\"spec\": {\"storage\": {\"size\": \"20Gi\"}}}'"}, "."], ["Delete keys. Their space ", {"link": "becomes free five minutes later", "target": "guides/disk-space.md#when-a-disk-fills-up"}, "."], ["Delete files that do not belong to Oarlock. ", {"strong": "Never delete a member's files"}, ", except for ", {"link": "quarantined data", "target": "guides/disk-space.md#quarantined-data"}, "."]]},
   ]},
   oarlocksnapshotfailing: {title: "OarlockSnapshotFailing", blocks: [
-    {"paragraph": ["A member repeatedly fails to take or download a snapshot. Without snapshots, the member's log is never truncated. The log then fills the disk, and each restart takes longer than the last."]},
+    {"paragraph": ["A member repeatedly fails to take or download a snapshot. Backups can then fail, and a new member cannot catch up. If the member ", {"link": "retains snapshots", "target": "guides/disk-space.md#choose-whether-to-retain-snapshots"}, ", its log also grows until the disk is full."]},
     {"paragraph": [{"strong": "Diagnose:"}, " Find the operating system's error in the ", {"code": "why"}, " field of the log event ", {"code": "snapshot_failed"}, " or ", {"code": "snapshot_not_fetched"}, "."]},
     {"code": "kubectl get raft/NAME -o jsonpath='{.status.conditions[?(@.type==\"Degraded\")].message}'\nkubectl logs NAME-1 --since=10m | grep snapshot_\njournalctl -u oarlock --since=-10min | grep snapshot_      # without Kubernetes"},
     {"paragraph": [{"strong": "Fix:"}, " Remove the cause of the error. The member retries automatically."]},
-    {"list": [["For ", {"code": "No space left"}, ", see ", {"link": "OarlockDiskFillingUp", "target": "#oarlockdiskfillingup"}, "."], ["For ", {"code": "Permission denied"}, " or ", {"code": "not permitted"}, ", make the member's user the owner of the data directory with ", {"code": "chown -R"}, "."], ["For ", {"code": "Input/output error"}, ", replace the failing disk."]]},
+    {"list": [["For ", {"code": "No space left"}, " or another lack of space, see ", {"link": "OarlockDiskFillingUp", "target": "#oarlockdiskfillingup"}, "."], ["For ", {"code": "Permission denied"}, " or ", {"code": "not permitted"}, ", make the member's user the owner of the data directory with ", {"code": "chown -R"}, "."], ["For ", {"code": "Input/output error"}, ", replace the failing disk."]]},
   ]},
   oarlockstatesdiffer: {title: "OarlockStatesDiffer", blocks: [
     {"paragraph": ["Members applied the same log but reached different states, so two members can return different results for the same read."]},
