@@ -262,6 +262,15 @@ class AuthSession:
         )
 
 
+def enable_if_unknown(txn: lmdb.Transaction[bytes], tree: Tree, index: int) -> bool:
+    """Enables authentication in a salvaged state that may have lost the setting. Returns False if it has not."""
+    if state_records.read(txn, tree, _METADATA) is not None:
+        return False
+    delete_tokens(txn, tree)
+    state_records.write(txn, tree, _METADATA, msgspec.msgpack.encode((True, index, 0)))
+    return True
+
+
 def delete_tokens(txn: lmdb.Transaction[bytes], tree: Tree) -> None:
     """Deletes all tokens. Their numbers are never reused. Does not change whether authentication is enabled."""
     with txn.cursor(tree) as cursor:

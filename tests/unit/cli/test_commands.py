@@ -52,6 +52,7 @@ WANTED = {
     "snapshot save",
     "snapshot inspect",
     "snapshot export",
+    "snapshot salvage",
     "auth enable",
     "auth disable",
     "token create",

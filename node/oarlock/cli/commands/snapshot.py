@@ -17,6 +17,7 @@ from oarlock.cli.backup_file import open_backup
 from oarlock.cli.checked_download import CheckedDownload, checked_download
 from oarlock.cli.command_base import OutputCommand
 from oarlock.cli.commands.snapshot_export import export
+from oarlock.cli.commands.snapshot_salvage import salvage
 from oarlock.cli.connections import connect, connect_admin
 from oarlock.cli.inputs import argument_text
 from oarlock.cli.options import DEFAULT_ENDPOINTS, TOKEN_FILE_VARIABLES, ClientTokenOption, EndpointOption, OutputOption
@@ -174,6 +175,7 @@ def inspect(
 
 
 app.command("export", cls=OutputCommand)(export)
+app.command("salvage", cls=OutputCommand)(salvage)
 
 
 def _is_on_command_line(context: typer.Context, parameter: str) -> bool:

@@ -1,0 +1,37 @@
+"""Copies the readable rows of a custom state machine, without its class. See `machine/salvage.py`."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from oarlock.machine.errors import WrongState
+from oarlock.machine.interface import Trees
+from oarlock.machine.salvage import UNREADABLE, Lose, readable
+from oarlock.typed.metadata import read_encoded_schema, read_metadata, write_metadata
+from oarlock.typed.rows.digest import DIGEST_BYTES
+from oarlock.typed.rows.stored import HEAD_RECORDS, ROW_RECORDS, RowWriter
+
+
+def copy_content(old: Trees, new: Trees, lose: Lose) -> None:
+    try:
+        before = read_metadata(old)
+        read_encoded_schema(old)
+    except UNREADABLE:
+        before = None
+    if before is None or not before.version:
+        raise WrongState("the version or the schema of the class cannot be read; restore a backup instead")
+    rows, lost = RowWriter(new, bytes(DIGEST_BYTES), None), list[bytes]()
+    for key, value in readable(old, ROW_RECORDS, lost.append):
+        if b"\0" in key:
+            rows.write(key, value)
+        else:
+            lost.append(key)
+    digest = rows.finish()
+    for key in lost:
+        lose("row", key)
+    if digest != before.digest and not lost:
+        lose("unknown", b"the rows do not match their digest, so some may be missing or wrong")
+    for key, content in readable(old, HEAD_RECORDS, lambda key: lose("record", key)):
+        if not key.startswith(b"length "):  # The rows have been counted again.
+            HEAD_RECORDS.put(new, key, content)
+    write_metadata(new, replace(before, digest=digest))
