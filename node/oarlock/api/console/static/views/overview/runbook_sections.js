@@ -72,6 +72,13 @@ export const SECTIONS = {
     {"code": "kubectl get raft/NAME -o jsonpath='{.status.conditions[?(@.type==\"Progressing\")].message}'\noarlock member status                             # without Kubernetes"},
     {"paragraph": [{"strong": "Fix:"}, " Do not change anything until you have read ", {"link": "State divergence", "target": "guides/troubleshooting.md#state-divergence"}, ". In short, keep every volume, compare the members' data, and replace the members that are wrong."]},
   ]},
+  oarlockstatedamaged: {title: "OarlockStateDamaged", blocks: [
+    {"paragraph": ["A member has found damage in its state file, which indicates a failing disk or faulty memory. With the severity ", {"code": "warning"}, ", the member is repairing its state or has repaired it. With ", {"code": "critical"}, ", it cannot get an intact copy. Requests that need the damaged data then fail, and so do new backups from that member."]},
+    {"paragraph": [{"strong": "Diagnose:"}, " The log event ", {"code": "state_damaged"}, " names the damage, and ", {"code": "state_repair_failed"}, " explains a failed repair."]},
+    {"code": "kubectl get raft/NAME -o jsonpath='{.status.conditions[?(@.type==\"Degraded\")].message}'\nkubectl logs NAME-1 --since=2h | grep state_\njournalctl -u oarlock --since=-2h | grep state_      # without Kubernetes"},
+    {"paragraph": [{"strong": "Fix:"}, " Keep the member's data, because its log may be needed for a quorum."]},
+    {"list": [["After a repair, check the host's disk and memory. If the damage recurs, move the member to different hardware."], ["If the member cannot repair its state, see ", {"link": "If no intact copy exists", "target": "guides/damaged-state.md#if-no-intact-copy-exists"}, "."]]},
+  ]},
   oarlockduplicatemember: {title: "OarlockDuplicateMember", blocks: [
     {"paragraph": ["A process is running on a copy of a member's data directory and has the cluster token. The members have rejected that process."]},
     {"paragraph": [{"strong": "Diagnose:"}, " Find the rejected process, which reports the state ", {"code": "Isolated"}, " or ", {"code": "Copied"}, ". Then determine whether it runs on the copy or on the original data directory."]},
