@@ -98,6 +98,11 @@ def test_invalid_command_timeout_is_rejected(tmp_path, seconds):
         configured(tmp_path, local_urls(1), command_timeout=seconds)
 
 
+def test_invalid_snapshot_policy_is_rejected(tmp_path):
+    with pytest.raises(ValueError, match="retain_snapshots must be"):
+        configured(tmp_path, local_urls(1), retain_snapshots=True)
+
+
 def test_local_member_accepts_the_command_as_a_keyword_and_validates_the_wait():
     with LocalMember(Jobs) as member:
         member.do(command=Jobs.add, count=1)

@@ -48,6 +48,17 @@ async def test_cluster_is_deleted_once_its_final_backup_exists(policy: str) -> N
     assert sim.condition(last(sim)[0]["metadata"]["name"])["status"] == "True", "the record stays"
 
 
+@pytest.mark.parametrize(("size", "seconds"), [("10Gi", 3600), ("100Gi", 25_900), ("9Ti", 604_800)])
+async def test_deadline_of_the_final_backup_grows_with_the_volume(size: str, seconds: int) -> None:
+    sim = BackupSim()
+    settled(sim)
+    sim.objects[CLUSTER]["spec"].setdefault("storage", {})["size"] = size
+    await live(sim, 3)
+    sim.remove(CLUSTER)
+    await sim.passes().reconcile(woken=True)
+    assert last(sim)[0]["spec"]["activeDeadlineSeconds"] == seconds
+
+
 async def test_failing_final_backup_is_retried_until_it_is_turned_off() -> None:
     sim = BackupSim(seed=1, trouble=1.0)
     settled(sim)
