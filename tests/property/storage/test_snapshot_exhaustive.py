@@ -23,11 +23,12 @@ from tests.support.models.wal_model import entries
 from tests.support.state_machine_driver import Driver
 
 from oarlock.kv import KvMachine, encode_put
-from oarlock.raft.types import SnapshotMeta
+from oarlock.raft.types import HardState, SnapshotMeta
 from oarlock.runtime.startup.crash_recovery import _find_base_snapshot
 from oarlock.storage import snapshots
 from oarlock.storage.errors import Corrupt, NewerFormat
 from oarlock.storage.filesystem import FileSystem, read_file, write_file
+from oarlock.storage.recovery import RecoveredLog
 from oarlock.storage.snapshots import SnapshotStore
 
 DIRECTORY = Path("/snapshots")
@@ -81,7 +82,7 @@ class Published:
         """What a start makes of the directory; the directory is then as it was before."""
         self.disk.operations.clear()
         try:
-            base = _find_base_snapshot(self.store, None, self.log)
+            base, _ = _find_base_snapshot(self.store, RecoveredLog(HardState(), None, self.log, 0))
             assert base in self.metas, f"{base} was never published"
             place = self.store.path(base)
             assert self.disk.contents(place) == self.whole[place], f"{place} is not what was published"
