@@ -218,7 +218,7 @@ ALERTS = (
         "OarlockStateDamaged",
         "critical",
         5,
-        f"{by_member('max', 'oarlock_state_damaged')} > 0",
+        f"{bridged(by_member, 'oarlock_state_damaged')} > 0",
         f"The state of member {MEMBER} is damaged, and no intact copy is available.",
         "A member's state is damaged, and neither its snapshots nor its peers can repair it.",
     ),

@@ -135,7 +135,8 @@ groups:
           runbook_url: docs/runbook.md#oarlockstatedamaged
       - alert: OarlockStateDamaged
         expr: |-
-          max by (namespace, job, pod, instance) (label_replace(label_replace(oarlock_state_damaged, "address", "$1", "instance", "(.+)"), "instance", "", "pod", ".+")) > 0
+          (max by (namespace, job, pod, instance) (label_replace(label_replace(oarlock_state_damaged, "address", "$1", "instance", "(.+)"), "instance", "", "pod", ".+"))
+            or max by (namespace, job, pod, instance) (label_replace(label_replace(last_over_time(oarlock_state_damaged[3m]), "address", "$1", "instance", "(.+)"), "instance", "", "pod", ".+"))) > 0
         for: 5m
         labels: {severity: critical}
         annotations:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 import tempfile
 import time
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from contextlib import ExitStack, closing
 from pathlib import Path
 
@@ -17,6 +17,7 @@ from oarlock.cli.backup_check import inspect_backup
 from oarlock.cli.output import CommandError
 from oarlock.kv import KvMachine
 from oarlock.kv import salvage as kv_salvage
+from oarlock.kv.metadata import REVISIONS
 from oarlock.machine import meta_page
 from oarlock.machine.applied_metadata import StatePosition
 from oarlock.machine.environment import Environment
@@ -66,9 +67,11 @@ def _lock_directory(directory: Path, cleanup: ExitStack) -> Checkpoint:
     return record
 
 
-def _machine_of(name: str) -> tuple[Inspector, CopyContent]:
-    if name == KvMachine.name:
+def _machine_of(name: str, trees: Container[str]) -> tuple[Inspector, CopyContent]:
+    if name == KvMachine.name or REVISIONS in trees:
         return KvMachine(), kv_salvage.copy_content
+    if not name:
+        raise WrongState("the name of the state machine cannot be read; restore a backup instead")
     return AnyMachine(name), typed_salvage.copy_content
 
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import os
 import struct
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Container, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import TypeAlias
@@ -54,11 +54,12 @@ def salvage_state(
     meta_pages: bytes,
     known: StatePosition | None,
     target: Path,
-    machine_of: Callable[[str], tuple[Inspector, CopyContent]],
+    machine_of: Callable[[str, Container[str]], tuple[Inspector, CopyContent]],
     lose: Lose,
 ) -> Inspector:
     """Writes the readable part of `source` to the new file `target`, and returns its state machine.
 
+    `machine_of` receives the stored name of the state machine, and the names of the trees that have records.
     `meta_pages` and `known` come from the file's checkpoint, if it has one. Raises WrongState, lmdb.Error or OSError.
     """
     scratch = target.with_suffix(".records")
@@ -73,14 +74,13 @@ def salvage_state(
         problems = read_records(source, meta_pages, store)
         for problem in problems:
             lose("page", problem.encode())
-        if not (name := old.txn.get(state_records.MACHINE_KEY, b"", open_old(STATE)).decode(errors="replace")):
-            raise WrongState("the page that names the state machine cannot be read; restore a backup instead")
-        machine, copy_content = machine_of(name)
+        name = old.txn.get(state_records.MACHINE_KEY, b"", open_old(STATE)).decode(errors="replace")
+        machine, copy_content = machine_of(name, old.named)
         for tree in (*_OWN_TREES, *machine.trees):
             open_old(tree)
             open_new(tree)
         position = _read_position(old, known, machine)
-        applied_metadata.create(new.txn, new.named[STATE], name)
+        applied_metadata.create(new.txn, new.named[STATE], machine.name)
         if position.cluster_version >= PAGED_RECORDS_SINCE:
             records.activate_checksums(new)
             state_records.activate_checksums(new.txn, new.named[STATE])
@@ -122,6 +122,8 @@ def _read_position(old: Trees, known: StatePosition | None, machine: Inspector) 
         if known is None:
             raise WrongState("the record of the log position cannot be read; restore a backup instead") from None
         position = known
+    if known is not None:  # Before cluster version 5, only the checkpoint's position has a checksum.
+        position = msgspec.structs.replace(known, records=position.records, records_digest=position.records_digest)
     if position.cluster_version > machine.version:
         raise NewerState(f"the state has cluster version {position.cluster_version}; upgrade oarlock first")
     return position

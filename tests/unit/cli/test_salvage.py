@@ -93,6 +93,7 @@ async def test_every_key_is_restored_or_listed_as_lost(tmp_path, held) -> None:
         assert restored(tmp_path / name, written) == {key: written[key] for key in written.keys() - lost}
         assert state.read_bytes() == damaged
     flip(state, b"position")
+    flip(state, b"machine")
     assert "authentication" in dict(losses(directory, tmp_path / "closed")) or held
     assert inspect_backup(tmp_path / "closed").access.on != held
 
