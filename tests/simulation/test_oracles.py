@@ -187,7 +187,7 @@ def test_oracle_detects_a_write_that_gets_the_result_of_another_write(quiet: Sce
 @pytest.mark.parametrize("kind", ["put", "read"])
 def test_oracle_detects_an_operation_that_violates_real_time_order(quiet: Scenario, kind: str) -> None:
     with found_by("linearizable"):
-        quiet.clients._judge_now(replace(acknowledged(quiet, kind), floor=10**6))
+        quiet.clients._judge_now(replace(acknowledged(quiet, kind), stale=False, floor=10**6))
 
 
 @pytest.mark.parametrize("stale", [False, True])
