@@ -18,6 +18,7 @@ from tools.ci import rotation
 OMITTED_MARKERS = {"quick": ("slow", "long"), "ci": ("long",), "long": ()}
 TESTS = Path(__file__).parent
 CHAOS, ETCD = TESTS / "chaos", TESTS / "etcd"
+POWER_CUTS = TESTS / "simulation" / "test_power_cuts.py"
 
 collect_ignore = ["console"]  # These tests have their own pytest.ini, which applies only to `pytest tests/console`.
 
@@ -58,10 +59,10 @@ def pytest_report_header(config: pytest.Config) -> str:
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     long = [item for item in items if item.get_closest_marker("long")]
     for item in long:
-        if {CHAOS, ETCD}.isdisjoint(item.path.parents):
+        if {CHAOS, ETCD}.isdisjoint(item.path.parents) and item.path != POWER_CUTS:
             raise pytest.UsageError(
                 f"{item.nodeid} would never run, because `make test-long` looks for the marker `long` only in "
-                "tests/chaos and tests/etcd. Mark the test `slow` instead."
+                "tests/chaos, tests/etcd and tests/simulation/test_power_cuts.py. Mark the test `slow` instead."
             )
     markers = OMITTED_MARKERS[level(config)]
     omitted = {item for item in items if any(map(item.get_closest_marker, markers))}

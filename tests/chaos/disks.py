@@ -15,6 +15,7 @@ import pathlib
 import shutil
 import struct
 import time
+from collections.abc import Iterator
 from typing import Self
 
 from tests.chaos.commands import CommandFailed, run
@@ -158,6 +159,13 @@ class Disk:
                     (BLKIO / "cgroup.procs").write_text(pid)
             self._group.rmdir()
             self._group = None
+
+
+@contextlib.contextmanager
+def disks(root: pathlib.Path, *names: str, kind: str = "ext4", mebibytes: int = 320) -> Iterator[dict[str, Disk]]:
+    with contextlib.ExitStack() as stack:
+        made = (Disk(root, name, kind=kind, mebibytes=mebibytes) for name in names)
+        yield {disk.name: stack.enter_context(disk) for disk in made}
 
 
 def can_throttle() -> bool:

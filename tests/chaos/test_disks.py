@@ -8,12 +8,12 @@ import dataclasses
 import pathlib
 import time
 from collections import Counter
-from collections.abc import AsyncIterator, Iterator, Mapping
+from collections.abc import AsyncIterator, Mapping
 from typing import Any
 
 import httpx
 import pytest
-from tests.chaos.disks import Disk, can_throttle
+from tests.chaos.disks import Disk, can_throttle, disks
 from tests.chaos.oracles import Observation
 from tests.chaos.scenario import ELECTION_SECONDS, ChaosMember, Trial, trial
 from tests.chaos.syscalls import injected
@@ -29,13 +29,6 @@ FLOODERS = 100  # with 1 MiB each: more than a member takes at once
 MAX_HELD_BYTES = 640 << 20  # ten times what may be in flight: log, two windows, state and buffers hold it too
 TWO_TIME_OUTS = 2 * 2 * ELECTION_SECONDS  # of the longest: each is drawn from [T, 2T)
 LAST_WORDS = ("Input/output error", "member_failed")  # of one whose disk has failed it: the log's, or the store's
-
-
-@contextlib.contextmanager
-def disks(root: pathlib.Path, *names: str, kind: str = "ext4", mebibytes: int = 320) -> Iterator[dict[str, Disk]]:
-    with contextlib.ExitStack() as stack:
-        made = (Disk(root, name, kind=kind, mebibytes=mebibytes) for name in names)
-        yield {disk.name: stack.enter_context(disk) for disk in made}
 
 
 async def ended(member: ChaosMember, seconds: float = 15) -> int:

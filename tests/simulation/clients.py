@@ -13,6 +13,7 @@ from collections import deque
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
+from tests.simulation import large_stores
 from tests.simulation.checks import coverage, linearizability
 from tests.simulation.checks.ledger import Ledger
 from tests.simulation.checks.oracles import ROUNDED_MS, violated
@@ -23,6 +24,7 @@ from tests.support.load.linearizability import Answer as Found
 
 from oarlock.kv.commands import encode_delete, encode_put
 from oarlock.kv.query import KeyValue
+from oarlock.machine.records import PAGE_CONTENT_BYTES
 
 if TYPE_CHECKING:
     from tests.simulation.infrastructure.process import Process
@@ -44,6 +46,7 @@ class Clients:
         self.open: set[int] = set()
         self.stopped = False
         self.pace = world.rng.choice((0.02, 0.1, 0.3))
+        self._sizes = large_stores.VALUE_BYTES if large_stores.is_large(world.seed) else (0, 10, 300, 2000)
         self._marks = itertools.count()
         self._last_seen: dict[bytes, int] = {}
         self._known: dict[bytes, KeyValue] = {}
@@ -86,7 +89,7 @@ class Clients:
     def _draw_write(self, op: Operation) -> None:
         rng, seen = self.world.rng, self._last_seen.get(op.key, 0)
         if op.kind == "put":
-            value = op.mark + b"." * rng.choice((0, 10, 300, 2000) if rng.random() < 0.2 else (0, 20))
+            value = op.mark + b"." * rng.choice(self._sizes if rng.random() < 0.2 else (0, 20))
             condition = rng.random()
             op.payload = encode_put(
                 op.key, value, if_match=seen if condition < 0.2 and seen else None, if_none_match=0.2 < condition < 0.25
@@ -195,6 +198,8 @@ class Clients:
             self.floor = max(self.floor, op.revision)
         if op.item is not None:
             self._last_seen[op.key], self._known[op.key] = op.item.mod_revision, op.item
+            if len(op.item.value) > PAGE_CONTENT_BYTES:
+                self.world.reach("client: read a value of several pages")
         elif op.kind == "put" and op.changes:
             self._last_seen[op.key] = op.revision
 

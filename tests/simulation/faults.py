@@ -6,9 +6,13 @@ Rules of this module: what destroys data destroys a minority's at most, until th
 
 from __future__ import annotations
 
+import random
 from collections.abc import Callable, Collection
+from contextlib import suppress
 
+from tests.simulation import large_stores
 from tests.simulation.admin import Admin
+from tests.simulation.checks.damage import Damage
 from tests.simulation.infrastructure.disk import Disk
 from tests.simulation.infrastructure.network import Connection, Network
 from tests.simulation.infrastructure.process import ASTRAY, Process
@@ -16,7 +20,9 @@ from tests.simulation.infrastructure.scheduler import Loop, World
 from tests.support.disk.fake_filesystem import crash_at, failing, healthy
 
 from oarlock.kv.metadata import KV_RECORDS
+from oarlock.machine.errors import StateOutOfSpace
 from oarlock.machine.interface import Trees
+from oarlock.runtime.errors import RequestError
 from oarlock.storage.segment import SEGMENT_HEADER_BYTES
 
 CALM = (0.0002, 0.002)  # seconds of latency
@@ -35,6 +41,7 @@ class Faults:
         self.world, self.network, self.processes, self.admin = world, network, processes, admin
         self.keeper = Loop(world, "sim")  # what happens to members happens on no member's clock
         self.ended = False
+        self.damage = Damage(world, processes)
         self._cuts = 0
         self.old_disks: dict[str, list[Disk]] = {}
         faults: list[Callable[[], None]] = [
@@ -55,6 +62,10 @@ class Faults:
             *(self.swallow, self.readdress),
         ]
         drawn = [fault for fault in faults if rng.random() < 0.4] or [self.kill]
+        if large_stores.is_large(world.seed):
+            own = random.Random(f"faults {world.seed}")
+            further = (*[self.flip_state] * 4, *[self.defragment] * 2, self.power_loss_in_recovery)
+            drawn += [fault for fault in further if own.random() < 0.6]
         self.known = [fault for fault in drawn if fault.__name__ not in without]
         self.every = rng.choice((0.2, 0.7, 2.0))
         self.keeper.after(2.0, self.strike)
@@ -163,6 +174,39 @@ class Faults:
         for process in self._running():
             process.kill(power=True)
             self._restart_later(process)
+
+    def power_loss_in_recovery(self) -> None:
+        """The recovery after `kill -9` reads data that is not durable yet."""
+        process = self._one()
+        if process is None or process.disk.fail is not healthy:
+            return
+        process.kill()
+        process.start()
+        crash = crash_at(self.world.rng.randrange(25))
+
+        def handover(moment: str) -> None:
+            process.disk.fail = crash if moment == "a thread begins" else healthy
+            if moment == "a thread stands still":
+                process.kill(power=True)
+                self.did("power loss during a recovery")
+                self._restart_later(process)
+            elif process.state is not None:
+                process.disk.fail, process.loop.handover = healthy, lambda _: None
+
+        process.loop.handover = handover
+
+    def defragment(self) -> None:
+        process = self._one()
+        if process is None or process.node is None:
+            return
+        node = process.node
+
+        async def request() -> None:
+            with suppress(RequestError):
+                await node.defragment()
+
+        self.did("defragmentation")
+        process.loop.create_task(request())
 
     def clean_stop(self) -> None:
         process = self._one()
@@ -410,19 +454,29 @@ class Faults:
             process.disk.rot(path)
             self.did("a snapshot rots")
 
+    def _flushed(self, process: Process) -> bool:
+        """Commits the shared transaction of a participating member, unless the member is applying or has no space."""
+        node = process.node
+        if node is None or node.driver is None or node.driver.halted or node.driver.environment.is_applying:
+            return False
+        if node.driver.participant(node.node_id) is None:  # It could join later, when another member is damaged too.
+            return False
+        with suppress(StateOutOfSpace):
+            node.driver.environment.flush()
+        return not node.driver.environment.pending.entries
+
+    def flip_state(self) -> None:
+        process = self._one()
+        if process is not None and self._may_destroy(process) and self._flushed(process) and self.damage.flip(process):
+            self.did("a bit of the state flipped")
+
     def go_astray(self) -> None:
         """A member's digest becomes another one, as if it had applied a command differently (rule 26). What clients
         read of it stays right, so that their histories are judged as always."""
         process = self._one()
-        if process is None or process.node is None or not self._may_destroy(process):
+        if process is None or process.node is None or not self._may_destroy(process) or not self._flushed(process):
             return
-        driver = process.node.driver
-        if driver is None or driver.halted or driver.environment._job is not None:
-            return
-        if driver.participant(process.node.node_id) is None:
-            return  # it would join as one more that is astray, when another is already
-        environment = driver.environment
-        environment.flush()
+        environment = process.node.active_driver().environment
         with environment._env.begin(write=True) as txn:
             trees = Trees(txn, environment._named)
             KV_RECORDS.put(trees, ASTRAY, b"differs")

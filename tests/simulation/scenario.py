@@ -14,6 +14,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from unittest.mock import patch
 
+from tests.simulation import large_stores
 from tests.simulation.admin import Admin
 from tests.simulation.checks import coverage
 from tests.simulation.checks.oracles import Oracles, violated
@@ -52,7 +53,9 @@ class Scenario:
         self.keeper = self.faults.keeper
         self.healing = False
         self.world.after_event = self._observe
+        self.world.on_log = self.faults.damage.on_log
         for process in self.processes:
+            process.settings.update(large_stores.draw_settings(seed, process.name))
             process.start()
         self.keeper.after(0.2, self._administer)
         self.keeper.after(1.0, self._watch)
@@ -80,6 +83,9 @@ class Scenario:
             raise violated("convergence", f"not whole after all had healed: {self.states()}")
         self.clients.judge_at_end()
         self._compare_states()
+        for process in self.processes:
+            if process.name in self.admin.wanted:
+                self.faults.damage.check_state(process)
         world.reach("end: judged")
 
     def close(self) -> None:
@@ -91,6 +97,7 @@ class Scenario:
         process = self.network.processes.get(loop.name)
         if process is not None and process.loop is loop:
             self.oracles.observe(process)
+            self.faults.damage.check_new_snapshots(process)
 
     # -- keeping the members alive
 
@@ -162,6 +169,7 @@ class Scenario:
                 or node.leader != core.node_id
                 or node.driver.replica.writes.in_flight_bytes
                 or node.driver.replica.waiting_reads
+                or self.faults.damage.remains_in(process)
             ):
                 return False
             hashes.add(node.driver.environment.state_hash)

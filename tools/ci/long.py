@@ -43,7 +43,7 @@ E2E = {  # a file, or some of its tests, on a Kubernetes of its own
     "dual stack": ("tests/e2e/scenarios/ipv6.py", "-k", "dual"),
     "cert-manager": ("tests/e2e/scenarios/cert_manager.py",),  # Its build takes too long for the rotation.
 }
-CHAOS = ("oracles", "processes", "partitions", "disks", "clocks", "bytes", "snapshots", "membership")
+CHAOS = ("oracles", "processes", "partitions", "disks", "clocks", "bytes", "snapshots", "membership", "power_cuts")
 APPLICATIONS = ("patroni", "coredns", "client_libraries")
 KUBERNETES = {  # Each of these files tests a Kubernetes whose store is Oarlock.
     "operator": "tests/e2e/test_smoke.py",
@@ -66,7 +66,9 @@ def scenarios(part: str, hours: float, earlier: Mapping[str, Result]) -> Scenari
         built = {"cert-manager": partial(after_build, "tools.kube.cert_manager", tested["cert-manager"])}
         return {**tested, **built, PERMISSIONS_CHECK: check_permissions}
     if part == "chaos":
-        return {name: partial(pytest, part, name, f"tests/chaos/test_{name}.py") for name in CHAOS}
+        files = {name: f"tests/chaos/test_{name}.py" for name in CHAOS}
+        files["simulated power cuts"] = "tests/simulation/test_power_cuts.py"
+        return {name: partial(pytest, part, name, file) for name, file in files.items()}
     if part == "large-store":
         return {"three voters": large_store}
     if part == "alerts":

@@ -82,6 +82,11 @@ POINTS = (
     *("client: refused, compacted", "client: refused, future_revision"),
     *("admin: a snapshot was taken", "machine: no room to apply"),
     *("machine: the history was compacted", "end: a short history was searched", "end: judged"),
+    *("storage: a process ended without any snapshot", "log: temporary_snapshot_deleted", "runtime: wal_entries_read"),
+    *("fault: defragmentation", "log: defragmentation_finished", "log: defragmentation_failed", "log: scrub_finished"),
+    *("fault: a bit of the state flipped", "log: state_damaged", "log: state_repaired"),
+    *("storage: a snapshot was free of the damage", "client: read a value of several pages"),
+    "fault: power loss during a recovery",
 )
 FIXED_SEEDS = range(100)  # coverage is measured on these seeds
 RESERVE_SEEDS = range(100, 300)  # these run only while a point has not been reached
@@ -119,6 +124,7 @@ class LogTap:
         self.world.note(name, f"{what} {told}{why}")
         state = f", {event['state']}" if isinstance(event.get("state"), str) else ""
         self.world.reach(f"log: {what}{state}")
+        self.world.on_log(name, event)
         failure = sys.exc_info()[1] if event.get("exc_info") is True else event.get("exc_info")
         if what in FAILURES and failure and not isinstance(failure, (OSError, StorageError, StateOutOfSpace)):
             self.world.found = Violated(f"[uncaught] {name}: the member failed: {failure!r}")
@@ -215,10 +221,12 @@ def count_up(world: World, node: Node) -> None:
     for name in ("streams_silent", "streams_stalled", "reconnects", "dial_failures", "snapshot_bytes_received"):
         if getattr(peers, name):
             world.reach(f"peers: {name}")
-    for name in ("snapshots_taken", "snapshots_installed", "snapshot_failures"):
+    for name in ("snapshots_taken", "snapshots_installed", "snapshot_failures", "wal_entries_read"):
         if getattr(counted, name):
             world.reach(f"runtime: {name}")
     if node.driver is not None:
+        if node.driver.snapshots.keep_from() is None:
+            world.reach("storage: a process ended without any snapshot")
         if node.driver.replica.writes.conflicts:
             world.reach("execution: a conflict was requeued")
         for error in node.driver.core.remote_errors:
