@@ -21,10 +21,10 @@ def test_no_money_is_made_or_lost(seed: int) -> None:
     assert scenario.clients.acknowledged
 
 
-@pytest.mark.parametrize("first", range(0, 12, 3))
+@pytest.mark.parametrize("first", range(0, 12, 6))
 def test_diverged_members_agree_after_the_state_machine_is_corrected(first: int) -> None:
-    scenarios = [run_scenario(seed, EVENTS, kind=DriftingScenario) for seed in range(first, first + 3)]
-    assert sum(scenario.world.reached["log: state_replacement_started"] for scenario in scenarios) > 2
+    scenarios = [run_scenario(seed, EVENTS, kind=DriftingScenario) for seed in range(first, first + 6)]
+    assert sum(scenario.world.reached["log: state_replacement_started"] for scenario in scenarios) > 5
 
 
 def test_runs_reach_the_expected_coverage() -> None:

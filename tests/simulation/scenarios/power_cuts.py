@@ -149,6 +149,10 @@ class Run:
 
     def check(self) -> None:
         self.settle()
+        # A power cut can make the member forget damage that it had just found. This read finds it again.
+        read = self.cluster.call(self.member, "GET", "/v1/kv/key-0")
+        assert read.response.body == FRAGILE or read.json["code"] == "state_damaged"
+        self.settle()
         self.write(1)
         self.settle()
         hashes = set()
