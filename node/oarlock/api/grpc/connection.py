@@ -21,6 +21,7 @@ from oarlock.api.grpc.frames import FrameTracker
 from oarlock.api.grpc.http2 import Fields, Session, SessionFailed
 from oarlock.api.grpc.plain_request import PlainRequest
 from oarlock.api.grpc.port import SMALL_BYTES, GrpcPort
+from oarlock.api.grpc.url_authority import without_url_authority
 from oarlock.api.http.connection import SHUTDOWN_GRACE_SECONDS, Evictable
 from oarlock.api.rpc import Code, Method
 from oarlock.tls import certificate_name
@@ -50,6 +51,7 @@ class GrpcConnection(asyncio.Protocol):
         self.stalled_since: float | None = None  # When the socket's buffer became full.
         self._calls: dict[int, GrpcCall | PlainRequest] = {}
         self._frames = FrameTracker()
+        self._had_request = False
         self._incomplete: tuple[int, float] | None = None  # The number of an incomplete unit, and when it was seen.
         self._reading = True
         self._draining = self._shutting_down = False
@@ -69,6 +71,8 @@ class GrpcConnection(asyncio.Protocol):
     def data_received(self, data: bytes) -> None:
         if self._closed_at is not None:
             return
+        if not self._had_request and (start := self._frames.next_frame) is not None:
+            data = without_url_authority(data, start)
         self._frames.feed(data)
         try:
             self.session.receive(data, self)
@@ -111,6 +115,7 @@ class GrpcConnection(asyncio.Protocol):
 
     def on_headers(self, stream: int, fields: Fields) -> None:
         port, metadata = self.port, dict(reversed(fields))
+        self._had_request = True
         if self.idle_since is not None:
             self.idle_since = None
             del self._idle_connections[self]

@@ -38,6 +38,11 @@ class FrameTracker:
     def within_unit(self) -> bool:
         return self._in_block or bool(self._payload_left or self._partial_header)
 
+    @property
+    def next_frame(self) -> int | None:
+        """The offset of the next frame in the coming input, or None in the middle of a frame header."""
+        return None if self._partial_header else self._payload_left
+
     def feed(self, data: bytes) -> None:
         if self._partial_header:
             data = self._partial_header + data
