@@ -31,7 +31,7 @@ from oarlock.cli.options import DEFAULT_PEERS, OutputOption, PeerOption, Timeout
 from oarlock.cli.output import USAGE, CommandError, Output, print_change, print_note, print_result
 from oarlock.cli.redaction import without_credentials
 from oarlock.cli.safe_text import json_text, table
-from oarlock.errors import CallError
+from oarlock.errors import CallError, WrongEndpoint
 from oarlock.wire.admin_models import (
     NODE_ID,
     ConfigurationModel,
@@ -411,7 +411,13 @@ def defragment(
     target = single_endpoint(url)
     admin = connect_admin([target], token_file, timeout)
     admin.status(target)  # An unresponsive member fails this request quickly.
-    reply = admin.post(target, "/admin/defragment", {}, DefragmentResponse, what="the defragmentation")
+    try:
+        reply = admin.post(target, "/admin/defragment", {}, DefragmentResponse, what="the defragmentation")
+    except WrongEndpoint as error:
+        if error.reason != "wrong_url" or error.unknown:
+            raise
+        # The status request has shown that this is a peer port, so only the route is missing.
+        raise CommandError(f"{target} runs a release that cannot defragment: upgrade the member first") from None
     before, after = reply.before_bytes / (1 << 20), reply.after_bytes / (1 << 20)
     print_note(f"the state file of {reply.node_id} had {before:,.1f} MiB, and now has {after:,.1f} MiB")
     print_change("", reply.model_dump(), output)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 from pathlib import Path
 from typing import Annotated
 
@@ -36,6 +37,8 @@ def salvage(
 
     if str(file) == "-" or file.exists():
         raise CommandError(f"{file} cannot be used: name a file that does not exist yet", USAGE)
+    if not (file.parent.is_dir() and os.access(file.parent, os.W_OK)):
+        raise CommandError(f"{file} cannot be created: {file.parent} is not a writable directory", USAGE)
     lost: list[tuple[str, bytes]] = []
     report = salvage_backup(source, file, lambda kind, name: lost.append((kind, name)))
     if output is Output.JSON:

@@ -1,0 +1,35 @@
+"""The errors of `member defragment` and `snapshot salvage` name the actual cause."""
+
+from pathlib import Path
+
+import httpx
+import pytest
+from tests.unit.cli.support import says
+from typer.testing import CliRunner
+
+from oarlock.cli.app import build_app
+from oarlock.cli.output import FAILED, USAGE
+
+
+@pytest.mark.parametrize(("peer_port", "text"), [(True, "upgrade the member"), (False, "is the wrong port")])
+def test_defragment_distinguishes_an_old_member_from_a_wrong_port(
+    peer_port: bool, text: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def respond(request: httpx.Request) -> httpx.Response:
+        if peer_port and request.url.path == "/admin/status":
+            return says("Participating")
+        return httpx.Response(404, json={"code": "no_such_route", "detail": "?", "outcome": "not_applied"})
+
+    token = tmp_path / "token"
+    token.write_text("secret")
+    client = httpx.Client(transport=httpx.MockTransport(respond))
+    monkeypatch.setattr("oarlock.admin.client.http_client", lambda _: client)
+    result = CliRunner().invoke(build_app(), ["member", "defragment", "http://a", "--token-file", str(token)])
+    assert result.exit_code == FAILED
+    assert text in result.stderr
+
+
+def test_salvage_reports_a_missing_destination_directory(tmp_path: Path) -> None:
+    result = CliRunner().invoke(build_app(), ["snapshot", "salvage", str(tmp_path), str(tmp_path / "missing/backup")])
+    assert result.exit_code == USAGE
+    assert "missing is not a writable directory" in result.stderr
