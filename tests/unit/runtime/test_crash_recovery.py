@@ -6,6 +6,7 @@ import errno
 import os
 import shutil
 from pathlib import Path
+from unittest.mock import Mock, patch
 
 import msgspec
 import pytest
@@ -514,3 +515,54 @@ def test_state_copy_does_not_fall_back_after_an_io_error(tmp_path: Path, monkeyp
     with pytest.raises(OSError, match="broken"):
         copy_state(source, tmp_path / "state-2.mdb")
     assert [p.name for p in tmp_path.iterdir()] == ["source"]
+
+
+def interrupt_installation(
+    home: Home, monkeypatch: pytest.MonkeyPatch, *, has_marker: bool = True, is_format_raised: bool = True
+) -> SnapshotMeta:
+    """Leaves a received snapshot on a disk that has no space for a copy."""
+
+    def full(*_: object) -> None:
+        raise StateOutOfSpace("the disk is full")
+
+    home.log(Frame(HardState(1, "", 3), entries(1, 3)))
+    recovered = home.restart()
+    if is_format_raised:
+        recovered.wal.raise_format()
+    recovered.close()
+    meta = home.snapshot(entries(1, 9))
+    if has_marker:
+        home.log(Frame(HardState(1, "", 9), (), meta))
+    monkeypatch.setattr(crash_recovery, "OPTIONAL_SNAPSHOTS_SINCE", meta.cluster_version)
+    monkeypatch.setattr(crash_recovery, "copy_state", full)
+    return meta
+
+
+@pytest.mark.parametrize("has_marker", [False, True])
+@pytest.mark.parametrize("interrupted", [None, "DurableState.checkpoint", "SnapshotStore.delete_links_to"])
+def test_installation_is_completed_without_space_for_a_copy(
+    home: Home, monkeypatch: pytest.MonkeyPatch, has_marker: bool, interrupted: str | None
+) -> None:
+    """Rule 18: the snapshot stays intact while it is published, and is deleted before the first write."""
+    meta = interrupt_installation(home, monkeypatch, has_marker=has_marker)
+    if interrupted is not None:
+        with patch(f"{crash_recovery.__name__}.{interrupted}", side_effect=SystemExit), pytest.raises(SystemExit):
+            home.restart()
+        assert SnapshotStore(home.open().snapshots, RealFiles()).verify(meta)
+    recovered = home.restart()
+    assert (recovered.snapshot, recovered.store.metas(), recovered.log_base.index) == (None, [], 9)
+    assert recovered.environment.path.stat().st_nlink == 1
+    recovered.close()
+    assert figures(home.restart()) == (True, 9, 0, 0)
+
+
+@pytest.mark.parametrize("lacks", ["log format 2", "checkpoints"])
+def test_member_that_needs_its_snapshot_waits_for_space(
+    home: Home, monkeypatch: pytest.MonkeyPatch, lacks: str
+) -> None:
+    meta = interrupt_installation(home, monkeypatch, is_format_raised=lacks != "log format 2")
+    if lacks == "checkpoints":
+        monkeypatch.setattr(meta_page, "capture", Mock(side_effect=meta_page.UnknownLayout("a different LMDB")))
+    with pytest.raises(StateOutOfSpace):
+        home.restart()
+    assert SnapshotStore(home.open().snapshots, RealFiles()).verify(meta)

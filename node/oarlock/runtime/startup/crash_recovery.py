@@ -21,6 +21,7 @@ from pathlib import Path
 from typing import BinaryIO, NamedTuple
 
 from oarlock import system
+from oarlock.cluster_versions import OPTIONAL_SNAPSHOTS_SINCE
 from oarlock.event_logging import log
 from oarlock.machine import meta_page
 from oarlock.machine.environment import Environment
@@ -130,6 +131,7 @@ class _OpenedState(NamedTuple):
     is_reused: bool
     damage: str = ""
     is_repaired: bool = False
+    is_linked: bool = False  # The state file is a hard link to the snapshot, so it must not be written yet.
 
 
 def open_log(
@@ -193,7 +195,8 @@ def recover(
         cleanup.callback(opened.wal.close)
         durable_state = DurableState(directory)
         cleanup.callback(durable_state.close)
-        opened, environment, reused, damage, is_repaired = _open_state(directory, machine, opened, durable_state)
+        state = _open_state(directory, machine, opened, durable_state)
+        opened, environment, reused, damage, is_repaired, is_linked = state
         cleanup.callback(environment.close)
         wal, log, store, base, snapshot, entries, _ = opened
         known_index = max(opened.base_index, environment.applied.index, snapshot.index if snapshot is not None else 0)
@@ -208,6 +211,11 @@ def recover(
             wal.append([Frame(hard_state, (), snapshot)])
         if durable_state.record is None:
             durable_state.checkpoint()
+        if is_linked:
+            if durable_state.record is None:  # Without checkpoints, the member must keep the snapshot.
+                raise StateOutOfSpace("not enough space to copy the received snapshot; expand the volume")
+            store.delete_links_to(environment.path)
+            base, snapshot = durable_state.record, None
         with contextlib.suppress(OSError, *DAMAGE_ERRORS):  # Housekeeping tries again, and reports the failure.
             needs_snapshots = wal.format_version < RAISED_FORMAT_VERSION or snapshot is not None
             if ballast_bytes and ballast_fits(
@@ -413,12 +421,32 @@ def _open_without_checkpoint(
         if not is_reproduced:
             _reject_retired_calls(machine, store, entries)
     directory.forget_clean_stop()
-    new_path = next_state(directory)
+    new_path, is_linked = next_state(directory), False
     durable_state.erase()
     drop_states(directory)  # This comes first, because the copy may need the space.
     if snapshot is not None:
-        copy_snapshot(store, snapshot, new_path)
-    return _OpenedState(opened, _open_unrecorded(new_path, machine, durable_state), False)
+        try:
+            copy_snapshot(store, snapshot, new_path)
+        except StateOutOfSpace:
+            if not (is_linked := _link_received_snapshot(opened, snapshot, new_path)):
+                raise
+    return _OpenedState(opened, _open_unrecorded(new_path, machine, durable_state), False, is_linked=is_linked)
+
+
+def _link_received_snapshot(opened: OpenedLog, snapshot: SnapshotMeta, path: Path) -> bool:
+    """Completes an installation without space for a copy, like a running member (rule 18, snapshot installation).
+
+    Returns whether `path` is now a hard link to the snapshot. That requires a member that may run without snapshots.
+    """
+    is_received = snapshot == opened.log.marker or not continues_from(snapshot, opened.log)
+    is_format_raised = opened.wal.format_version >= RAISED_FORMAT_VERSION
+    if not (is_received and is_format_raised and snapshot.cluster_version >= OPTIONAL_SNAPSHOTS_SINCE):
+        return False
+    try:
+        path.hardlink_to(opened.store.path(snapshot))
+    except OSError:  # The snapshot is compressed, or the file system has no hard links.
+        return False
+    return True
 
 
 def _open_unrecorded(path: Path, machine: StateMachine, durable_state: DurableState) -> Environment:
