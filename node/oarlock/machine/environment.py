@@ -296,6 +296,18 @@ class Environment:
         """Returns a view of the applied state, for one loop iteration (rule 25, short read transactions)."""
         return Reader(self._env, self.pending, self._named, view_type, self.on_damage)
 
+    def is_readable(self) -> bool:
+        """Returns False, and reports the damage, if a lost shared transaction cannot be applied again.
+
+        Opening a reader then fails, because the file lacks acknowledged writes (safety rule 49, shared transactions).
+        """
+        try:
+            self.pending.restore()
+        except DAMAGE_ERRORS as error:
+            self.on_damage(error)
+            return False
+        return True
+
     def pin(self) -> tuple[StateContent, str]:
         """Protects the pages of the last committed transaction from reuse, and returns its content and state hash."""
         txn, tree = begin_reading(self._env), self._own.state
@@ -366,8 +378,9 @@ class Environment:
         """Opens one read transaction and publishes it as `shared`, so that all readers can use the same transaction.
 
         `shared` is valid until the `with` block exits or an apply job ends. The block must not contain an `await`.
+        If the state is not readable, `shared` stays None, so that each read fails individually.
         """
-        with self.reader() as self.shared:
+        with self.reader() if self.is_readable() else nullcontext() as self.shared:
             try:
                 yield
             finally:

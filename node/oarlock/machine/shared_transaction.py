@@ -21,7 +21,7 @@ from typing import TypeAlias
 
 import lmdb
 
-from oarlock.machine.errors import convert_space_errors, is_damage
+from oarlock.machine.errors import DAMAGE_ERRORS, convert_space_errors, is_damage
 from oarlock.machine.interface import Tree, Trees
 from oarlock.raft.types import Entry
 
@@ -79,6 +79,11 @@ class SharedTransaction:
             abort_if_alive(remaining)
         self._reset()
 
+    def restore(self) -> None:
+        """Applies the entries again if their transaction was lost. Raises one of DAMAGE_ERRORS if that fails."""
+        if self._txn is None and self.entries:
+            self._txn = self._replay(self.entries)
+
     def open_view(self) -> Transaction:
         """Returns a read-only child transaction, so that a read that finds damage does not invalidate the parent.
 
@@ -86,8 +91,7 @@ class SharedTransaction:
         The result is a weak proxy, so that a variable that outlives its `with` block does not keep the parent alive.
         """
         if self._view is None:
-            if self._txn is None:
-                self._txn = self._replay(self.entries)
+            self.restore()
             self._view = self._env.begin(None, self._txn)
         self.readers += 1
         view: Transaction = weakref.proxy(self._view)
@@ -126,7 +130,10 @@ class Reader:
 
     def __enter__(self) -> Trees:
         if self._pending.entries:
-            txn, self._end = self._pending.open_view(), self._pending.close_view
+            try:
+                txn, self._end = self._pending.open_view(), self._pending.close_view
+            except DAMAGE_ERRORS as error:
+                raise self._on_damage(error) from None
         else:
             txn = begin_reading(self._env)
             self._end = txn.abort

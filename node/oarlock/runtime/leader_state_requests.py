@@ -131,6 +131,10 @@ class LeaderRequests:
             for request in requests:
                 driver.reject(request, leader_changed())
             return
+        if not driver.environment.is_readable():
+            for request in requests:
+                driver.reject(request, _leader_damaged())
+            return
         self._preview(leader_state)
         with driver.environment.reader() as trees:
             for request in requests:
@@ -154,6 +158,9 @@ class LeaderRequests:
         leader_state, driver = self._leader_state, self._driver
         now = driver.now()
         if leader_state is None or not self.deferred or not self._check_leadership(leader_state, now):
+            return
+        if not driver.environment.is_readable():
+            self.stop(_leader_damaged())
             return
         self._preview(leader_state)
         deferred, self.deferred = self.deferred, []
@@ -215,7 +222,7 @@ class LeaderRequests:
             )
         except DAMAGE_ERRORS as error:
             driver.environment.on_damage(error)
-            return DamagedState("the request needs data that is damaged on the leader")
+            return _leader_damaged()
 
     def _respond_or_defer(self, pending: PendingWrite, index: int, result: Result | RequestError | None) -> None:
         if result is None:
@@ -227,3 +234,7 @@ class LeaderRequests:
         deferred, self.deferred = self.deferred, []
         for _, pending in deferred:
             self._driver.respond(pending, error)
+
+
+def _leader_damaged() -> DamagedState:
+    return DamagedState("the request needs data that is damaged on the leader")

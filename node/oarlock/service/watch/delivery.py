@@ -168,7 +168,7 @@ class Delivery:
         """
         self._scheduled = None
         environment = self._check()
-        if environment is None:
+        if environment is None or not environment.is_readable():  # The report of the damage ends the watches.
             return
         live = self.live
         with environment.reader() as self._reader.trees:
