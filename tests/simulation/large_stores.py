@@ -23,6 +23,7 @@ CHOICES: dict[str, tuple[Any, ...]] = {
     "defragment_min_bytes": (64 << 10, 1 << 30),
     "defragment_after_seconds": (3.0,),
     "scrub_seconds": (5.0, 20.0),
+    "busy_bytes": (32 << 10, 256 << 10),
 }
 VALUE_BYTES = (300, 2000, 4040, 9000)
 
@@ -34,4 +35,6 @@ def is_large(seed: int) -> bool:
 def draw_settings(seed: int, name: str) -> dict[str, Any]:
     """Returns the overrides of one member's NodeSettings."""
     rng = random.Random(f"settings {seed} {name}")
-    return {field: rng.choice(values) for field, values in CHOICES.items()} if is_large(seed) else {}
+    if not is_large(seed):
+        return {"busy_bytes": rng.choice((256 << 10, 4 << 20))}
+    return {field: rng.choice(values) for field, values in CHOICES.items()}

@@ -20,12 +20,17 @@ EXPECTED = {
     power_cuts.defragmentation: REPLACEMENT,
     power_cuts.repair: REPLACEMENT,
     power_cuts.last_snapshot_deletion: {"rename wal/N.tmp", "sync_directory snapshots", "unlink wal/N.wal"},
+    power_cuts.suspension: {*RECORD, "sync state/state-1.mdb"},
+}
+IMPOSSIBLE = {
+    (power_cuts.last_snapshot_deletion, RetainSnapshots.ALWAYS),
+    (power_cuts.suspension, RetainSnapshots.NEVER),
 }
 CASES = [
     Case(procedure, policy)
     for procedure in EXPECTED
     for policy in (RetainSnapshots.NEVER, RetainSnapshots.ALWAYS)
-    if (procedure, policy) != (power_cuts.last_snapshot_deletion, RetainSnapshots.ALWAYS)
+    if (procedure, policy) not in IMPOSSIBLE
 ]
 
 

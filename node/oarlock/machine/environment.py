@@ -327,6 +327,11 @@ class Environment:
         while len(self._pins) > 1:
             self._pins.pop(0).abort()
 
+    def release_all_pins(self) -> None:
+        for pin in self._pins:
+            pin.abort()
+        self._pins.clear()
+
     def meta_page(self, read: Callable[[int, int], bytes]) -> bytes:
         """Returns the meta page of the last committed transaction. See `meta_page.capture`."""
         return meta_page.capture(self._env, read)

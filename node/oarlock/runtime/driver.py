@@ -363,6 +363,11 @@ class Driver:
         self.loop.call_soon(self.scrubber.save)
         self.loop.call_soon(self._callbacks.changed)  # The request that found the damage is still running.
 
+    def can_suspend_checkpoints(self) -> bool:
+        """Returns whether a restart could cheaply rebuild the state. See safety rule 46 (checkpoints)."""
+        index = self.snapshots.rebuild_index()
+        return index is not None and self.log_tail.is_checked_after(index) and not self._applier.is_swapping
+
     def checkpoint_ended(self) -> None:
         self.log_tail.release()
         self._applier.resume()

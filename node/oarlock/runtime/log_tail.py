@@ -101,6 +101,10 @@ class LogTail:
         core = self._driver.core
         return min(core.first_index, max(self.stored_from, self._intact_from, core.installed_index + 1))
 
+    def is_checked_after(self, index: int) -> bool:
+        """Returns whether this process has written or checked the whole log on disk after `index`."""
+        return index + 1 >= max(self.stored_from, self._intact_from) and not self._wal.index.must_extend(index + 1)
+
     async def read(self, first: int, max_bytes: int) -> list[Entry]:
         """Returns about `max_bytes` of committed entries from `first` on, or nothing if `first` is not committed.
 

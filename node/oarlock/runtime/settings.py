@@ -44,6 +44,7 @@ class NodeSettings:
     # anything was written. See safety rule 46 (checkpoints).
     checkpoint_bytes: int = 16 << 20
     checkpoint_seconds: float = 5.0
+    busy_bytes: int = 4 << 20  # A small store suspends its checkpoints while it writes this much in that time.
     segment_bytes: int = 16 << 20
     # The next four settings implement safety rule 48 (log tail).
     trailing_bytes: int = 16 << 20  # how much of the log stays in memory for lagging peers

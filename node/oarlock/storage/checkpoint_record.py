@@ -110,11 +110,14 @@ class RecordFiles:
         files.sync_directory(self._directory)
         files.sync_directory(self._directory.parent)
 
-    def store(self, checkpoint: Checkpoint) -> None:
-        """Writes and syncs both copies. A failed call can be repeated, because it then writes all bytes again."""
+    def store(self, checkpoint: Checkpoint | None) -> None:
+        """Writes and syncs both copies. None marks them as unused, but keeps their space.
+
+        A failed call can be repeated, because it then writes all bytes again.
+        """
         for name in (self._last_written, _other(self._last_written)):
             self._last_written, self._sequence = name, self._sequence + 1
-            data = _encode(checkpoint, self._sequence)
+            data = bytes(BLOCK_BYTES) if checkpoint is None else _encode(checkpoint, self._sequence)
             handle = self._files.open(self._directory / name)
             try:
                 self._files.write(handle, (data + bytes(-len(data) % BLOCK_BYTES),), 0)

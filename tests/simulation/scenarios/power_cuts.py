@@ -7,10 +7,12 @@ may report damage, because a repair would otherwise hide the loss.
 
 from __future__ import annotations
 
+import asyncio
 import os
 import re
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from dataclasses import replace
 from pathlib import Path
 from typing import Literal, NamedTuple
 
@@ -178,6 +180,25 @@ Finished = Callable[[], object]
 def checkpoint(run: Run) -> Finished:
     run.member = run.leader  # Only a leader's state can be ahead of its log.
     task = run.member.loop.create_task(driver(run.member).checkpoints.take())
+    return lambda: task.done() and run.member.log.idle
+
+
+def suspension(run: Run) -> Finished:
+    """Suspends the checkpoints, writes without a pin, and takes a checkpoint again."""
+    member, settings = driver(run.member), driver(run.member).settings
+
+    async def suspend_and_resume() -> None:
+        member.settings = replace(settings, busy_bytes=1)
+        commits = 0
+        while commits < 4:
+            run.keep_writing()
+            run.flush()
+            await asyncio.sleep(0.05)
+            commits += member.checkpoints.is_suspended
+        member.settings = settings
+        await member.checkpoints.take()
+
+    task = run.member.loop.create_task(suspend_and_resume())
     return lambda: task.done() and run.member.log.idle
 
 

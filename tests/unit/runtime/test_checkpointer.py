@@ -46,7 +46,7 @@ class Owner:
 
     def __init__(self, root: Path) -> None:
         self.now, self.halted, self.files = 0.0, False, FailingSyncs()
-        self.settings = SimpleNamespace(checkpoint_bytes=1 << 20, checkpoint_seconds=5.0)
+        self.settings = SimpleNamespace(checkpoint_bytes=1 << 20, checkpoint_seconds=5.0, busy_bytes=AMPLE)
         self.host, self.metrics = Host(monotonic=lambda: self.now, files=self.files), Counters()
         self.core = SimpleNamespace(durable_index=AMPLE)
         self.directory = DataDirectory.open(root, "m", self.files)

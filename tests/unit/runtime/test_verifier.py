@@ -100,7 +100,8 @@ def test_fatal_signal_is_found_at_the_next_start(tmp_path) -> None:
         "import os, sys\nfrom oarlock import system\nfrom oarlock.runtime.injected_dependencies import trace_faults\n"
         "system.disable_core_dumps()\nwith trace_faults(sys.argv[1]): os.abort()"
     )
-    assert subprocess.run([sys.executable, "-E", "-c", program, tmp_path / NAME], check=False).returncode < 0
+    variables = {**os.environ, "PYTHONFAULTHANDLER": "", "PYTHONDEVMODE": ""}
+    assert subprocess.run([sys.executable, "-c", program, tmp_path / NAME], env=variables, check=False).returncode < 0
     assert "Aborted" in read_record(tmp_path / record.file)[1]
     write_record(tmp_path, record)
     assert read_record(tmp_path / record.file) == (record, "")

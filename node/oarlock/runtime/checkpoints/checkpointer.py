@@ -4,13 +4,14 @@ Invariants:
 * One checkpoint runs at a time. It either completes or the member halts, even if its caller is canceled.
 * A record is stored only after the member's own log is durable up to the record's index.
 * A state file is never deleted while a copy of the record may name it.
+* The record is cleared only if a retained snapshot and the log can rebuild the state.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Protocol, TypeVar
@@ -51,6 +52,7 @@ class CheckpointerOwner(Protocol):
 
     @property
     def core(self) -> Core: ...
+    def can_suspend_checkpoints(self) -> bool: ...
     def checkpoint_ended(self) -> None: ...
     def checkpoint_failed(self, error: Exception) -> None: ...
 
@@ -63,16 +65,17 @@ class Checkpointer:
         self._tasks: set[asyncio.Task[bool]] = set()
         self._interval = schedule.interval_bytes(owner.settings.checkpoint_bytes, free_bytes)
         self._work_bytes = 0
-        self.waits_for_log = False
+        self.waits_for_log = self.is_suspended = False
         self._last_logged = (0, 0)  # the term and index of the last entry that the log has reported as durable
-        # The next three fields describe the moment at which the last completed checkpoint began.
+        # The next three fields describe the moment at which the last completed checkpoint began. While checkpoints are
+        # suspended, they describe the start of the period in which the load is being measured.
         self._durable_progress = self._progress()
         self._durable_spare_bytes: int | None = None
         self._durable_at = owner.host.monotonic()
 
     @property
     def durable(self) -> Checkpoint | None:
-        """The last durable record, or None if the state is still empty or checkpoints are not supported."""
+        """The last durable record, or None if the state is empty, or checkpoints are suspended or unsupported."""
         return self._state.record
 
     @property
@@ -119,7 +122,10 @@ class Checkpointer:
     def tick(self, free_bytes: int, *, is_low: bool) -> None:
         """Adapts the interval to the free space, and starts a checkpoint if one is due. Called once a second."""
         self._interval = schedule.interval_bytes(self._owner.settings.checkpoint_bytes, free_bytes)
-        self._start_if_due(is_urgent=is_low)
+        if self.is_suspended:
+            self._resume_if_due()
+        else:
+            self._start_if_due(is_urgent=is_low)
 
     def logged(self, entries: Sequence[Entry]) -> None:
         """Notes entries that became durable after the halt, when the Raft core no longer tracks that."""
@@ -128,11 +134,23 @@ class Checkpointer:
 
     def _start_if_due(self, *, is_urgent: bool = False) -> None:
         owner, environment = self._owner, self._state.environment
-        if self._tasks or owner.halted or environment is None or not environment.applied.index:
+        if self.is_suspended or self._tasks or owner.halted or environment is None or not environment.applied.index:
             return
-        max_seconds = 0.0 if is_urgent else owner.settings.checkpoint_seconds
-        if schedule.is_due(self.backlog_bytes, self._interval, owner.host.monotonic() - self._durable_at, max_seconds):
+        backlog, max_seconds = self.backlog_bytes, 0.0 if is_urgent else owner.settings.checkpoint_seconds
+        if backlog >= owner.settings.busy_bytes and owner.can_suspend_checkpoints():
+            self._spawn(self._suspend)
+        elif schedule.is_due(backlog, self._interval, owner.host.monotonic() - self._durable_at, max_seconds):
             self._start(None)
+
+    def _resume_if_due(self) -> None:
+        owner, now = self._owner, self._owner.host.monotonic()
+        if self._tasks or owner.halted:
+            return
+        is_due = not owner.can_suspend_checkpoints()
+        if is_due or now - self._durable_at >= owner.settings.checkpoint_seconds:
+            if is_due or schedule.is_quiet(self.backlog_bytes, owner.settings.busy_bytes):
+                self._start(None)
+            self._durable_progress, self._durable_at = self._progress(), now
 
     def _progress(self) -> schedule.Progress:
         environment = self._state.environment
@@ -159,18 +177,21 @@ class Checkpointer:
             await self.delete_state(self._owner.directory.state / previous.file)
 
     def _start(self, successor: Environment | None) -> asyncio.Task[bool]:
-        task = asyncio.get_running_loop().create_task(self._run(successor))
+        return self._spawn(lambda: self._checkpoint(successor), is_current_state=successor is None)
+
+    def _spawn(self, work: Callable[[], Awaitable[None]], *, is_current_state: bool = True) -> asyncio.Task[bool]:
+        task = asyncio.get_running_loop().create_task(self._run(work, is_current_state))
         self._tasks.add(task)
         return task
 
-    async def _run(self, successor: Environment | None) -> bool:
-        """Returns whether the checkpoint has completed."""
+    async def _run(self, work: Callable[[], Awaitable[None]], is_current_state: bool) -> bool:
+        """Returns whether the work has completed."""
         task, is_complete = asyncio.current_task(), True
         try:
             async with self._lock:
-                await self._checkpoint(successor)
+                await work()
         except Exception as error:
-            if is_damage(error) and successor is None:
+            if is_damage(error) and is_current_state:
                 self._owner.integrity.report(error)
             elif not self._owner.halted:
                 self._owner.checkpoint_failed(error)
@@ -204,8 +225,18 @@ class Checkpointer:
         self.waits_for_log = False
         await self._in_thread(state.store, record)
         state.finish(record)
+        self.is_suspended = False
         self._durable_progress, self._durable_spare_bytes, self._durable_at = progress, spare_bytes, started_at
         owner.metrics.checkpoint_seconds.observe(owner.host.monotonic() - started_at)
+
+    async def _suspend(self) -> None:
+        """Clears the record, and then lets LMDB reuse the pages of the last checkpoint."""
+        state, environment = self._state, self._state.environment
+        self._check_running()
+        if environment is not None and self._owner.can_suspend_checkpoints():
+            state.record, self.is_suspended = None, True  # From here on, the member cannot give up its snapshots.
+            await self._in_thread(state.store, None)
+            environment.release_all_pins()
 
     def _check_running(self) -> None:
         if self._owner.halted:

@@ -4,8 +4,8 @@ A checkpoint consists of `begin`, `sync`, `store` and `finish`. At startup, `che
 running member, checkpointer.py runs `sync` and `store` in a thread.
 
 Invariants:
-* Only `finish` releases pins. After a failure or a cancellation, every transaction that a copy of the record may name
-  is therefore still pinned.
+* Pins are released only after `store` has succeeded. After a failure or a cancellation, every transaction that a copy
+  of the record may name is therefore still pinned.
 * No record is stored after a failed sync, because a second sync can report success for pages that the first one lost.
 * One descriptor is used for all syncs of a file. The kernel may not report an earlier write error to a new descriptor.
 """
@@ -105,8 +105,8 @@ class DurableState:
             self._has_failed = True
             raise WalFailed(f"cannot sync the state file {record.file}: {error}") from error
 
-    def store(self, record: Checkpoint) -> None:
-        """Stores the record. The log must be durable up to its index. Raises OSError, and can then be repeated."""
+    def store(self, record: Checkpoint | None) -> None:
+        """Stores or clears the record. The log must be durable up to its index. Can be repeated after an OSError."""
         self._records.store(record)
 
     def finish(self, record: Checkpoint) -> None:

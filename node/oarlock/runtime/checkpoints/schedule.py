@@ -2,6 +2,9 @@
 
 LMDB cannot reuse the pages that were freed since the last checkpoint, so every page that it writes reaches the disk.
 Frequent checkpoints therefore add few writes. They keep the syncs, the growth of the file and the replay small.
+
+Without a checkpoint, LMDB reuses the same few pages, and the page cache absorbs most writes. A busy member with a small
+state therefore suspends its checkpoints, because its retained snapshots already bound the replay.
 """
 
 from __future__ import annotations
@@ -40,6 +43,11 @@ def interval_bytes(max_bytes: int, free_bytes: int) -> int:
 
 def is_due(backlog: int, interval: int, age_seconds: float, max_seconds: float) -> bool:
     return backlog > 0 and (backlog >= interval or age_seconds >= max_seconds)
+
+
+def is_quiet(written_bytes: int, busy_bytes: int) -> bool:
+    """Returns whether suspended checkpoints should resume, given the writes of one checkpoint period."""
+    return written_bytes < busy_bytes * 3 // 4
 
 
 def is_behind(backlog: int, interval: int) -> bool:

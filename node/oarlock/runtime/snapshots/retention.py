@@ -55,6 +55,12 @@ class Retention:
             self.retains = is_wanted
             log.info("snapshot_retention_changed", retains=is_wanted, state_bytes=state_bytes)
 
+    def keeps_small_copies(self, state_bytes: int) -> bool:
+        """Returns whether the member retains snapshots of a small state, and is not about to stop."""
+        settings = self._owner.settings
+        is_small = state_bytes < settings.retain_below_bytes
+        return self.retains and is_small and settings.retain_snapshots != RetainSnapshots.NEVER
+
     async def raise_format(self) -> None:
         await self._owner.in_log_thread(lambda wal: wal.raise_format())
         self.is_format_raised = True

@@ -61,6 +61,8 @@ class Snapshotter:
         self._unverified, self._verify_at = newest, owner.host.monotonic() + VERIFY_DELAY_SECONDS
         # True if a second snapshot is due, because the older snapshots were oversized or had legacy calls.
         self._wants_second = False
+        # The last snapshot that this process took, and the lineage of the state that it copied.
+        self._last_taken: tuple[SnapshotMeta, object] | None = None
 
     @property
     def newest(self) -> SnapshotMeta | None:
@@ -87,6 +89,20 @@ class Snapshotter:
         """Returns True if this member never rebuilds its state from a point before the log entry `index`."""
         oldest = self.keep_from()
         return oldest is None or oldest >= index
+
+    def rebuild_index(self) -> int | None:
+        """Returns the index of a retained snapshot that can replace the checkpoint, 0 for the empty state, or None.
+
+        The snapshot must be a small, verified copy of the current state. An older one may predate a repair.
+        """
+        owner, newest = self._owner, self.newest
+        if not self.retention.keeps_small_copies(self.state_bytes) or owner.integrity.damaged or self.suspended:
+            return None
+        if not self.has_only_snapshots_from(owner.environment.legacy_calls_end):
+            return None
+        if newest is None:
+            return 0 if self.keep_from() == 0 else None
+        return newest.index if self._last_taken == (newest, owner.environment.lineage) else None
 
     async def close(self) -> None:
         for task in (self.compressor.task, self._checking, self._taking, self.fetcher.task):
@@ -327,7 +343,7 @@ class Snapshotter:
 
     async def _take(self) -> SnapshotMeta:
         owner, inventory = self._owner, self.inventory
-        started_at = owner.host.work_clock()
+        started_at, lineage = owner.host.work_clock(), owner.environment.lineage
         try:
             if self.suspended:
                 raise overloaded("this member is replacing its state with the leader's; try again later")
@@ -343,6 +359,7 @@ class Snapshotter:
                 # If an intact snapshot with the same index and term exists, that snapshot is kept instead.
                 meta = await inventory.change(self._store.publish, path, meta)
                 inventory.use(meta)
+                self._last_taken = meta, lineage
         except Exception as e:
             self._record_result(_describe(e))
             self.pause(RETRY_SECONDS)
