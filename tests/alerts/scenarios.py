@@ -17,6 +17,7 @@ from collections.abc import Iterator
 import pytest
 from tests.alerts.monitored_cluster import NAMES, Watched, watched
 from tests.apiserver.server import ApiServer
+from tests.chaos.bit_flips import damage_value
 from tests.chaos.commands import run
 from tests.chaos.syscalls import injected
 from tests.integration.support.copied_directories import copy_directory
@@ -96,6 +97,21 @@ async def test_unwritable_directory_fires_the_snapshot_failing_alert(tmp_path: p
         finally:
             run("chattr", "-i", snapshots)
         await now.calms(360)
+
+
+async def test_flipped_bit_fires_the_state_damaged_alerts(tmp_path: pathlib.Path) -> None:
+    """The repair cannot create its file at first. The warning stays for an hour after the repair."""
+    async with watched(tmp_path) as now:
+        member = now.cluster.members[(await followers(now))[0]]
+        url = await damage_value(member, now.cluster.http)
+        run("chattr", "+i", member.directory / "state")
+        try:
+            assert (await now.cluster.http.get(url)).status_code == 503
+            await now.fires("OarlockStateDamaged critical")
+        finally:
+            run("chattr", "-i", member.directory / "state")
+        await asyncio.to_thread(now.prometheus.until, "sum(oarlock_state_repairs_total) == 1", bool)
+        await now.fires("OarlockStateDamaged warning")
 
 
 @pytest.fixture

@@ -11,17 +11,16 @@ import contextlib
 import json
 import mmap
 import random
-import re
-import secrets
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from pathlib import Path
 
 import httpx
 import pytest
+from tests.chaos.bit_flips import damage_value
 from tests.chaos.disks import disks
 from tests.chaos.scenario import ChaosMember, Trial, trial
-from tests.support.process_cluster import pause, resume
+from tests.support.process_cluster import pause
 from tests.support.waiting import async_wait_until
 
 THREE = ("a", "b", "c")
@@ -79,19 +78,9 @@ async def installation(t: Trial, arm: Arm) -> None:
 
 
 async def repair(t: Trial, arm: Arm) -> None:
-    member, value = t.member(VICTIM), secrets.token_hex(1500).encode()  # It gets its own page, which no write copies.
-    (path,) = state_files(member)
-    (await t.cluster.http.put(f"{member.client_url}/v1/kv/fragile", content=value)).raise_for_status()
-    await async_wait_until(lambda: value in path.read_bytes(), "the value is in the state file", seconds=SECONDS)
-    pause(member)
-    await stopped(member)
-    with path.open("r+b") as file:
-        for found in re.finditer(value, file.read()):
-            file.seek(found.start())
-            file.write(bytes([value[0] ^ 0x80]))
+    url = await damage_value(t.member(VICTIM), t.cluster.http)
     arm()
-    resume(member)
-    await send(t, "GET", f"{member.client_url}/v1/kv/fragile")
+    await send(t, "GET", url)
 
 
 STEPS: dict[Procedure, tuple[str, ...]] = {
