@@ -22,8 +22,10 @@ from __future__ import annotations
 import math
 import os
 import threading
+import weakref
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext
+from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
@@ -117,7 +119,8 @@ class Environment:
         # This function receives the damage that a read finds, and returns the error that the read raises instead.
         self.on_damage: Callable[[BaseException], BaseException] = lambda error: error
         self._usage = PageUsage(0, 0, sweeping=False)
-        self.pending = SharedTransaction(env, self._replay)
+        # A reference cycle would keep the memory map of an unclosed environment until the next garbage collection.
+        self.pending = SharedTransaction(env, partial(Environment._replay, weakref.proxy(self)))
         self._before_pending = self._committed
         self.lineage = object()  # A defragmented copy inherits this object, because it has the same history.
         self.shared: Trees | None = None  # see `share_reader`

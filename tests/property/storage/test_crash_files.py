@@ -119,7 +119,8 @@ def start(disk: SimulatedFiles) -> crash_recovery.StartupState:
 def _without_lmdb(monkeypatch: pytest.MonkeyPatch) -> None:
     def nothing(directory: object, machine: object, opened: crash_recovery.OpenedLog, durable_state: object) -> Any:
         applied = SimpleNamespace(index=opened.base_index)
-        return opened, SimpleNamespace(applied=applied, close=lambda: None), False, ""
+        environment = SimpleNamespace(applied=applied, path=HOME / "state/state-1.mdb", close=lambda: None)
+        return crash_recovery._OpenedState(opened, environment, False)
 
     monkeypatch.setattr(crash_recovery, "_open_state", nothing)
     content = StateContent(Applied(*RESTORED[-1], 50), meta(*RESTORED[-1]).placed, 1)
