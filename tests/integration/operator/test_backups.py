@@ -188,8 +188,8 @@ def broken_off(members: MemberClient) -> object:
                     raise httpx.ReadError("connection reset")
 
     @contextlib.asynccontextmanager
-    async def half(endpoint: Endpoint) -> AsyncIterator[Half]:
-        async with whole(endpoint) as response:
+    async def half(endpoint: Endpoint, *arguments: object) -> AsyncIterator[Half]:
+        async with whole(endpoint, *arguments) as response:
             yield Half(response)
 
     return half

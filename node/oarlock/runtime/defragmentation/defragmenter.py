@@ -123,7 +123,7 @@ class Defragmenter:
         if owner.halted:
             return stopping()
         if owner.integrity.damaged:
-            return _refusal("its state is damaged; wait for the repair, which also writes a compact file")
+            return _refusal("its state is damaged; `oarlock member status` shows whether it is being repaired")
         if is_replacing or applier.environment is not source:
             return _refusal("a snapshot is replacing its state, which also makes the file compact")
         if owner.disk_full or applier.out_of_space:
