@@ -13,7 +13,8 @@ Invariants:
 * An ID consists of a sequence number and the CRC32C of the content. Pages are therefore only appended, and a stale page
   does not match a record that reuses its number. IDs differ between members.
 * A damaged LMDB key hides its own record, and can lead a search away from other records. A search without an exact
-  match therefore checks the records on both sides of its result.
+  match therefore checks the records on both sides of its result. So does an insertion, because a misplaced record
+  would hide the damaged key from later searches.
 """
 
 from __future__ import annotations
@@ -174,8 +175,11 @@ class RecordTree:
 
     def put(self, trees: Trees, key: bytes, content: bytes) -> None:
         """Writes a record in the active format, and deletes the pages of the record that it replaces."""
-        data = checked_record(trees, key, content) if has_checksums(trees) else content
-        replaced = trees.txn.replace(key, data, trees.named[self.name])
+        txn, tree = trees.txn, trees.named[self.name]
+        replaced = txn.get(key, None, tree)
+        if replaced is None:
+            self.find(trees, txn.cursor(tree), key, 0)
+        txn.put(key, checked_record(trees, key, content) if has_checksums(trees) else content, db=tree)
         if replaced is not None and replaced[:3] != WHOLE:
             self._delete_pages(trees, key, replaced)
 

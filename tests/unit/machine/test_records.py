@@ -19,7 +19,7 @@ from oarlock.kv.commands import Enter, GrantLease, encode
 from oarlock.kv.encoding import pack_revision
 from oarlock.machine import Command, Environment, RecordDamaged
 from oarlock.machine.checksums import add_checksum, is_plain
-from oarlock.machine.records import PAGE_CONTENT_BYTES, PAGES
+from oarlock.machine.records import PAGE_CONTENT_BYTES, PAGES, RecordTree
 from oarlock.machine.verify import inspect
 
 KEYED = Command(encode_put(b"once", b"1"), "request", bytes(16))
@@ -67,6 +67,13 @@ def test_sweep_frees_a_bounded_number_of_pages_in_one_transaction(new: Driver) -
     new.commands(*[encode_put(b"a", bytes(compaction.STEP_BYTES // 2))] * 5, encode_compact(5))
     assert new.environment.maintain(1.0, never)
     assert len(raw_records(new.environment, "revisions")) == 3
+
+
+@pytest.mark.parametrize(("original", "damaged"), [(b"a", b"e"), (b"e", b"a")])
+def test_insertion_next_to_a_damaged_key_fails(new: Driver, original: bytes, damaged: bytes) -> None:
+    overwrite(new.environment, "leases", damaged, add_checksum(original, b""))
+    with new.environment.write_offline() as (_, trees), pytest.raises(RecordDamaged):
+        RecordTree("leases").put(trees, b"c", b"")
 
 
 def test_every_flip_in_a_plain_version_fails_reads_and_writes(old: Driver) -> None:
