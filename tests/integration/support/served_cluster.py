@@ -83,6 +83,7 @@ async def served_pair(root: Path, **limits: float) -> AsyncIterator[tuple[Served
         await eventually(lambda: leader.node.status().cluster_version)
         await leader.configure([leader.configured()], [follower.configured(promote=True)])
         await eventually(lambda: follower.node.ready and _is_settled(leader.node))
+        await follower.reach(Phase.SERVING)  # A new voter can be ready before it has applied its own addition.
         yield leader, follower
         for member in pair:
             if member.node.driver is not None:

@@ -125,7 +125,7 @@ async def test_checkpoint_survives_garbage_in_every_unsynced_page(member: Member
         raise error
 
     owner: Any = SimpleNamespace(
-        settings=SimpleNamespace(checkpoint_bytes=1 << 30, checkpoint_seconds=3600),
+        settings=SimpleNamespace(checkpoint_bytes=1 << 30, checkpoint_seconds=3600, busy_bytes=1 << 30),
         host=Host(),
         metrics=Counters(),
         halted=False,

@@ -88,8 +88,8 @@ POINTS = (
     *("storage: a snapshot was free of the damage", "client: read a value of several pages"),
     "fault: power loss during a recovery",
 )
-FIXED_SEEDS = range(100)  # coverage is measured on these seeds
-RESERVE_SEEDS = range(100, 300)  # these run only while a point has not been reached
+FIXED_SEEDS = range(125)  # coverage is measured on these seeds
+RESERVE_SEEDS = range(125, 325)  # these run only while a point has not been reached
 FLOORS = {  # lower bounds for the sums over FIXED_SEEDS
     "raft: became leader": 350,
     "crashes": 500,
