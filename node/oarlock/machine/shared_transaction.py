@@ -31,7 +31,7 @@ Transaction: TypeAlias = "lmdb.Transaction[bytes]"
 # report the number of changed pages, so the time limit covers small commands that change many keys.
 MAX_COMMANDS = 256
 MAX_BYTES = 2 << 20
-MAX_WORK_SECONDS = 0.01
+MAX_WORK_SECONDS = 0.025
 
 
 class SharedTransaction:

@@ -93,9 +93,10 @@ async def test_acknowledged_writes_are_readable_and_share_one_commit(store: Stor
 
 
 @pytest.mark.parametrize("limit", ["commands", "bytes", "seconds"])
-async def test_full_transaction_commits_before_the_next_job(store: Store, limit: str) -> None:
+async def test_full_transaction_commits_before_the_next_job(store: Store, limit: str, monkeypatch) -> None:
     ticks = TickingClock()
     if limit == "seconds":
+        monkeypatch.setattr(shared_transaction, "MAX_WORK_SECONDS", 0.01)  # Each put must fit into one slice.
         store.clock = lambda: ticks() * shared_transaction.MAX_WORK_SECONDS * 0.3  # A put takes two ticks.
     count = shared_transaction.MAX_COMMANDS // 2 if limit == "commands" else 1
     for key in (b"a", b"b"):
