@@ -101,6 +101,20 @@ def test_hold_keeps_the_log_on_disk_until_it_ends() -> None:
         cluster.until(lambda: tail.first_index > 30)
 
 
+def test_long_log_is_deleted_in_steps_between_writes(monkeypatch) -> None:
+    monkeypatch.setattr("oarlock.runtime.log_tail.RELEASE_STEP_BYTES", SETTINGS["segment_bytes"])
+    with cluster_of(1, log_tail_bytes=0) as cluster:
+        tail = driver(cluster.leader).log_tail
+        with tail.hold(0):
+            write(cluster, 100)
+            cover_log(cluster)
+        cluster.until(lambda: tail.first_index > 1)
+        write(cluster, 1)
+        assert tail.first_index < 50
+        cluster.sleep(1)
+        assert tail.first_index > 90
+
+
 def test_log_is_kept_for_a_checkpoint_that_is_older_than_the_snapshots() -> None:
     with cluster_of(1, log_tail_bytes=0) as cluster:
         leader = driver(cluster.leader)

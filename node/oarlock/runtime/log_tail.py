@@ -30,6 +30,8 @@ from oarlock.storage.errors import Corrupt, LogDamaged, LogUnavailable
 from oarlock.storage.wal import Wal
 
 RETRY_SECONDS = 0.5  # the delay after the kernel has denied a thread or memory
+RELEASE_STEP_BYTES = 16 << 20
+RELEASE_PAUSE_SECONDS = 0.05
 SILENT_PEER_SECONDS = 60.0  # how long the log beyond the usual limits is kept for a peer that has stopped responding
 SNAPSHOT_RETRY_SECONDS = 60.0  # the interval between attempts to replace a snapshot whose log is damaged
 
@@ -85,6 +87,7 @@ class LogTail:
         self._last_entry = (0, driver.now())  # the cluster time of the last entry, and when that entry was first seen
         self._trim_above_bytes = driver.settings.trailing_bytes
         self._is_trim_scheduled = False
+        self._next_release: asyncio.TimerHandle | None = None
         self._next_snapshot_at = driver.now()
         self._intact_from = 0  # the index after the last entry that may be affected by known damage
 
@@ -198,10 +201,11 @@ class LogTail:
         core.trim_memory(settings.trailing_bytes, settings.backlog_bytes)
         self._trim_above_bytes = max(core.memory_bytes, settings.trailing_bytes) + settings.trailing_bytes // 16
 
-    def release(self) -> asyncio.Future[int] | None:
+    def release(self, *, needs_space: bool = False) -> asyncio.Future[int] | None:
         """Drops the entries that are no longer needed, in memory and on disk.
 
-        Returns a future for the number of bytes freed on disk, or None if no segment can be deleted.
+        Writes to the log wait while segments are deleted, so a long log is deleted in steps, unless space is short.
+        Returns a future for the number of bytes that the first step frees, or None if no segment can be deleted.
         """
         if self._driver.halted:
             return None
@@ -210,7 +214,8 @@ class LogTail:
         index = min(self._needed_after(), self._wanted_after())
         if index <= 0 or not self._wal.releasable_bytes(index):
             return None
-        released = self._wal_thread.call(lambda wal: wal.release(index), frees_space=True)
+        max_bytes = None if needs_space or self._is_short_of_space else RELEASE_STEP_BYTES
+        released = self._wal_thread.call(lambda wal: wal.release(index, max_bytes), frees_space=True)
         released.add_done_callback(self._on_released)
         return released
 
@@ -219,6 +224,14 @@ class LogTail:
             log.error("log_not_truncated", why=str(released.exception()))
         elif not self._driver.halted:
             self.restrict_peers()
+            if not released.cancelled() and released.result() >= RELEASE_STEP_BYTES:
+                if self._next_release is not None:
+                    self._next_release.cancel()
+                self._next_release = self._driver.loop.call_later(RELEASE_PAUSE_SECONDS, self.release)
+
+    @property
+    def _is_short_of_space(self) -> bool:
+        return self._driver.disk_full or self._driver.replica.reports.low_on_space
 
     def restrict_peers(self) -> None:
         """Tells the Raft core which peers must receive a snapshot instead of entries.
@@ -246,7 +259,7 @@ class LogTail:
         """Returns the index after which the log is kept for peers."""
         driver, wal = self._driver, self._wal
         core, settings = driver.core, driver.settings
-        if driver.disk_full or driver.replica.reports.low_on_space or not settings.log_tail_bytes:
+        if self._is_short_of_space or not settings.log_tail_bytes:
             return core.last_index
         if self._last_entry[0] != core.cluster_time_ms:
             self._last_entry = (core.cluster_time_ms, driver.now())

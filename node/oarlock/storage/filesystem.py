@@ -34,6 +34,7 @@ FREE_BYTES = 4 << 20  # The number of bytes that are freed in one step when a la
 # The time limit for deleting a file in steps. After this time, the rest of the file is freed in one step. The limit
 # exists because the deletion may be delaying a shutdown, a transfer, or a write to a full disk.
 FREE_SECONDS = 2.0
+FREE_SECONDS_BYTES = 256 << 20  # A larger file gets proportionally more time.
 _NO_FILE = frozenset((errno.EMFILE, errno.ENFILE, errno.ENOMEM))  # The process or the host cannot open more files.
 _NO_FILE_SECONDS = 0.1  # The delay between attempts to open a file.
 
@@ -233,7 +234,7 @@ class RealFiles:
 
         After each step, the method pauses for as long as the step took, so that other writes can proceed.
         """
-        deadline = time.monotonic() + FREE_SECONDS
+        deadline = time.monotonic() + FREE_SECONDS * max(1, self.size(handle) / FREE_SECONDS_BYTES)
         for size in reversed(range(0, self.size(handle), FREE_BYTES)):
             started_at = time.monotonic()
             if started_at >= deadline:

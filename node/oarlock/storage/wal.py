@@ -197,11 +197,11 @@ class Wal:
         self._next = self._advance(self._preparation, max_bytes)
         return self._next is not None
 
-    def release(self, index: int) -> int:
+    def release(self, index: int, max_bytes: int | None = None) -> int:
         """Deletes the oldest segments, as long as they have no entries after `index`. Returns the bytes freed.
 
         The caller guarantees that a durable checkpoint or snapshot covers `index`, and that nothing else needs the
-        entries up to `index`. Raises WalFailed.
+        entries up to `index`. The call returns early once it has freed `max_bytes`. Raises WalFailed.
 
         A segment is deleted only if a later segment shows which index the log has reached, through an entry or a
         snapshot marker (`Segment.anchored`; safety rule 6, segment deletion). If the snapshot is lost later, recovery
@@ -217,6 +217,8 @@ class Wal:
                 self._files.sync_directory(self._directory)
             del self._segments[0]
             freed += oldest.size_bytes
+            if max_bytes is not None and freed >= max_bytes:
+                break
         self._outline.forget(index)
         needed = [mark for mark in self._marks if mark[0] > index]
         self._marks = [*self._marks[: len(self._marks) - len(needed)][-1:], *needed]

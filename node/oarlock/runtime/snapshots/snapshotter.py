@@ -241,7 +241,7 @@ class Snapshotter:
             if inventory.metas[-1:] == [newest]:  # No fetched snapshot awaits installation.
                 deleted = await inventory.change(self._store.prune, 1)
                 log.warning("old_snapshots_deleted", indices=[m.index for m in deleted], why=why)
-        if (released := self._owner.log_tail.release()) is not None:
+        if (released := self._owner.log_tail.release(needs_space=True)) is not None:
             await released
         if and_take:
             self._start()
