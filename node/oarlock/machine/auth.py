@@ -172,12 +172,11 @@ def read_auth_state(txn: lmdb.Transaction[bytes], tree: Tree) -> AuthState:
     tokens: list[Token] = []
     digest = 0
     with txn.cursor(tree) as cursor:
-        valid = cursor.set_range(_TOKENS)
-        while valid and cursor.key().startswith(_TOKENS):
-            data = state_records.read(txn, tree, cursor.key()) or b""
-            tokens.append(decoded(_token_decoder, data))
-            digest = (digest + _digest(data)) % _MODULUS
-            valid = cursor.next()
+        for key, stored in cursor:  # Every record is checked, because a token's key may have a damaged prefix.
+            data = state_records.content_of(txn, tree, key, stored)
+            if key.startswith(_TOKENS):
+                tokens.append(decoded(_token_decoder, data))
+                digest = (digest + _digest(data)) % _MODULUS
     by_name, by_number = {token.name: token for token in tokens}, {token.number: token for token in tokens}
     former = frozenset(number for token in tokens for number in token.former)
     return AuthState(on, switched_at, last, digest, by_name, by_number, former)

@@ -132,10 +132,10 @@ def _read_position(old: Trees, known: StatePosition | None, machine: Inspector) 
 def _copy_own_records(old: Trees, new: Trees, position: StatePosition, lose: Lose, *, is_complete: bool) -> None:
     """Copies the tokens and the idempotency records. The configuration is omitted, because a restore replaces it."""
     state = new.named[STATE]
-    for key, _ in old.txn.cursor(old.named[STATE]):
+    for key, data in old.txn.cursor(old.named[STATE]):
         try:
             if key not in _REWRITTEN:
-                state_records.write(new.txn, state, key, state_records.read(old.txn, old.named[STATE], key) or b"")
+                state_records.write(new.txn, state, key, state_records.content_of(old.txn, old.named[STATE], key, data))
         except UNREADABLE:
             lose("record", key)
             is_complete = False

@@ -30,12 +30,22 @@ _IDENTITY: Final = b"identity"
 def read(txn: lmdb.Transaction[bytes], tree: Tree, key: bytes) -> bytes | None:
     """Returns the content of a record, or None if it does not exist. Raises RecordDamaged."""
     data = txn.get(key, None, tree)
-    if data is None or key in (FORMAT_KEY, MACHINE_KEY) or (is_plain(data) and not has_checksums(txn, tree)):
+    if data is None:
+        _check_neighbors(txn, tree, key)
+        return None
+    return content_of(txn, tree, key, data)
+
+
+def content_of(txn: lmdb.Transaction[bytes], tree: Tree, key: bytes, data: bytes) -> bytes:
+    """Checks a stored record, and returns its content. Raises RecordDamaged."""
+    if key in (FORMAT_KEY, MACHINE_KEY) or (is_plain(data) and not has_checksums(txn, tree)):
         return data
     return checked_content(STATE, key, data)
 
 
 def write(txn: lmdb.Transaction[bytes], tree: Tree, key: bytes, content: bytes) -> None:
+    if txn.get(key, None, tree) is None:
+        _check_neighbors(txn, tree, key)
     is_checked = txn.get(FORMAT_KEY, None, tree) != PLAIN_FORMAT
     txn.put(key, add_checksum(key, content) if is_checked else content, db=tree)
 
@@ -58,6 +68,15 @@ def check_identity(txn: lmdb.Transaction[bytes], tree: Tree) -> None:
     stored = read(txn, tree, _IDENTITY)
     if (stored is not None or has_checksums(txn, tree)) and stored != _identity(txn, tree):
         raise RecordDamaged("the state's format or the name of its state machine does not match its checksum")
+
+
+def _check_neighbors(txn: lmdb.Transaction[bytes], tree: Tree, absent_key: bytes) -> None:
+    """Raises RecordDamaged if a damaged key may have hidden the record, or misled the search for it."""
+    with txn.cursor(tree) as cursor:
+        if has_next := cursor.set_range(absent_key):
+            content_of(txn, tree, *cursor.item())
+        if cursor.prev() if has_next else cursor.last():
+            content_of(txn, tree, *cursor.item())
 
 
 def _identity(txn: lmdb.Transaction[bytes], tree: Tree) -> bytes:

@@ -17,7 +17,7 @@ from oarlock.cluster_versions import PAGED_RECORDS_SINCE, RANGES_SINCE
 from oarlock.kv import KvMachine, compaction, encode_compact, encode_delete, encode_put, get, history, list_page
 from oarlock.kv.commands import Enter, GrantLease, encode
 from oarlock.kv.encoding import pack_revision
-from oarlock.machine import Command, Environment, RecordDamaged
+from oarlock.machine import Command, Environment, RecordDamaged, state_records
 from oarlock.machine.checksums import add_checksum, is_plain
 from oarlock.machine.records import PAGE_CONTENT_BYTES, PAGES, RecordTree
 from oarlock.machine.verify import inspect
@@ -123,6 +123,18 @@ def test_damaged_identity_is_not_taken_for_another_program(new: Driver, key: byt
     overwrite(new.environment, "_state", key, data)
     with pytest.raises(RecordDamaged):
         new.reopen()
+
+
+@pytest.mark.parametrize("damaged", [b"phaced", b"pmaced"])
+def test_metadata_with_a_damaged_key_is_not_taken_for_absent(new: Driver, damaged: bytes) -> None:
+    tree = new.environment.handles.with_own["_state"]
+    with new.environment.write_offline() as (_, (txn, _)):
+        txn.put(damaged, txn.pop(b"placed", tree), db=tree)
+        with pytest.raises(RecordDamaged):
+            state_records.read(txn, tree, b"placed")
+        with pytest.raises(RecordDamaged):
+            state_records.write(txn, tree, b"placed", b"")
+        txn.put(b"placed", txn.pop(damaged, tree), db=tree)
 
 
 def test_tree_with_a_damaged_name_is_not_taken_for_an_empty_tree(new: Driver, tmp_path: Path) -> None:
