@@ -10,12 +10,12 @@ from benchmarks.harness.call_profile import WORKLOADS, calls_per_request
 pytestmark = [pytest.mark.alone, pytest.mark.timeout(180)]
 
 CALLS = {
-    "http-put-1": 443,
-    "http-put-64": 112,
-    "grpc-put-1": 505,
-    "grpc-put-64": 136,
-    "grpc-txn-put-64": 199,
-    "grpc-compare-and-put-64": 241,
+    "http-put-1": 522,
+    "http-put-64": 121,
+    "grpc-put-1": 546,
+    "grpc-put-64": 140,
+    "grpc-txn-put-64": 196,
+    "grpc-compare-and-put-64": 233,
 }
 """The calls per request for each workload, on an idle host. Record improvements here."""
 

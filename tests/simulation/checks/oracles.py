@@ -7,10 +7,10 @@ oracle has a name, and a test in which it fires (test_oracles.py).
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from typing import TYPE_CHECKING
 
 from tests.simulation.checks import coverage
 from tests.simulation.checks.ledger import Ledger
+from tests.simulation.infrastructure.process import ASTRAY, Process
 from tests.simulation.infrastructure.scheduler import Violated, World
 from tests.support.raft.invariants import CoreSummary, Witness, check_basic, check_delta, kept, summarize_core
 from tests.support.raft.reference_quorum import has_majorities
@@ -22,10 +22,6 @@ from oarlock.raft.errors import InvariantViolated
 from oarlock.raft.state import Role
 from oarlock.raft.types import Configuration, Entry, NodeId, PlacedConfiguration
 from oarlock.runtime.replica.replica import members_of
-
-if TYPE_CHECKING:
-    from tests.simulation.infrastructure.process import Process
-
 
 ALONE_SECONDS = 4.5  # more than two election time-outs, of slow clocks too
 ROUNDED_MS = 1.5  # cluster time is told in whole milliseconds
@@ -273,7 +269,7 @@ class Oracles:
             astray.pop(node_id, None)
         if node_id in astray:
             wrong.add((index, state_hash))
-        elif (index, state_hash) in wrong:
+        elif (index, state_hash) in wrong or ASTRAY in environment._committed.head.digest:  # A copy may be ahead.
             astray[node_id] = environment
             self.world.strayed.add(node_id)
         else:
