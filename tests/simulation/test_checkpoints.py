@@ -28,6 +28,7 @@ def test_small_store_suspends_checkpoints_only_while_it_is_busy() -> None:
     with running_cluster(1, 1, **BUSY) as cluster:
         member = cluster.leader
         checkpoints = member.node.driver.checkpoints
+        cluster.until(lambda: checkpoints.durable, 5)
         assert not cluster.on(member, has_record_under_load)
         _, size = member.state.write_position
         assert not cluster.on(member, has_record_under_load)
