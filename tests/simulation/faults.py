@@ -15,7 +15,7 @@ from tests.simulation.admin import Admin
 from tests.simulation.checks.damage import Damage
 from tests.simulation.infrastructure.disk import Disk
 from tests.simulation.infrastructure.network import Connection, Network
-from tests.simulation.infrastructure.process import ASTRAY, Process
+from tests.simulation.infrastructure.process import DIVERGENCE_KEY, Process
 from tests.simulation.infrastructure.scheduler import Loop, World
 from tests.support.disk.fake_filesystem import crash_at, failing, healthy
 
@@ -479,7 +479,7 @@ class Faults:
         environment = process.node.active_driver().environment
         with environment._env.begin(write=True) as txn:
             trees = Trees(txn, environment._named)
-            KV_RECORDS.put(trees, ASTRAY, b"differs")
+            KV_RECORDS.put(trees, DIVERGENCE_KEY, b"differs")
             environment._committed = environment._committed._replace(head=environment.machine.head(trees))
         hashes = process.node.active_driver().replica.reports.states
         for table in (hashes._recent, hashes._checkpoints):  # A hash that changes without an entry would be damage.

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Sequence
 
 from tests.simulation.checks import coverage
 from tests.simulation.checks.ledger import Ledger
-from tests.simulation.infrastructure.process import ASTRAY, Process
+from tests.simulation.infrastructure.process import DIVERGENCE_KEY, Process
 from tests.simulation.infrastructure.scheduler import Violated, World
 from tests.support.raft.invariants import CoreSummary, Witness, check_basic, check_delta, kept, summarize_core
 from tests.support.raft.reference_quorum import has_majorities
@@ -269,7 +269,8 @@ class Oracles:
             astray.pop(node_id, None)
         if node_id in astray:
             wrong.add((index, state_hash))
-        elif (index, state_hash) in wrong or ASTRAY in environment._committed.head.digest:  # A copy may be ahead.
+        elif (index, state_hash) in wrong or DIVERGENCE_KEY in environment._committed.head.digest:
+            # A defragmented copy can reach an index at which no diverged hash has been recorded.
             astray[node_id] = environment
             self.world.strayed.add(node_id)
         else:

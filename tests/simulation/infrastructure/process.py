@@ -42,7 +42,7 @@ from oarlock.storage.errors import Corrupt, StorageError
 from oarlock.typed import TypedMachine
 
 TOKEN = "simulated"
-ASTRAY = b"astray"  # This record changes the state hash, although the state passes every check for damage.
+DIVERGENCE_KEY = b"astray"  # This record changes the state hash, although the state passes every check for damage.
 PORT = 2380  # until it moves
 RETAIN_MS = 3_000  # of history
 KEEP_REVISIONS = 5
@@ -75,9 +75,9 @@ class ForgetfulKv(KvMachine):
 
     def head(self, trees: Trees) -> StateSummary:
         summary = super().head(trees)
-        if trees.txn.get(ASTRAY, None, trees.named[KV]) is None:
+        if trees.txn.get(DIVERGENCE_KEY, None, trees.named[KV]) is None:
             return summary
-        return summary._replace(digest=summary.digest + ASTRAY)
+        return summary._replace(digest=summary.digest + DIVERGENCE_KEY)
 
     def housekeeping(self, trees: Trees, time_ms: int, keep_revisions: int | None) -> bytes | None:
         return super().housekeeping(trees, time_ms + retention.RETAIN_MS - RETAIN_MS, keep_revisions)
