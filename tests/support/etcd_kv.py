@@ -11,6 +11,7 @@ from tests.support.in_process_member import PATIENCE_SECONDS, RunningMember
 from oarlock.api.client_port import ClientApp
 from oarlock.api.rpc import Listener, RpcError
 from oarlock.etcd_messages import POOL
+from oarlock.runtime.sharing.usage import NO_CONNECTION
 
 KV = POOL.FindServiceByName("etcdserverpb.KV")
 
@@ -19,6 +20,7 @@ class UnaryCall:
     """Implements `api.rpc.Call`. With `slow`, the client stops reading after the first part until `resume`."""
 
     certificate_name = None
+    account = NO_CONNECTION
 
     def __init__(self, method: str, *, slow: bool) -> None:
         self.listener: Listener | None = None

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import AsyncIterator, Iterable
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
@@ -17,6 +18,9 @@ from oarlock.api.http.counters import HttpCounts
 from oarlock.api.http.limits import Limits
 from oarlock.api.rpc import Call, Method
 from oarlock.api.server import _EmbeddedConfig, _Server, bind, configuration
+from oarlock.runtime.metrics import Counters
+from oarlock.runtime.sharing.memory import MemoryBudget
+from oarlock.runtime.sharing.scheduler import Scheduler
 
 ECHO = "/test.Test/Echo"  # This method replies with its request.
 UNARY = "/test.Test/Unary"  # This method and the next two leave their calls to the test, in `Server.calls`.
@@ -48,7 +52,9 @@ class Recorded:
 class Server:
     """The server has no periodic sweep. A test calls `sweep` instead, and so never has to wait for a time limit."""
 
-    def __init__(self, limits: Limits, door: TlsPolicy | None, methods: Iterable[Method]) -> None:
+    def __init__(self, limits: Limits, door: TlsPolicy | None, methods: Iterable[Method], memory_bytes: int) -> None:
+        self.memory = MemoryBudget(memory_bytes)
+        self.scheduler = Scheduler(asyncio.get_running_loop(), time.perf_counter, Counters())
         self.calls: list[Recorded] = []
         self.counts = HttpCounts()
         self.listener = bind("127.0.0.1", 0)
@@ -60,8 +66,10 @@ class Server:
             Method(DUPLEX, True, True, lambda call, _: self._record(call)),
         ]
         rejected = self.counts.port("client")
-        self.grpc = GrpcPort({method.path: method for method in (*own, *methods)}, limits, self.counts, rejected)
-        config = configuration(_hello, limits, rejected, _EmbeddedConfig)
+        self.grpc = GrpcPort(
+            {method.path: method for method in (*own, *methods)}, limits, self.counts, rejected, self.scheduler
+        )
+        config = configuration(_hello, limits, rejected, _EmbeddedConfig, self.memory)
         self.uvicorn = _Server(config, door, limits, rejected, self.grpc)
 
     def _record(self, call: Call, *requests: bytes) -> None:
@@ -102,10 +110,10 @@ until = partial(async_wait_until, seconds=30, interval=0.002)
 
 @asynccontextmanager
 async def serving(
-    door: TlsPolicy | None = None, methods: Iterable[Method] = (), **limits: float
+    door: TlsPolicy | None = None, methods: Iterable[Method] = (), memory_bytes: int = 512 << 20, **limits: float
 ) -> AsyncIterator[Server]:
     """Runs a server with the given changes to `Limits`. At the end, checks that it has released all resources."""
-    server = Server(Limits(**limits), door, methods)
+    server = Server(Limits(**limits), door, methods, memory_bytes)
     uvicorn = server.uvicorn
     uvicorn.config.load()
     uvicorn.lifespan = uvicorn.config.lifespan_class(uvicorn.config)
@@ -123,4 +131,4 @@ async def serving(
     counts = server.counts.grpc_transport
     assert (counts.connections, counts.streams, counts.queued_bytes, server.counts.reading_bytes) == (0, 0, 0, 0)
     assert all(recorded.call.ended for recorded in server.calls)
-    assert not server.grpc.waiting_for_memory
+    assert server.memory.used_bytes == 0

@@ -52,7 +52,7 @@ class ClientApp:
             self._raw_app, self._is_raw_path = KvApp(node, limits, counts), _is_store_path
         store = self._raw_app.store if isinstance(self._raw_app, KvApp) else None
         self.etcd = EtcdAdapter(self._raw_app.consensus, store, limits, counts)
-        self._gateway = Gateway(self.etcd.methods, limits, counts)
+        self._gateway = Gateway(self.etcd.methods, limits, counts, node.scheduler)
         self._probes = probes.Probes(self._raw_app.consensus, counts)
         self.serve_fast = self._raw_app.serve_fast
 

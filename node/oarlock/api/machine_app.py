@@ -43,7 +43,7 @@ from oarlock.runtime.errors import RequestError
 from oarlock.runtime.node import Node
 from oarlock.service.errors import error_for
 from oarlock.service.live.hub import LiveQueryHub
-from oarlock.service.long_operations import WaitingClient
+from oarlock.service.long_operations import WaitingClient, share_loop
 from oarlock.service.machine_calls import LAST_ATTEMPT, MachineCalls
 from oarlock.service.types import Freshness
 from oarlock.typed import TypedMachine
@@ -125,7 +125,7 @@ class MachineApp(RawApp):
         attempt, order = partial(self._calls.run, context, call, arguments), options.wait_order
         if not options.wait_seconds:
             return _command_response(call, await attempt(LAST_ATTEMPT if options.last_attempt else None), order)
-        request.scope[UNTIL_CLOSED] = True
+        request.scope[UNTIL_CLOSED] = context.usage.waits_on_purpose = True
         with WaitingClient(disconnect_of(request.receive)) as client:
             result, order = await self._calls.repeat(attempt, options.wait_seconds, client.wait, order)
         return _command_response(call, result, order)
@@ -148,7 +148,14 @@ class MachineApp(RawApp):
     async def run_query(self, call: Call, request: Request) -> Response:
         arguments, freshness = await self._parse_query(call, request)
         await self.consensus.wait_until_fresh(request.headers.context, freshness)
-        return self._evaluate_query(call, arguments)
+        scheduler, usage = self.node.scheduler, request.headers.context.usage
+        if scheduler.is_busy:
+            await share_loop(scheduler, usage)
+        started_at = scheduler.clock()
+        try:
+            return self._evaluate_query(call, arguments)
+        finally:
+            scheduler.spend(scheduler.clock() - started_at)
 
     async def run_live_query(self, call: Call, media_type: bytes, request: Request) -> int:
         stream = open_stream(QueryStream, self, request, media_type)

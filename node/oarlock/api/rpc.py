@@ -10,6 +10,8 @@ from collections.abc import Callable, Mapping
 from enum import IntEnum
 from typing import NamedTuple, Protocol
 
+from oarlock.runtime.sharing.memory import Account
+
 
 class Code(IntEnum):
     """The status codes of gRPC."""
@@ -72,6 +74,10 @@ class Call(Protocol):
     @property
     def certificate_name(self) -> str | None:
         """The common name of the client's verified certificate, or None if the client presented none."""
+
+    @property
+    def account(self) -> Account:
+        """The memory account of the call's connection."""
 
     @property
     def ended(self) -> bool: ...

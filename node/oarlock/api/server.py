@@ -32,9 +32,11 @@ from oarlock.api.ops_port import OpsApp
 from oarlock.api.peer_port import PeerApp
 from oarlock.runtime.client_gate import ClientGate
 from oarlock.runtime.node import Node
+from oarlock.runtime.sharing.memory import MemoryBudget
 from oarlock.tls import ClientCa, Credentials, Mode
 
 BACKLOG = 2048
+LAG_INTERVAL_SECONDS = 0.1
 GRACE_SECONDS = 2  # At shutdown, a response in progress has this long to finish.
 # Accepted connections inherit TCP keepalive from their listener. A vanished client is detected after two minutes.
 KEEPALIVE = {"idle_seconds": 60, "interval_seconds": 15, "probes": 4}
@@ -192,14 +194,15 @@ class Servers:
         node.auth.has_client_ca = tls_policies.has_client_ca
         certified = tls_policies.peer is not None and tls_policies.peer.mode is Mode.REQUIRED
         client = ClientApp(node, limits, counts)
-        grpc_port = GrpcPort(client.etcd.methods, limits, counts, counts.port("client"))
+        grpc_port = GrpcPort(client.etcd.methods, limits, counts, counts.port("client"), node.scheduler)
         peer_app = PeerApp(node, limits, counts, certified=certified)
 
         def server(
             name: str, app: App, port_limits: Limits, tls: TlsPolicy | None, grpc: GrpcPort | None = None
         ) -> _Server:
             rejected = counts.port(name)
-            return _Server(configuration(app, port_limits, rejected), tls, port_limits, rejected, grpc, node.clients)
+            config = configuration(app, port_limits, rejected, memory=node.memory if app is client else None)
+            return _Server(config, tls, port_limits, rejected, grpc, node.clients)
 
         servers = [
             (server("client", client, limits, tls_policies.client, grpc_port), listeners.client),
@@ -207,7 +210,9 @@ class Servers:
             (server("ops", OpsApp(node, counts), ops, tls_policies.ops), listeners.ops),
         ]
         connections = cast(set[Drainable], servers[0][0].server_state.connections)
-        return await cls(servers, ClientConnections(node, connections, limits.drain_seconds))._serve()
+        started = await cls(servers, ClientConnections(node, connections, limits.drain_seconds))._serve()
+        started._tasks.append(asyncio.create_task(_measure_lag(node)))
+        return started
 
     @classmethod
     async def start_embedded(cls, app: App, listener: socket.socket) -> Servers:
@@ -241,20 +246,31 @@ class Servers:
             self._clients = None
         for server, _ in self._servers:
             server.should_exit = True
-        serving = self._tasks[::2]
+        serving = self._tasks[: 2 * len(self._servers) : 2]
         await asyncio.gather(*serving, return_exceptions=True)
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
 
 
+async def _measure_lag(node: Node) -> None:
+    while True:
+        due_at = node.host.monotonic() + LAG_INTERVAL_SECONDS
+        await asyncio.sleep(LAG_INTERVAL_SECONDS)
+        node.metrics.loop_lag.observe(max(0.0, node.host.monotonic() - due_at))
+
+
 def configuration(
-    app: App, limits: Limits, rejected: dict[str, int], kind: type[uvicorn.Config] = uvicorn.Config
+    app: App,
+    limits: Limits,
+    rejected: dict[str, int],
+    kind: type[uvicorn.Config] = uvicorn.Config,
+    memory: MemoryBudget | None = None,
 ) -> uvicorn.Config:
     """Returns the uvicorn configuration that every port uses."""
     return kind(
         app,
-        http=protocol_for(limits, rejected),
+        http=protocol_for(limits, rejected, memory),
         ws="none",
         lifespan="off",
         interface="asgi3",

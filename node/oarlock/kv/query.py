@@ -131,6 +131,7 @@ def range_page(
     count_only: bool = False,
     revision: int | None = None,
     changes: int | None = None,
+    parts: int = 1,
 ) -> Page:
     """Returns a page of the keys that are in a range (see key_ranges.py) and sort after `after`.
 
@@ -139,7 +140,7 @@ def range_page(
 
     A page has at most `limit` keys and about PAGE_BYTES of keys and values. The first key is always included, even if
     that key and its value exceed PAGE_BYTES. Neither limit applies with `count_only`. Regardless of the options, at
-    most PAGE_STEPS keys are examined for one page.
+    most PAGE_STEPS keys are examined for one page. PAGE_BYTES and PAGE_STEPS are divided by `parts`.
 
     Raises Compacted or FutureRevision, or ValueError if `limit` is out of range.
     """
@@ -153,13 +154,13 @@ def range_page(
     if after >= range_start:
         start = escape(after) + AFTER_KEY
     items: list[KeyValue] = []
-    count = page_bytes = 0
+    count, page_bytes, max_bytes = 0, 0, PAGE_BYTES // parts
     last_processed = b""  # The last key that was fully processed, in escaped form. The next page starts after it.
 
     cursor = trees.txn.cursor(trees.named[KEYS])
     tree_key, meta = VERSIONS.seek(trees, cursor, start)
     check, check_steps = interruption.current.check, interruption.CHECK_STEPS if keys_only or count_only else 2
-    for step in range(1, PAGE_STEPS + 1):
+    for step in range(1, max(2, PAGE_STEPS // parts) + 1):
         if not step % check_steps:
             check()
         if not tree_key:
@@ -180,7 +181,7 @@ def range_page(
                 key = unescape(escaped)
                 value = b"" if keys_only else value_at(trees, tree_key, key, meta)
                 page_bytes += len(key) + len(value)
-                if count and (count == limit or page_bytes > PAGE_BYTES):
+                if count and (count == limit or page_bytes > max_bytes):
                     break
                 lease = lease_of(meta) if flags else 0
                 items.append(KeyValue(key, value, create_revision, revision_of(tree_key), version, lease))

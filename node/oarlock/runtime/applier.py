@@ -7,7 +7,7 @@ snapshot. The environment is the open LMDB database that holds the state. See sa
 Invariants:
 * Each entry is applied once, in log order. A swap waits for all earlier entries, and later entries wait for the swap.
 * Nothing else writes to the environment while a job's transaction is open or a swap is in progress.
-* When there is a backlog, at most one slice runs per event loop iteration, however often `run` is called.
+* A backlog is applied in steps of the scheduler, however often `run` is called (safety rule 53, fair sharing).
 * A job never continues past a checkpoint, which is a log index at which all members record a state hash for comparison.
   See safety rule 26 (state hash comparison).
 """
@@ -15,7 +15,6 @@ Invariants:
 from __future__ import annotations
 
 import asyncio
-import time
 from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager, suppress
@@ -30,8 +29,10 @@ from oarlock.machine.errors import DAMAGE_ERRORS, StateDamaged, StateOutOfSpace,
 from oarlock.machine.interface import MaintenanceLimits
 from oarlock.raft.types import Entry, SnapshotMeta
 from oarlock.runtime.replica.state_hash_comparison import job_length
+from oarlock.runtime.sharing.scheduler import APPLYING, STEP_SECONDS, Scheduler
 
-SLICE_SECONDS = 0.01
+SLICE_SECONDS = 0.01  # A job's first slice is longer than a step, because a job that needs more cannot share a commit.
+SMALL_BYTES = 4 << 10  # A single entry up to this size is applied immediately, even if other long work is waiting.
 APPLY_DELAY_SECONDS = 0.1  # the apply delay on a member whose clients are not reading or waiting for results
 WATCHED_DELAY_SECONDS = 0.002  # the apply delay on a member that has watchers
 # After one of these delays, the slice is kept short, because all followers start it at about the same time. The leader
@@ -44,7 +45,7 @@ LMDB copies each page that a transaction changes. If the writes are scattered ac
 whole backlog would copy most pages. The state file would then grow by twice the size of the B-tree that holds the keys.
 """
 FLUSH_SECONDS = 0.1  # the longest time for which jobs share a transaction
-MAINTAIN_SECONDS = 0.003
+MAINTAIN_SECONDS = 0.003  # This is also longer than a step, because each step of the sweep ends with a commit.
 PAUSE_POLL_SECONDS = 0.002
 NO_SPACE_SECONDS = 0.5  # the interval between retries while out of space; see rule 5 (disk failures and full disks)
 
@@ -72,11 +73,11 @@ class Applier:
         retire: Callable[[Environment], Awaitable[None]],
         on_swapped: Callable[[SnapshotMeta], None],
         on_failure: Callable[[BaseException], None],
-        work_clock: Callable[[], float] = time.perf_counter,
+        scheduler: Scheduler,
     ) -> None:
         self.environment = environment
         self._loop = loop
-        self._work_clock = work_clock
+        self._scheduler, self._work_clock = scheduler, scheduler.clock
         self._on_applied, self._on_failure = on_applied, on_failure
         self._swap, self._retire, self._on_swapped = swap, retire, on_swapped
         self._queue: deque[list[Entry] | StateSwap] = deque()
@@ -85,7 +86,8 @@ class Applier:
         self._job_started_at = 0.0
         self._swap_task: asyncio.Task[None] | None = None
         self._durable_markers = 0  # how many queued swaps, from the front, have a durable marker; see `add_swap`
-        self._next_run: asyncio.Handle | None = None  # the scheduled call of `_run`
+        self._next_run: asyncio.Handle | None = None  # the timer that calls `_run`
+        self._is_submitted = False  # whether the next slice is waiting in the scheduler
         self._is_delayed = False  # whether `_next_run` is a delayed call, which `run` may bring forward
         self._slice_seconds = SLICE_SECONDS
         self._closed = self._is_paused = False
@@ -137,22 +139,42 @@ class Applier:
     def idle(self) -> bool:
         return not self._queue and self._job is None and self._swap_task is None
 
-    def run(self) -> None:
+    @property
+    def is_working(self) -> bool:
+        return self._is_submitted
+
+    def run(self, *, is_urgent: bool = False) -> None:
         """Applies entries for one time slice, and schedules another slice if work remains.
 
         If `run_later` has delayed the next slice, this call runs that slice now. If the next slice is already scheduled
-        for another reason, this call does nothing.
+        for another reason, this call does nothing. While the scheduler is busy, only an urgent or small slice runs now.
         """
         self._slice_seconds = SLICE_SECONDS
         if self._next_run is not None and self._is_delayed:
             self._next_run.cancel()
-            self._next_run = None
-        if self._next_run is None:
-            self._run()
+            self._next_run, self._is_delayed = None, False
+        if self._next_run is None and not self._is_submitted:
+            if self._scheduler.is_busy and not is_urgent and not self._has_small_backlog():
+                self._submit()
+            else:
+                self._run()
+
+    def _has_small_backlog(self) -> bool:
+        head = self._queue[0] if len(self._queue) == 1 else None
+        return isinstance(head, list) and len(head) == 1 and len(head[0].data) <= SMALL_BYTES
+
+    def _submit(self) -> None:
+        if not self._is_submitted:
+            self._is_submitted = True
+            self._scheduler.submit(APPLYING, self._run_step)
+
+    def _run_step(self) -> None:
+        self._is_submitted = False
+        self.resume()
 
     def resume(self) -> None:
         """Continues after `is_held` was true, unless the next slice is already scheduled."""
-        if self._next_run is None:
+        if self._next_run is None and not self._is_submitted:
             self._run()
 
     def run_later(self, *, watched: bool) -> None:
@@ -160,7 +182,7 @@ class Applier:
 
         This is for entries that no local client is waiting for. See safety rule 27 (follower apply batching).
         """
-        if self._next_run is None:
+        if self._next_run is None and not self._is_submitted:
             self._is_delayed = True
             self._slice_seconds = DELAYED_SLICE_SECONDS
             self._next_run = self._loop.call_later(WATCHED_DELAY_SECONDS if watched else APPLY_DELAY_SECONDS, self._run)
@@ -193,7 +215,7 @@ class Applier:
             self._on_failure(e)
             return
         if not self._closed and (self._queue or self._job) and not self._must_wait:
-            self._next_run = self._loop.call_soon(self._run)
+            self._submit()
 
     def _flush_after(self, seconds: float) -> None:
         if self._flush_timer is not None:
@@ -307,6 +329,7 @@ class Applier:
             self.environment.flush()
 
     def _apply_slice(self) -> None:
+        slice_seconds = self._slice_seconds if self._job is None else STEP_SECONDS
         if self._job is None:
             head = self._queue.popleft()
             if isinstance(head, StateSwap):
@@ -320,7 +343,7 @@ class Applier:
             self._job = self.environment.begin(head, share=not self.out_of_space and self.may_share())
         pending = self.environment.pending
         has_joined = bool(pending.entries)  # Such a job gets a full slice, because it must start over if it needs more.
-        if self._job.run(SLICE_SECONDS if has_joined else self._slice_seconds, self._work_clock):
+        if self._job.run(SLICE_SECONDS if has_joined else slice_seconds, self._work_clock):
             results = self._job.commit()
             if pending.must_commit or (pending.entries and not has_joined):
                 self._flush_after(0 if pending.must_commit else FLUSH_SECONDS)
@@ -331,7 +354,9 @@ class Applier:
             # fails. The failure stops the member, as safety rule 34 (mixed versions) requires.
             if rest := entries[applied_count:]:
                 self._queue.appendleft(rest)
-            self._on_applied(entries[:applied_count], results, self._work_clock() - self._job_started_at)
+            if (seconds := self._work_clock() - self._job_started_at) > STEP_SECONDS:
+                self._scheduler.spend(seconds)
+            self._on_applied(entries[:applied_count], results, seconds)
 
     def _take_job_entries(self, head: list[Entry]) -> list[Entry]:
         """Returns the entries to apply in one transaction. They come from `head` first, and then from the queue.

@@ -11,11 +11,12 @@ from pathlib import Path
 from typing import Protocol
 
 from oarlock.machine.environment import Environment
-from oarlock.runtime.applier import JOB_BYTES, SLICE_SECONDS
+from oarlock.runtime.applier import JOB_BYTES
 from oarlock.runtime.errors import stopping, thread_failure_as_os_error
 from oarlock.runtime.injected_dependencies import Host
 from oarlock.runtime.log_tail import LogTail
 from oarlock.runtime.replica.state_hash_comparison import job_length
+from oarlock.runtime.sharing.scheduler import REBUILDING, STEP_SECONDS, Scheduler
 
 JOBS_PER_SYNC = 16  # One large sync at the end would delay the syncs of the log.
 
@@ -24,6 +25,7 @@ class CatchUpOwner(Protocol):
     """The part of the driver that `catch_up` uses."""
 
     host: Host
+    scheduler: Scheduler
     log_tail: LogTail
     halted: bool
 
@@ -38,11 +40,11 @@ async def catch_up(owner: CatchUpOwner, environment: Environment, target: Callab
     while (first := environment.applied.index + 1) <= (last := target()):
         entries = await owner.log_tail.read(first, JOB_BYTES)
         job = environment.begin(entries[: min(last + 1 - first, job_length(first))])
-        while not job.run(SLICE_SECONDS, owner.host.work_clock):  # noqa: ASYNC110
-            await asyncio.sleep(0)
+        while not job.run(STEP_SECONDS, owner.host.work_clock):
+            await owner.scheduler.turn(REBUILDING)
         job.commit()
         jobs += 1
-        await (asyncio.sleep(0) if jobs % JOBS_PER_SYNC else write_back(owner.host, environment.path))
+        await (owner.scheduler.turn(REBUILDING) if jobs % JOBS_PER_SYNC else write_back(owner.host, environment.path))
         if owner.halted:
             raise stopping()
 

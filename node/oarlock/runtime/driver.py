@@ -61,10 +61,13 @@ from oarlock.runtime.leader_state_requests import LeaderRequests
 from oarlock.runtime.log_tail import LogTail
 from oarlock.runtime.metrics import Counters
 from oarlock.runtime.replica.forwarding import ForwardSlot, PendingWrite, leader_requests_of
-from oarlock.runtime.replica.reads import PendingLeaderRequest
 from oarlock.runtime.replica.replica import Replica
 from oarlock.runtime.replica.types import IterationWork, ReadWaiter, ReplicaLimits, ResultWaiter
 from oarlock.runtime.settings import NodeSettings
+from oarlock.runtime.sharing.confirmed_reads import serve_reads
+from oarlock.runtime.sharing.scheduler import Scheduler
+from oarlock.runtime.sharing.usage import RequestUsage
+from oarlock.runtime.sharing.write_admission import SECONDS_PER_BYTE, SECONDS_PER_STEP, WriteAdmission
 from oarlock.runtime.snapshots.fetcher import Pace
 from oarlock.runtime.snapshots.installation import install
 from oarlock.runtime.snapshots.snapshotter import Snapshotter
@@ -108,9 +111,10 @@ class Driver:
         recovered: StartupState,
         callbacks: DriverCallbacks,
         host: Host,
+        scheduler: Scheduler,
     ) -> None:
         self.settings, self.machine, self.directory, self.metrics = settings, machine, directory, metrics
-        self.host = host
+        self.host, self.scheduler = host, scheduler
         self.now = host.monotonic
         self.loop = asyncio.get_running_loop()
         self.halted = False
@@ -137,7 +141,7 @@ class Driver:
             self.retire_state,
             self._on_swapped,
             self._apply_failed,
-            host.work_clock,
+            scheduler,
         )
         if not machine.class_version:  # Other threads read the state of a custom state machine.
             self._applier.may_share = lambda: not self.replica.reports.low_on_space
@@ -192,9 +196,24 @@ class Driver:
         """Whether the sweep lacks space, or depends on a checkpoint that is waiting for a full log."""
         return self._applier.no_space_to_maintain or (self.disk_full and self.checkpoints.waits_for_log)
 
-    def submit(self, command: Command, waiter: ResultWaiter | None, *, grows: bool) -> None:
-        writes = self.replica.writes
-        writes.submit(command, waiter, self.now(), grows=grows)
+    def submit(
+        self, command: Command, waiter: ResultWaiter | None, *, grows: bool, usage: RequestUsage | None = None
+    ) -> None:
+        """Queues a write. A client's write, which has `usage`, needs admission (safety rule 53, fair sharing)."""
+        writes, admission, now, seconds = self.replica.writes, self._admission, self.now(), 0.0
+        if usage is not None and waiter is not None:
+            seconds = usage.write_steps * SECONDS_PER_STEP + usage.request_bytes * SECONDS_PER_BYTE
+            if not admission.waiting:
+                if now >= admission.next_sample_at and not writes.in_flight_bytes:
+                    admission.start_sample(waiter, seconds, now)
+                if seconds > admission.free_seconds:
+                    admission.update(now)
+            if admission.waiting or seconds > admission.free_seconds:
+                admission.add(command, waiter, grows, usage, seconds, now)
+                self.wake()
+                return
+            admission.free_seconds -= seconds
+        writes.submit(command, waiter, now, grows=grows, seconds=seconds)
         if writes.has_first_batch:
             self._iterate()  # Start replicating this batch while the rest of a burst is still being parsed.
         elif not self._iteration_scheduled:
@@ -340,7 +359,7 @@ class Driver:
     def apply_now(self) -> None:
         """Applies committed entries for one time slice immediately, without a follower's usual delay."""
         if not self.halted and not self._applier.idle:
-            self._applier.run()
+            self._applier.run(is_urgent=True)
 
     def maintain(self, pinned: int | None) -> bool:
         if self.snapshots.copier.is_reading:  # No freed page could be reused, so the sweep would enlarge the file.
@@ -384,6 +403,7 @@ class Driver:
         if self.execution is not None:
             self.execution.stop()
         self.replica.stop()
+        self._admission.reject(stopping(), self.now())
         self._deliver(self.replica.outputs.take())
         self._leader_requests.stop(stopping())
         self._timer.cancel()
@@ -417,6 +437,8 @@ class Driver:
     def _run_iteration(self) -> None:
         """Handles all input since the last iteration as one batch. See safety rule 32 (entry batching)."""
         replica = self.replica
+        if self._admission.waiting:
+            self._admission.admit(self.now())
         if self.execution is not None:
             self.execution.step()
         now = self.now()
@@ -469,17 +491,12 @@ class Driver:
                 self.metrics.commands_refused += 1
             if waiter is not None and not waiter.done():
                 waiter.set_exception(error)
-        if work.readable:
-            index = self.environment.applied.index
-            leader_requests = []
-            with self.environment.share_reader():
-                for waiter in work.readable:
-                    if waiter.__class__ is PendingLeaderRequest:
-                        leader_requests.append(waiter.request)
-                    elif not waiter.done():
-                        waiter.set_result(index)
-            if leader_requests:
-                self._leader_requests.serve(leader_requests)
+        if self._admission.sample is not None:
+            self._admission.finish_sample(self.now())
+        if self._admission.waiting and (work.results or work.rejections):
+            self.wake()
+        if work.readable and (leader_requests := serve_reads(work.readable, self.environment, self.scheduler)):
+            self._leader_requests.serve(leader_requests)
 
     def _deadline(self) -> float:
         return self.replica.deadline
@@ -495,7 +512,7 @@ class Driver:
         except Exception as e:
             self._halt_on_error(e)
             return
-        if self.replica.has_work():
+        if self.replica.has_work() or self._admission.waiting:
             self.wake()
         else:
             self._changes.check_for_changes(self.core)
@@ -683,6 +700,7 @@ class Driver:
         limits = ReplicaLimits().for_execution() if self.machine.executes_since else ReplicaLimits()
         # Request numbers start at a random value. A late response to an earlier process then matches no new request.
         replica = Replica(core, self.now(), limits, first_number=self.host.rng.getrandbits(56))
+        self._admission: WriteAdmission = WriteAdmission(replica, self.settings.admission_seconds)
         replica.supported_version, replica.class_version = self.machine.version, self.machine.class_version
         replica.holds_version = self.settings.hold_cluster_version
         replica.executes_since = self.machine.executes_since

@@ -22,6 +22,7 @@ from oarlock.runtime.driver import Driver
 from oarlock.runtime.errors import DamagedState, RequestError
 from oarlock.runtime.node_state import DiskUsage, NodeState, ReportedProblems
 from oarlock.runtime.replica.state_hash_comparison import DivergenceFinding
+from oarlock.runtime.sharing.scheduler import REBUILDING, STEP_SECONDS, SWEEPING
 from oarlock.runtime.snapshots.schedule import LogBytes
 from oarlock.runtime.space_reserve import reserve_space
 from oarlock.runtime.status import why_version_waits
@@ -31,6 +32,7 @@ from oarlock.storage.wal import Wal
 # only after this many housekeeping rounds.
 DELAYED_ROUNDS = 5
 MEASURING_SECONDS = 0.02  # the budget of each round for page faults, while the leader measures the size of the history
+SWEEP_RETRY_SECONDS = 0.5  # Under a flood of writes, the sweep looks for gaps between apply jobs for this long.
 
 
 async def run_housekeeping(node: NodeState) -> None:
@@ -178,9 +180,14 @@ async def _maintain_machine(node: NodeState, driver: Driver) -> None:
     driver.state_repair.offer()
     _propose_housekeeping(node.reported, driver)
     await _dry_run_migration(node.reported, driver)
-    await driver.checkpoints.pace()
-    while not node.stopping and node.maintain():
+    retry_until = driver.now() + SWEEP_RETRY_SECONDS
+    while True:
         await driver.checkpoints.pace()
+        await node.scheduler.turn(SWEEPING)
+        if driver.applier.is_working and driver.now() < retry_until:
+            await asyncio.sleep(STEP_SECONDS)
+        elif node.stopping or not node.maintain():
+            return
 
 
 async def _schedule_defragmentation(node: NodeState, driver: Driver) -> None:
@@ -203,7 +210,7 @@ async def _dry_run_migration(reported: ReportedProblems, driver: Driver) -> None
     try:
         with environment.reader() as trees:
             for _ in driver.machine.dry_run_migration(trees, driver.core.next_time_ms):
-                await asyncio.sleep(0)
+                await driver.scheduler.turn(REBUILDING)
     except Exception as error:
         if driver.environment is environment and not driver.halted and not isinstance(error, DamagedState):
             reported.failed_migration = version

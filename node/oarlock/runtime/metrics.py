@@ -69,6 +69,28 @@ class Counters:
         "Time from the loss of a leader until the member learned of the next leader. The wait for the first leader "
         "after the member's start is not included.",
     )
+    loop_iteration: Histogram = metric_field(
+        Histogram,
+        Section.HTTP,
+        "oarlock_event_loop_iteration_seconds",
+        "histogram",
+        "Duration of the event loop's iterations while long work, such as a large list, is waiting.",
+    )
+    loop_lag: Histogram = metric_field(
+        Histogram,
+        Section.HTTP,
+        "oarlock_event_loop_lag_seconds",
+        "histogram",
+        "Delay of a timer that is due ten times a second. It shows a blocked event loop, whatever the cause.",
+    )
+    slow_requests: int = metric_field(
+        int,
+        Section.HTTP,
+        "oarlock_slow_requests_total",
+        "counter",
+        "Requests that took longer than 500 ms, excluding streams, long polls and waiting locks.",
+        unit="requests",
+    )
     commit_latency: Histogram = metric_field(
         Histogram,
         Section.REPLICATION,

@@ -43,6 +43,7 @@ from oarlock.runtime.leadership_handover import finish_writes, transfer_leadersh
 from oarlock.runtime.node_state import NodeState
 from oarlock.runtime.replica.types import ResultWaiter
 from oarlock.runtime.settings import NodeSettings
+from oarlock.runtime.sharing.usage import RequestUsage
 from oarlock.runtime.startup.crash_recovery import StartupState, recover
 from oarlock.runtime.startup.log_summary import LogSummary, summarize_log
 from oarlock.runtime.status import NodeStatus, is_ready, status_of
@@ -259,6 +260,7 @@ class Node(NodeState):
                         recovered=recovered,
                         callbacks=callbacks,
                         host=self.host,
+                        scheduler=self.scheduler,
                     )
                 except OSError as e:
                     if not machine_errors.out_of_space(e):
@@ -332,30 +334,41 @@ class Node(NodeState):
     # -- clients ----------------------------------------------------------------------------------------------------
 
     def propose(
-        self, payload: bytes, key: str = "", fingerprint: bytes = b"", *, grows: bool = True, by: int = MEMBER
+        self,
+        payload: bytes,
+        key: str = "",
+        fingerprint: bytes = b"",
+        *,
+        grows: bool = True,
+        by: int = MEMBER,
+        usage: RequestUsage | None = None,
     ) -> asyncio.Future[Result]:
         """Submits a command through the leader. The future resolves to the Result or raises RequestError.
 
-        `by` identifies the authentication token of the client that sent the command. Omit `by` for a command that the
-        member itself issues.
+        `by` identifies the authentication token of the client that sent the command. Omit `by` and `usage` for a
+        command that the member itself issues.
         """
-        return self.propose_command(self.auth.state.build_command(by, payload, key, fingerprint), grows=grows)
+        return self.propose_command(
+            self.auth.state.build_command(by, payload, key, fingerprint), grows=grows, usage=usage
+        )
 
-    def propose_command(self, command: Command, *, grows: bool) -> asyncio.Future[Result]:
+    def propose_command(
+        self, command: Command, *, grows: bool, usage: RequestUsage | None = None
+    ) -> asyncio.Future[Result]:
         future: asyncio.Future[Result] = self.loop.create_future()
         try:
-            self.submit(command, future, grows=grows)
+            self.submit(command, future, grows=grows, usage=usage)
         except RequestError as e:
             future.set_exception(e)
         return future
 
-    def submit(self, command: Command, waiter: ResultWaiter, *, grows: bool) -> None:
+    def submit(self, command: Command, waiter: ResultWaiter, *, grows: bool, usage: RequestUsage | None = None) -> None:
         """Submits a command through the leader. `waiter` receives the Result or a RequestError.
 
         If this method raises RequestError, `waiter` is never called.
         """
         try:
-            self.active_driver().submit(command, waiter, grows=grows)
+            self.active_driver().submit(command, waiter, grows=grows, usage=usage)
         except RequestError:
             self.metrics.commands_refused += 1
             raise

@@ -27,6 +27,9 @@ from oarlock.runtime.metrics import Counters
 from oarlock.runtime.pins import Pins
 from oarlock.runtime.replica.types import ReadWaiter
 from oarlock.runtime.settings import NodeSettings
+from oarlock.runtime.sharing.load import LoadTable
+from oarlock.runtime.sharing.memory import MemoryBudget
+from oarlock.runtime.sharing.scheduler import Scheduler
 from oarlock.runtime.startup.data_origin import foreign_origin
 from oarlock.runtime.startup.log_summary import LogSummary
 from oarlock.storage.directory import DataDirectory
@@ -105,6 +108,9 @@ class NodeState:
         self.directory = directory
         self.loop = asyncio.get_running_loop()
         self.metrics = Counters()
+        self.scheduler = Scheduler(self.loop, host.work_clock, self.metrics)
+        self.memory = MemoryBudget(settings.request_memory_bytes)
+        self.load = LoadTable(self.metrics, host.wall_ms)
         self.tokens = ClusterTokens(settings.token, *settings.accepted_tokens)
         self.credentials: Credentials | None = None  # for TLS
         self._on_fatal = on_fatal

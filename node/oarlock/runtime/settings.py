@@ -12,6 +12,7 @@ from pathlib import Path
 from oarlock.cluster_scope import scope_of
 
 DEFAULT_KEEP_REVISIONS = 10_000
+DEFAULT_REQUEST_MEMORY_BYTES = 512 << 20  # the memory budget of a member whose memory is not limited
 
 
 class RetainSnapshots(StrEnum):
@@ -69,6 +70,8 @@ class NodeSettings:
     # A member defragments automatically if most of its state file, and at least this much, has been free for this long.
     defragment_min_bytes: int = 256 << 20
     defragment_after_seconds: float = 600.0
+    admission_seconds: float = 4.0  # how long a write may wait for admission; less than the request timeout
+    request_memory_bytes: int = DEFAULT_REQUEST_MEMORY_BYTES  # the memory budget; see safety rule 53 (fair sharing)
 
     @property
     def effective_scope(self) -> str:

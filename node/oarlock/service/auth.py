@@ -53,6 +53,7 @@ class Caller(NamedTuple):
     number: int
     permissions: Permissions | None
     lacks_certificate: bool = False
+    name: str = ""  # the name of the token
 
     def check_read(self, key: bytes) -> None:
         if self.permissions is not None and not self.permissions.may_read(key):
@@ -177,7 +178,8 @@ class Authenticator:
             token = auth.find(secret, node.host.wall_ms()) if secret is not None else None
         if token is None:
             return None
-        return Caller(token.number, token.rights, node.auth.has_client_ca and not is_from_client_ca(certificate_name))
+        lacks_certificate = node.auth.has_client_ca and not is_from_client_ca(certificate_name)
+        return Caller(token.number, token.rights, lacks_certificate, token.name)
 
 
 def can_check_tokens(node: Node) -> bool:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 from hashlib import blake2b
+from typing import Final
 
 from oarlock.kv import encode_delete, encode_put
 from oarlock.kv.commands import DeleteRange, RangePut
@@ -12,14 +13,20 @@ from oarlock.kv.key_ranges import ONE_KEY
 from oarlock.machine import Status
 from oarlock.machine.idempotency import uuid7_ms
 from oarlock.runtime.errors import RequestError
+from oarlock.runtime.sharing.memory import out_of_memory
+from oarlock.runtime.sharing.usage import RequestUsage
 from oarlock.service.auth import Caller
 from oarlock.service.consensus import Consensus
 from oarlock.service.context import RequestContext
 from oarlock.service.deadlines import DeadlineExceeded
 from oarlock.service.errors import check_ok, invalid_argument
 from oarlock.service.keys import put_result
+from oarlock.service.long_operations import complete
 from oarlock.service.txn.plans import TxnRequest, TxnStep, check_permissions
 from oarlock.service.types import DeleteResult, PutResult
+
+WRITE_BYTES: Final = 3 << 10  # the memory of the task for one write
+STEP_WRITES: Final = 64
 
 
 class Batches:
@@ -31,13 +38,23 @@ class Batches:
     ) -> list[PutResult | DeleteResult | RequestError | DeadlineExceeded]:
         """Proposes unconditional puts and deletes together. Each succeeds or fails independently of the others."""
         writes = check_batch(context.caller, steps)
-        return await asyncio.gather(*(self._write(context, position, write) for position, write in enumerate(writes)))
+        usage, tasks = context.usage, []
+        usage.key, usage.keys = writes[0].key if writes else b"", len(writes)
+        if not usage.reserve(len(writes) * WRITE_BYTES):
+            raise out_of_memory()
+        for position, write in enumerate(writes):
+            if position % STEP_WRITES == STEP_WRITES - 1:
+                await self._consensus.node.scheduler.turn(usage.flow)
+            tasks.append(asyncio.create_task(self._write(context, position, write)))
+        return await asyncio.gather(*tasks)
 
     async def _write(
         self, batch: RequestContext, position: int, write: RangePut | DeleteRange
     ) -> PutResult | DeleteResult | RequestError | DeadlineExceeded:
         key = batch.idempotency_key and _key_within_batch(batch.idempotency_key, position)
         context, propose = RequestContext(batch.caller, key, batch.fence), self._consensus.propose
+        usage = batch.usage
+        context.usage = RequestUsage(usage.account, usage.flow, request_bytes=usage.request_bytes // usage.keys)
         try:
             if isinstance(write, RangePut):
                 return put_result(write.key, await propose(context, encode_put(write.key, write.value), grows=True))
@@ -47,11 +64,13 @@ class Batches:
             return DeleteResult(1, check_ok(result).revision)
         except (RequestError, DeadlineExceeded) as error:
             return error.with_traceback(None)
+        finally:  # The batch takes as long as its last write.
+            usage.queue_seconds, usage.raft_seconds = context.usage.queue_seconds, context.usage.raft_seconds
 
 
 def check_batch(caller: Caller, steps: Sequence[TxnStep]) -> list[RangePut | DeleteRange]:
     if caller.permissions is not None:
-        check_permissions(TxnRequest((), steps), caller)
+        complete(check_permissions(TxnRequest((), steps), caller))
     writes: list[RangePut | DeleteRange] = []
     for position, step in enumerate(steps):
         if not (

@@ -17,7 +17,7 @@ from oarlock.kv.query import PAGE_STEPS
 from oarlock.machine import Trees
 from oarlock.service.consensus import Consensus
 from oarlock.service.context import RequestContext
-from oarlock.service.long_operations import FairQueue, WaitForDisconnect, WaitingClient
+from oarlock.service.long_operations import LongOperation, WaitForDisconnect, share_loop
 from oarlock.service.types import LINEARIZABLE
 
 MAX_EXAMINED: Final = 8 * PAGE_STEPS
@@ -30,8 +30,8 @@ class KeyHistory(NamedTuple):
 
 
 class Browsing:
-    def __init__(self, consensus: Consensus, queue: FairQueue) -> None:
-        self._consensus, self._node, self._queue = consensus, consensus.node, queue
+    def __init__(self, consensus: Consensus) -> None:
+        self._consensus, self._node = consensus, consensus.node
 
     async def level(
         self, context: RequestContext, prefix: bytes, start: bytes, limit: int, disconnect: WaitForDisconnect
@@ -42,25 +42,28 @@ class Browsing:
         latest state, so one page can reflect several revisions. The page ends once `MAX_EXAMINED` keys have been
         examined. A short or empty page is therefore not necessarily the last page.
         """
+        context.usage.key = prefix
         context.caller.check_read(prefix)
         await self._consensus.wait_until_fresh(context, LINEARIZABLE)
         entries: list[KeySummary | Group] = []
         examined, previews = 0, PreviewReader()
-        with WaitingClient(disconnect, self._queue) as client:
+        with LongOperation(self._node.scheduler, context.usage, disconnect) as operation:
             while True:
+                await operation.share_loop()
                 part, previews = await self._node.cold_reads.run(
                     _level, self._reader, prefix, start, limit - len(entries), previews
                 )
                 entries += part.entries
-                examined += part.examined
+                context.usage.keys = examined = examined + part.examined
                 if part.next_start is None or part.examined < PAGE_STEPS or examined >= MAX_EXAMINED:
                     return Level(entries, part.next_start, examined)
                 start = part.next_start
-                await client.yield_to_others()
 
     async def history(self, context: RequestContext, key: bytes, before: int | None, limit: int) -> KeyHistory:
+        context.usage.key = key
         context.caller.check_read(key)
         await self._consensus.wait_until_fresh(context, LINEARIZABLE)
+        await share_loop(self._node.scheduler, context.usage)
         changes = await self._node.cold_reads.run(browsing.list_versions, self._reader, key, before, limit + 1)
         with self._reader() as trees:
             return KeyHistory(changes[:limit], len(changes) > limit, read_metadata(trees).floor)
@@ -71,6 +74,7 @@ class Browsing:
         """Returns the held locks that the caller may see, and the name at which the next page starts, if any."""
         await self._consensus.wait_until_fresh(context, LINEARIZABLE)
         ranges = browsing.visible_lock_names(context.caller.permissions, prefix)
+        await share_loop(self._node.scheduler, context.usage)
         held_locks = await self._node.cold_reads.run(browsing.list_locks, self._reader, ranges, start, limit + 1)
         return held_locks[:limit], held_locks[limit].name if len(held_locks) > limit else None
 

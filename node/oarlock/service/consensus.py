@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 from functools import partial
 from hashlib import blake2b
+from time import perf_counter
 from typing import Any, Protocol, TypeVar
 
 from oarlock.cluster_versions import TRANSACTIONS_SINCE
@@ -17,6 +18,7 @@ from oarlock.machine import Result, Status
 from oarlock.machine.command import ANYBODY, MEMBER, Command
 from oarlock.runtime.cold_reads import ColdRead
 from oarlock.runtime.node import Node
+from oarlock.runtime.sharing.usage import RequestUsage
 from oarlock.service.auth import ANONYMOUS, check_still_valid
 from oarlock.service.context import RequestContext
 from oarlock.service.deadlines import DeadlineExceeded, Deadlines
@@ -34,6 +36,8 @@ class Callback(Protocol):
 
     `set_result` receives the raw result, and must decode it with the operation's `finish` function.
     """
+
+    usage: RequestUsage
 
     def done(self) -> bool: ...
     def set_result(self, result: Any) -> None: ...
@@ -61,10 +65,11 @@ class Consensus:
         """
         node = self.node
         self.deadlines.watch(callback)
+        callback.usage.is_prepared = True
         if type(operation) is PreparedWrite:
             token_number = operation.token_number if node.auth.state.on else ANYBODY
             command = Command(operation.payload, operation.idempotency_key, operation.fingerprint, token_number)
-            node.submit(command, callback, grows=True)
+            node.submit(command, callback, grows=True, usage=callback.usage)
         elif type(operation) is PreparedKeepalive:
             node.ask_leader_for(operation.request, callback, operation.token_number)
         else:
@@ -81,9 +86,21 @@ class Consensus:
         if isinstance(operation, PreparedKeepalive):
             return operation.finish(await self.keep_alive(context, operation.request))
         proposed = self.node.propose(
-            operation.payload, operation.idempotency_key, operation.fingerprint, by=operation.token_number
+            operation.payload,
+            operation.idempotency_key,
+            operation.fingerprint,
+            by=operation.token_number,
+            usage=context.usage,
         )
-        return operation.finish(await self.deadlines.wait(proposed))
+        return operation.finish(await self._wait(context.usage, proposed))
+
+    async def _wait(self, usage: RequestUsage, result: asyncio.Future[T]) -> T:
+        """Waits for the cluster, and records that time, except for the part in which a write waited for admission."""
+        started_at, queued_before = perf_counter(), usage.queue_seconds
+        try:
+            return await self.deadlines.wait(result)
+        finally:
+            usage.raft_seconds += perf_counter() - started_at - (usage.queue_seconds - queued_before)
 
     # -- writes -----------------------------------------------------------------------------------------------------
 
@@ -103,8 +120,8 @@ class Consensus:
             check_version(self.node)
         payload = fenced(context, payload)
         key, digest = idempotency_of(context, payload if identity is None else fenced(context, identity))
-        proposed = self.node.propose(payload, key, digest, grows=grows, by=context.caller.number)
-        result = await self.deadlines.wait(proposed)
+        proposed = self.node.propose(payload, key, digest, grows=grows, by=context.caller.number, usage=context.usage)
+        result = await self._wait(context.usage, proposed)
         if result.status in (Status.OK, Status.CREATED):
             context.took_effect = True
         return result
@@ -122,7 +139,7 @@ class Consensus:
     async def keep_alive(self, context: RequestContext, request: bytes) -> Result:
         """Sends a client's keepalive. A keepalive that times out may still renew the lease."""
         try:
-            result = await self.deadlines.wait(self.node.ask_leader(request, context.caller.number))
+            result = await self._wait(context.usage, self.node.ask_leader(request, context.caller.number))
         except DeadlineExceeded:
             context.took_effect = True
             raise
@@ -142,7 +159,7 @@ class Consensus:
         if freshness.stale:
             self.node.apply_now()
         else:
-            await self.read_barrier()
+            await self._wait(context.usage, self.node.read())
         if freshness.min_revision is not None:
             await self.wait_for_revision(freshness.min_revision)
         if context.caller is not ANONYMOUS or auth is not self.node.auth.state:

@@ -12,11 +12,12 @@ from oarlock.kv.revision_hash import RevisionHasher
 from oarlock.machine import Status
 from oarlock.machine.interruption import ReadInterrupted, interruptible
 from oarlock.runtime.cold_reads import FaultBudget
+from oarlock.runtime.sharing.scheduler import SWEEPING
 from oarlock.service.auth import audit
 from oarlock.service.consensus import Consensus
 from oarlock.service.context import RequestContext
 from oarlock.service.errors import ServiceError, check_ok
-from oarlock.service.long_operations import FairQueue, WaitForDisconnect, WaitingClient
+from oarlock.service.long_operations import LongOperation, WaitForDisconnect, WaitingClient
 from oarlock.service.reads.ranges import check_revision
 
 SWEEP_RETRY_SECONDS: Final = 0.01  # the polling interval while a pin or other work delays the sweep
@@ -31,8 +32,8 @@ class RevisionHash:
 
 
 class History:
-    def __init__(self, consensus: Consensus, queue: FairQueue) -> None:
-        self._consensus, self._node, self._queue = consensus, consensus.node, queue
+    def __init__(self, consensus: Consensus) -> None:
+        self._consensus, self._node = consensus, consensus.node
 
     async def compact(self, context: RequestContext, revision: int) -> int:
         """Discards the history before `revision`, and returns the store's revision.
@@ -60,10 +61,11 @@ class History:
         The duration depends on the amount of history, so there is no deadline. Raises Disconnected or RequestError.
         """
         node = self._node
-        with WaitingClient(disconnect, self._queue) as client:
+        with WaitingClient(disconnect) as client:
             while not self._is_swept(revision):
+                await node.scheduler.turn(SWEEPING)
                 if node.maintain():
-                    await client.yield_to_others()
+                    await client.check_connection()
                 elif not self._is_swept(revision):
                     await client.wait(node.loop.create_future(), node.loop.time() + SWEEP_RETRY_SECONDS)
 
@@ -79,12 +81,15 @@ class History:
         hasher = RevisionHasher(revision if revision > 0 else current)
         check_revision(node, hasher.revision)
         budget = FaultBudget(node.host)
-        with node.pins.hold(hasher.revision) as pin, WaitingClient(disconnect, self._queue) as client:
+        with (
+            node.pins.hold(hasher.revision) as pin,
+            LongOperation(node.scheduler, context.usage, disconnect) as operation,
+        ):
             while True:
+                await operation.share_loop()
                 with pin.reader() as trees, suppress(ReadInterrupted):  # The hasher keeps its progress.
                     if interruptible(budget.check, hasher.step, trees):
                         return RevisionHash(hasher.value, hasher.revision, floor, current)
-                await client.yield_to_others()
 
     def _compact_revision(self) -> int:
         with self._node.environment.reader() as trees:

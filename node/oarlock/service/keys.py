@@ -21,6 +21,7 @@ from oarlock.kv.query import version_from
 from oarlock.machine import Result, Status
 from oarlock.machine.auth import AuthState
 from oarlock.machine.errors import DAMAGE_ERRORS
+from oarlock.runtime.sharing.write_admission import RANGE_STEPS
 from oarlock.service.auth import Caller, check_still_valid
 from oarlock.service.consensus import Consensus, check_version, fenced, idempotency_of
 from oarlock.service.context import RequestContext
@@ -53,6 +54,7 @@ class Keys:
         conditions: Conditions = UNCONDITIONAL,
         lease: LeaseOption | None = None,
     ) -> PreparedWrite[PutResult]:
+        context.usage.key, context.usage.keys = key, 1
         caller = context.caller
         if caller.permissions is not None:
             caller.check_write(key)
@@ -76,6 +78,7 @@ class Keys:
         self, context: RequestContext, key: bytes, revision: int | None = None
     ) -> PreparedRead[KeyValue | None]:
         """Prepares a read. Its result is None if the key does not exist, or did not exist at `revision`."""
+        context.usage.key, context.usage.keys = key, 1
         caller = context.caller
         if caller.permissions is not None:
             caller.check_read(key)
@@ -108,6 +111,7 @@ class Keys:
         disconnect: WaitForDisconnect,
     ) -> bool:
         """Returns True as soon as the key has changed after `seen_revision`, or False when the time is up."""
+        context.usage.key, context.usage.waits_on_purpose = key, True
         context.caller.check_read(key)
         await self._consensus.wait_until_fresh(context, freshness)
         deadline = self._node.loop.time() + seconds
@@ -139,6 +143,7 @@ class Keys:
     async def delete(
         self, context: RequestContext, key: bytes, conditions: Conditions = UNCONDITIONAL, *, missing_ok: bool = False
     ) -> DeleteResult:
+        context.usage.key, context.usage.keys = key, 1
         context.caller.check_write(key)
         if not conditions.compares:
             result = await self._consensus.propose(context, encode_delete(key, conditions.if_match), grows=False)
@@ -155,11 +160,13 @@ class Keys:
         return DeleteResult(number, result.revision)
 
     async def delete_prefix(self, context: RequestContext, prefix: bytes) -> DeleteResult:
+        context.usage.key, context.usage.write_steps = prefix, RANGE_STEPS
         context.caller.check_write(prefix)
         check_version(self._node)
         command = encode(Txn((), (DeleteKeys(prefix, prefix=True),)))
         result = check_ok(await self._consensus.propose(context, command, grows=False))
         _, count = numbers_of(result.body)
+        context.usage.keys = count
         return DeleteResult(count, result.revision)
 
 

@@ -77,6 +77,7 @@ class Locks:
         caller then remains in the lock's queue. To continue waiting, call this method again and pass the queue entry as
         `resume`.
         """
+        context.usage.key = request.name
         context.caller.check_lock(request.name)
         check_version(self._node)
         now = self._node.loop.time()
@@ -86,11 +87,12 @@ class Locks:
         with WaitingClient(disconnect) as client:
             try:
                 if first and not may_come_back:
-                    await client.yield_to_others()
+                    await client.check_connection()
                     return LockResult(True, entry.token, entry.lease, entry_revision)
                 if resume:
                     context.took_effect = True  # The queue entry of the earlier request may still get the lock.
                     await self._resume(request, entry)
+                context.usage.waits_on_purpose = not first
                 held_at = await self._wait(request, entry, entry_revision, client, deadline, return_at, context.caller)
             except (Disconnected, RequestError, DeadlineExceeded) as error:
                 is_sent_away = isinstance(error, RequestError) and error.code == "stopping"
@@ -189,7 +191,7 @@ class Locks:
         self, request: LockRequest, entry: QueueEntry, client: WaitingClient, caller: Caller
     ) -> int:
         while True:
-            await client.yield_to_others()
+            await client.check_connection()
             try:
                 result = await self._propose(Hold(request.name, entry.token, request.ttl_ms), caller.number)
                 break
@@ -203,7 +205,7 @@ class Locks:
             raise error_for(result)
         if result.status == Status.STALE_FENCE:
             raise _entry_lost_error()
-        await client.yield_to_others()
+        await client.check_connection()
         return result.revision
 
     async def _propose(self, command: Hold | Leave, token_number: int = MEMBER) -> Result:

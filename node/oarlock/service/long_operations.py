@@ -1,103 +1,86 @@
-"""Shares the event loop fairly among long operations, and stops an operation when its client disconnects."""
+"""Lets a long request share the event loop and the memory, and stops it when its client disconnects."""
 
 from __future__ import annotations
 
 import asyncio
-from collections import deque
-from collections.abc import Callable, Coroutine
-from typing import Any, TypeAlias, TypeVar
+from collections.abc import Callable, Coroutine, Generator
+from time import perf_counter
+from typing import Any, Self, TypeAlias, TypeVar
+
+from oarlock.runtime.sharing.memory import Grant
+from oarlock.runtime.sharing.scheduler import Scheduler
+from oarlock.runtime.sharing.usage import RequestUsage
 
 T = TypeVar("T")
 
 WaitForDisconnect: TypeAlias = Callable[[], Coroutine[Any, Any, None]]
 """A coroutine function, supplied by the protocol, that returns when the client has disconnected."""
 
+Steps: TypeAlias = Generator[None, None, T]
+"""A computation that yields wherever it can be interrupted."""
+
 
 class Disconnected(Exception):
     """The client disconnected, so nobody is waiting for a response."""
 
 
-class FairQueue:
-    """Makes long operations take turns, so that only one of them runs a step in each iteration of the event loop.
-
-    Without this queue, all long operations would run a step in every iteration, and would delay short requests.
-    """
-
-    def __init__(self) -> None:
-        self._waiting: deque[asyncio.Future[None]] = deque()
-        self._handle: asyncio.Handle | None = None
-
-    @property
-    def busy(self) -> bool:
-        return self._handle is not None
-
-    def occupy(self) -> None:
-        """Records that slow work has already run in this event loop iteration.
-
-        Call this method after slow work that bypassed the queue. The operations in the queue then wait for a later
-        iteration.
-        """
-        if self._handle is None:
-            self._handle = asyncio.get_running_loop().call_soon(self._grant)
-
-    async def next(self) -> None:
-        loop = asyncio.get_running_loop()
-        if self._handle is None:
-            self._handle = loop.call_soon(self._grant)
-            await asyncio.sleep(0)
-            return
-        future: asyncio.Future[None] = loop.create_future()
-        self._waiting.append(future)
-        await future
-
-    def _grant(self) -> None:
-        self._handle = None
-        while self._waiting:
-            future = self._waiting.popleft()
-            if not future.done():  # The future is canceled if its client has disconnected.
-                future.set_result(None)
-                self._handle = asyncio.get_running_loop().call_soon(self._grant)
-                return
+def complete(steps: Steps[T]) -> T:
+    """Runs a computation that is known to be short."""
+    try:
+        while True:
+            next(steps)
+    except StopIteration as end:
+        result: T = end.value
+        return result
 
 
-class WorkerThread:
-    """Runs slow pure functions outside the event loop. They run one at a time, so they cannot fill the thread pool."""
+async def share_loop(scheduler: Scheduler, usage: RequestUsage) -> None:
+    """Waits for the request's turn, unless its current step still has time. Call this before each piece of work."""
+    if not scheduler.has_time():
+        started_at = perf_counter()
+        await scheduler.turn(usage.flow)
+        usage.queue_seconds += perf_counter() - started_at
 
-    def __init__(self) -> None:
-        self._lock = asyncio.Lock()
 
-    async def run(self, function: Callable[[], T]) -> T:
-        async with self._lock:
-            return await asyncio.to_thread(function)
+async def run_steps(scheduler: Scheduler, usage: RequestUsage, steps: Steps[T]) -> T:
+    """Runs a computation of any length. Its first step runs immediately."""
+    try:
+        while True:
+            next(steps)
+            await share_loop(scheduler, usage)
+    except StopIteration as end:
+        result: T = end.value
+        return result
 
 
 class WaitingClient:
-    """A context manager that lets a long operation notice that its client has disconnected.
+    """A context manager that lets a request notice that its client has disconnected.
 
     Its methods raise Disconnected once the client has disconnected.
     """
 
-    def __init__(self, disconnect: WaitForDisconnect, queue: FairQueue | None = None) -> None:
-        self._disconnect, self._queue = disconnect, queue or FairQueue()
+    def __init__(self, disconnect: WaitForDisconnect) -> None:
+        self._disconnect = disconnect
         self._disconnected: asyncio.Task[None] | None = None
 
-    def __enter__(self) -> WaitingClient:
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *_: object) -> None:
         if self._disconnected is not None:
             self._disconnected.cancel()
 
-    async def yield_to_others(self) -> None:
+    async def check_connection(self) -> None:
+        """Takes one event loop iteration."""
         disconnected = self._watch_connection()
-        await self._queue.next()
+        await asyncio.sleep(0)
         if disconnected.done():
             raise Disconnected
 
-    async def wait(self, future: asyncio.Future[None], deadline: float) -> bool:
+    async def wait(self, future: asyncio.Future[None], deadline: float | None) -> bool:
         """Returns True if the future completes before `deadline`, which is a time on the event loop's clock."""
         disconnected = self._watch_connection()
-        seconds = max(0.0, deadline - asyncio.get_running_loop().time())
+        seconds = None if deadline is None else max(0.0, deadline - asyncio.get_running_loop().time())
         await asyncio.wait((future, disconnected), timeout=seconds, return_when=asyncio.FIRST_COMPLETED)
         if disconnected.done():
             raise Disconnected
@@ -107,3 +90,45 @@ class WaitingClient:
         if self._disconnected is None:
             self._disconnected = asyncio.create_task(self._disconnect())
         return self._disconnected
+
+
+class LongOperation(WaitingClient):
+    """A request that works in steps (safety rule 53, fair sharing). Leaving the `with` block releases its memory."""
+
+    def __init__(self, scheduler: Scheduler, usage: RequestUsage, disconnect: WaitForDisconnect) -> None:
+        super().__init__(disconnect)
+        self._scheduler, self.usage = scheduler, usage
+        self._grant: Grant | None = None
+        self._has_had_turn = False
+
+    def __exit__(self, *_: object) -> None:
+        super().__exit__()
+        if self._grant is not None:
+            self._grant.release()
+            self._grant, self.usage.has_grant = None, False
+
+    async def share_loop(self) -> None:
+        """Call this method before each piece of work, which should take about a millisecond or less."""
+        if self._has_had_turn:  # Most requests need only one step, which is cheaper than watching the connection.
+            self._watch_connection()
+        self._has_had_turn = True
+        await share_loop(self._scheduler, self.usage)
+        if self._disconnected is not None and self._disconnected.done():
+            raise Disconnected
+
+    def request_memory(self, size_bytes: int) -> bool:
+        """Asks for working memory. If the result is False, drop all data, and call `wait_for_memory`.
+
+        Only a request's first call counts, because two requests that hold memory must not wait for each other.
+        """
+        if not self.usage.has_grant:
+            self._grant, self.usage.has_grant = Grant(self.usage.account, size_bytes), True
+        return self._grant is None or self._grant.ready.done()
+
+    async def wait_for_memory(self) -> None:
+        assert self._grant is not None, "call request_memory first"
+        started_at = perf_counter()
+        try:
+            await self.wait(self._grant.ready, None)
+        finally:
+            self.usage.memory_seconds += perf_counter() - started_at

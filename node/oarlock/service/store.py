@@ -10,7 +10,6 @@ from oarlock.service.history import History
 from oarlock.service.keys import Keys
 from oarlock.service.leases import Leases
 from oarlock.service.locks import Locks
-from oarlock.service.long_operations import FairQueue
 from oarlock.service.reads.ranges import Ranges
 from oarlock.service.txn.transactions import Transactions
 from oarlock.service.watch.hub import WatchHub
@@ -23,12 +22,11 @@ class Store:
         self.consensus = consensus
         self.watches = WatchHub(consensus.node)
         self.keys = Keys(consensus, self.watches)
-        queue = FairQueue()  # Long reads of all kinds take turns, so that their steps do not add up.
-        self.ranges = Ranges(consensus, queue)
+        self.ranges = Ranges(consensus)
         self.transactions = Transactions(consensus, self.ranges)
         self.batches = Batches(consensus)
-        self.history = History(consensus, queue)
-        self.browsing = Browsing(consensus, queue)
+        self.history = History(consensus)
+        self.browsing = Browsing(consensus)
         self.leases = Leases(consensus)
         self.locks = Locks(consensus, self.watches)
         self.elections = Elections(consensus, self.watches, self.locks)

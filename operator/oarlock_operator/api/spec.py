@@ -448,6 +448,18 @@ class Spec(Model):
             json_schema_extra={"format": "int32"},
         ),
     ] = None
+    request_memory_mib: Annotated[
+        int | None,
+        Usage(variable="OARLOCK_REQUEST_MEMORY_MIB"),
+        Field(
+            ge=32,
+            le=1 << 20,
+            description="Memory that all requests and responses of a member may use together, in MiB. It must be below "
+            "the memory limit in `resources`. If unset, it is a third of that limit, or 512 MiB without a limit. "
+            "Images up to 0.3.0 ignore this field. A change starts a rolling update.",
+            json_schema_extra={"format": "int32"},
+        ),
+    ] = None
     keep_revisions: Annotated[
         Revisions | None,
         Usage(variable="OARLOCK_KEEP_REVISIONS"),

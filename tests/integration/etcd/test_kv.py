@@ -17,7 +17,6 @@ from tests.support.process_cluster import MemberProcess
 from oarlock.api.etcd.kv_requests import MAX_TXN_OPERATIONS
 from oarlock.etcd_messages import etcdserverpb as pb
 from oarlock.kv import MAX_KEY_BYTES
-from oarlock.service.txn.transactions import MAX_INLINE_STEPS
 
 TOO_MANY = ("INVALID_ARGUMENT", "etcdserver: too many operations in txn request")
 
@@ -150,7 +149,6 @@ def test_a_nested_transaction_can_have_thousands_of_steps(client: EtcdClient) ->
         return {"request_txn": {"success": [*steps, get(b"n/", range_end=b"n0", count_only=True)]}}
 
     groups = [group(outer) for outer in range(32)]
-    assert len(groups) * 64 > MAX_INLINE_STEPS
     responses = client.call("Txn", success=groups).responses
     assert [one.response_txn.responses[-1].response_range.count for one in responses] == list(range(63, 63 * 33, 63))
     duplicate = ("INVALID_ARGUMENT", "etcdserver: duplicate key given in txn request")

@@ -25,6 +25,7 @@ from oarlock.api.kv.txn import BatchBody
 from oarlock.api.kv.txn_parser import Body, parse, parse_batch
 from oarlock.service.context import RequestContext
 from oarlock.service.errors import ServiceError
+from oarlock.service.long_operations import complete
 from oarlock.service.txn.formats import PREFIX_FORMAT
 from oarlock.service.txn.plans import plan_transaction
 
@@ -39,7 +40,7 @@ LOCK = b'{"ttl_seconds":5.5,"wait_seconds":3,"owner":"me"}'
 
 def read_txn(body: bytes) -> None:
     request = parse(decode_body(body, Body), Limits())
-    plan_transaction(request, RequestContext(idempotency_key="key"), PREFIX_FORMAT)
+    complete(plan_transaction(request, RequestContext(idempotency_key="key"), PREFIX_FORMAT))
 
 
 def read_batch(body: bytes) -> None:

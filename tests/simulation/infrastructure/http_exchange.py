@@ -159,9 +159,9 @@ def mark_writes(node: Node) -> None:
     """A command without an Idempotency-Key has no fingerprint, and needs none: it gets the mark of its request."""
     submit = node.submit
 
-    def marked(command: Command, waiter: ResultWaiter, *, grows: bool) -> None:
+    def marked(command: Command, waiter: ResultWaiter, **options: Any) -> None:
         if not command.key and not command.fingerprint:
             command = replace(command, fingerprint=_mark.get())
-        submit(command, waiter, grows=grows)
+        submit(command, waiter, **options)
 
     node.submit = marked  # type: ignore[method-assign]

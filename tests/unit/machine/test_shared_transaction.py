@@ -7,6 +7,7 @@ import os
 import threading
 from collections.abc import AsyncIterator, Callable, Sequence
 from pathlib import Path
+from types import SimpleNamespace
 
 import lmdb
 import pytest
@@ -32,7 +33,10 @@ class Store:
         self.revisions: list[int] = []  # of the delivered results
         self.clock: Callable[[], float] = never
         self.calls: list[tuple[float, asyncio.Handle, Callable[[], None]]] = []
-        self.applier = Applier(self.environment, self, self._applied, None, None, None, self._fail, self._now)  # type: ignore[arg-type]
+        scheduler = SimpleNamespace(
+            clock=self._now, is_busy=False, spend=lambda _: None, submit=lambda _, step: self.call_soon(step)
+        )
+        self.applier = Applier(self.environment, self, self._applied, None, None, None, self._fail, scheduler)
         self.applier.may_share = lambda: True
 
     def _now(self) -> float:

@@ -16,7 +16,9 @@ from oarlock.raft.configurations import NOTHING_PLACED
 from oarlock.raft.types import Entry, SnapshotMeta
 from oarlock.runtime import applier
 from oarlock.runtime.applier import Applier
+from oarlock.runtime.metrics import Counters
 from oarlock.runtime.replica.state_hash_comparison import CHECKPOINT_ENTRIES
+from oarlock.runtime.sharing.scheduler import Scheduler
 
 
 def entry(index: int, size: int = 1) -> Entry:
@@ -136,6 +138,7 @@ class Bench:
         self.failures: list[BaseException] = []
         self.swap_refused: Exception | None = None
         self.gate: asyncio.Event | None = None
+        self.scheduler = Scheduler(self.loop, lambda: 0.01 * self.environment.ran, Counters())
         self.applier = Applier(
             self.environment,  # type: ignore[arg-type]
             self.loop,  # type: ignore[arg-type]
@@ -144,6 +147,7 @@ class Bench:
             self.clear,
             lambda m: self.swapped.append(m.index),
             self.failures.append,
+            self.scheduler,
         )
 
     async def swap(self, m: SnapshotMeta) -> Fake:
@@ -171,11 +175,13 @@ def test_applier_runs_one_slice_per_loop_iteration() -> None:
     bench.environment.slices = 100
     bench.applier.add([entry(1)])
     bench.applier.run()
-    for _ in range(10):
-        bench.applier.run()
+    for _ in range(20):
         before = bench.environment.ran
+        bench.applier.run()
+        assert bench.environment.ran == before
         assert bench.loop.turn() == 1
-        assert bench.environment.ran == before + 1
+        assert bench.environment.ran <= before + 1
+    assert bench.environment.ran > 3
 
 
 @pytest.mark.parametrize("at_once", [1, 3, 8])
@@ -344,15 +350,25 @@ def test_follower_defers_and_batches_apply_until_a_request_waits() -> None:
 def test_deferred_entries_use_shorter_slices_until_a_request_waits() -> None:
     """Between them the follower acknowledges."""
     bench = Bench()
-    bench.environment.slices = 3
     bench.applier.add([entry(1)])
     bench.applier.run_later(watched=False)
     bench.loop.later()
-    bench.loop.turn()
+    bench.applier.add([entry(2)])
     bench.applier.run()
-    bench.loop.turn()
-    first, second, awaited = bench.environment.budgets
-    assert first == second < awaited
+    delayed, awaited = bench.environment.budgets
+    assert delayed < awaited
+
+
+def test_only_a_small_entry_is_applied_ahead_of_other_long_work() -> None:
+    bench = Bench()
+    bench.scheduler.occupy()
+    for index, size in ((1, 1), (2, applier.SMALL_BYTES + 1)):
+        bench.applier.add([entry(index, size)])
+        bench.applier.run()
+    assert bench.applied == [1]
+    while bench.loop.turn():
+        pass
+    assert bench.applied == [1, 2]
 
 
 def test_out_of_space_retry_is_not_run_early() -> None:

@@ -19,6 +19,7 @@ from oarlock.service.auth import Caller
 from oarlock.service.consensus import Consensus
 from oarlock.service.context import RequestContext
 from oarlock.service.errors import RevisionCompacted, RevisionInFuture, ServiceError
+from oarlock.service.long_operations import complete
 from oarlock.service.reads.selections import RangeQuery
 from oarlock.service.store import Store
 from oarlock.service.txn.formats import PREFIX_FORMAT
@@ -87,7 +88,7 @@ async def test_an_installed_snapshot_ends_a_pin(node, tmp_path):
 
 async def test_a_transaction_reads_although_a_compaction_follows_it_immediately(store, node):
     context, read = RequestContext(), RangeQuery(b"a")
-    plan = plan_transaction(TxnRequest((), (read, RangePut(b"a", b"4"), read)), context, PREFIX_FORMAT)
+    plan = complete(plan_transaction(TxnRequest((), (read, RangePut(b"a", b"4"), read)), context, PREFIX_FORMAT))
     finished, _ = await asyncio.gather(
         store.transactions.run(context, plan, stays_connected, outlasts_pin=True),
         store.history.compact(RequestContext(), 4),

@@ -14,6 +14,7 @@ from oarlock.service.auth import Caller
 from oarlock.service.consensus import Consensus
 from oarlock.service.context import RequestContext
 from oarlock.service.errors import ServiceError
+from oarlock.service.long_operations import complete
 from oarlock.service.reads.selections import RangeQuery
 from oarlock.service.txn.duplicate_writes import check_single_writes
 from oarlock.service.txn.formats import RANGE_FORMAT
@@ -24,7 +25,8 @@ KEYS = [bytes([letter]) for letter in b"abcdefghijkl"]
 
 def error_code(function, *arguments) -> str | None:
     try:
-        function(*arguments)
+        if (steps := function(*arguments)) is not None:
+            complete(steps)
     except ServiceError as error:
         return error.code
     return None

@@ -91,10 +91,10 @@ async def exchanges(directory):
     async with running_member(directory / "data") as member:
         submit = member.node.submit
 
-        def record(command, waiter, *, grows):
+        def record(command, waiter, **options):
             if command.key:
                 commands.append((command.payload, command.key, command.fingerprint))
-            submit(command, waiter, grows=grows)
+            submit(command, waiter, **options)
 
         member.node.submit = record
         for lease in LEASES:

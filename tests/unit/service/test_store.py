@@ -16,6 +16,7 @@ from oarlock.service.auth import Caller
 from oarlock.service.consensus import Consensus
 from oarlock.service.context import RequestContext
 from oarlock.service.errors import LockHeld, PreconditionFailed, RevisionCompacted, ServiceError
+from oarlock.service.long_operations import complete
 from oarlock.service.reads.selections import RangeQuery
 from oarlock.service.store import Store
 from oarlock.service.txn.formats import PREFIX_FORMAT, RANGE_FORMAT
@@ -43,7 +44,7 @@ async def first_page(store, prefix, context):
 
 async def transact(store, context, request, log_format=PREFIX_FORMAT):
     """Returns the branch that ran, and the values that each read found."""
-    plan, transactions = plan_transaction(request, context, log_format), store.transactions
+    plan, transactions = complete(plan_transaction(request, context, log_format)), store.transactions
     with await transactions.run(context, plan, stays_connected) as finished:
         pages = [await transactions.selection(finished, read).page() for read in range(len(finished.result.reads))]
     return finished.result.branch, [[item.value for item in page.items] for page in pages]

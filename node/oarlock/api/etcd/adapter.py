@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from functools import partial
-from typing import Any
+from typing import Any, Final
 
 from oarlock.api.etcd.callers import Callers
 from oarlock.api.etcd.errors import etcd_error
@@ -23,11 +23,14 @@ from oarlock.api.rpc import Call, Code, Method
 from oarlock.etcd_messages import POOL
 from oarlock.runtime.client_lifecycle import Kind, Phase
 from oarlock.runtime.errors import no_leader
+from oarlock.runtime.sharing.memory import REQUEST_COPIES, out_of_memory
 from oarlock.service.auth import check_certificate
 from oarlock.service.consensus import Consensus
 from oarlock.service.first_revision import FirstRevision
 from oarlock.service.long_operations import Disconnected
 from oarlock.service.store import Store
+
+CALL_BYTES: Final = 4096  # the memory of a call without its request
 
 
 class EtcdAdapter:
@@ -53,11 +56,16 @@ class EtcdAdapter:
 
     def _start(self, procedure: Procedure, streams: bool, call: Call, message: bytes) -> None:
         rpc = call.listener = Rpc(self, procedure, call, streams=streams)
+        usage = rpc.usage
+        usage.request_bytes = len(message)
         try:
             if self.node.auth.has_client_ca:  # Public methods need no token, but they do need a required certificate.
                 check_certificate(self.node, call.certificate_name)
-            if procedure.writes and len(message) > self._limits.max_body_bytes:
+            if procedure.writes and usage.request_bytes > self._limits.max_body_bytes:
                 raise etcd_error(Code.INVALID_ARGUMENT, "request is too large")
+            if not usage.account.reserve(needed_bytes := CALL_BYTES + REQUEST_COPIES * usage.request_bytes):
+                raise out_of_memory()
+            usage.reserved_bytes = needed_bytes
             request = rpc.parse(message)
             gate = self.node.clients
             is_admitted = gate.is_open or gate.phase() is Phase.SERVING
@@ -65,6 +73,8 @@ class EtcdAdapter:
                 caller = self._callers.find(call)
                 if caller is not None:
                     rpc.context.caller = caller
+                    if caller.name != usage.account.token_name:
+                        usage.identify(caller.name)
                     operation = procedure.prepare(rpc, request)
                     if isinstance(operation, bytes):
                         rpc.respond(operation)
@@ -82,6 +92,7 @@ class EtcdAdapter:
             task.add_done_callback(lambda _: self._streams.discard(rpc))
 
     def finish_in_task(self, rpc: Rpc, remainder: Remainder) -> asyncio.Task[None]:
+        rpc.has_task, rpc.usage.is_prepared = True, False
         task = self.node.loop.create_task(_finish(rpc, remainder))
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
@@ -94,6 +105,7 @@ class EtcdAdapter:
         check_certificate(self.node, rpc.call.certificate_name)  # The permissions may have been unknown at the start.
         if not procedure.public:
             rpc.context.caller = await self._callers.authenticate(rpc.call)
+            rpc.usage.identify(rpc.context.caller.name)
         if procedure.uses_store and not self._first_revision.exists:
             if not self.node.leader and _kind_of(procedure, request) is Kind.STALE_READ:
                 raise no_leader()  # The state may be older than a revision that this member has already reported.
@@ -120,3 +132,5 @@ async def _finish(rpc: Rpc, remainder: Remainder) -> None:
         rpc.respond(await remainder(rpc))
     except Exception as error:
         rpc.set_exception(error)
+    finally:
+        rpc.usage.release()

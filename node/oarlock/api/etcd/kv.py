@@ -15,7 +15,7 @@ from functools import partial
 from typing import Final
 
 from oarlock.api.etcd.headers import Headers
-from oarlock.api.etcd.kv_output import ALL_KEPT_BYTES, Output
+from oarlock.api.etcd.kv_output import Output
 from oarlock.api.etcd.kv_requests import MAX_TXN_OPERATIONS, deletion_of, put_of, query_of, transaction_of
 from oarlock.api.etcd.kv_responses import (
     encode_deleted_items,
@@ -33,29 +33,29 @@ from oarlock.kv.commands import DeleteRange
 from oarlock.kv.lease_ids import unsigned
 from oarlock.runtime.client_lifecycle import Kind
 from oarlock.runtime.cold_reads import ColdRead
+from oarlock.runtime.sharing.usage import LARGE_BYTES
 from oarlock.service.context import RequestContext
 from oarlock.service.errors import ServiceError
-from oarlock.service.memory_budget import MemoryBudget
+from oarlock.service.long_operations import Disconnected, LongOperation, Steps, complete, run_steps
 from oarlock.service.reads.ranges import required_freshness
+from oarlock.service.reads.views import WORKING_BYTES
 from oarlock.service.store import Store
 from oarlock.service.txn.formats import RANGE_FORMAT
 from oarlock.service.txn.plans import TxnPlan, TxnRequest, TxnStep, plan_transaction
 from oarlock.service.txn.results import TxnResult, decode_result
-from oarlock.service.txn.transactions import MAX_INLINE_STEPS, FinishedTxn
+from oarlock.service.txn.transactions import FinishedTxn
 from oarlock.service.types import PreparedRead, PreparedWrite
 
-MAX_INLINE_NESTED_BYTES: Final = 8 << 10
-"""Above this size, a request with nested transactions is converted to the service layer's types in a worker thread.
-
-Such a request can contain thousands of operations, so converting it would block the event loop.
-"""
+SMALL_TXN_BYTES: Final = 1 << 10
+OPERATION_BYTES: Final = 400  # the memory of one planned operation, without its key and value
+NESTED_EXPANSION: Final = 40  # An operation can have only ten bytes in a request, and nesting allows any number.
 
 
 class KvService:
     def __init__(self, store: Store, headers: Headers) -> None:
         self._store, self._headers, self._node = store, headers, store.consensus.node
         self._txns = store.transactions
-        self._kept_memory = MemoryBudget(ALL_KEPT_BYTES)
+        self._was_large = False  # whether the last serializable read without a task returned a large value
 
     def procedures(self) -> list[Procedure]:
         service = "/etcdserverpb.KV"
@@ -85,10 +85,20 @@ class KvService:
         if not request.serializable:
             return PreparedRead(partial(self._one_key, read))
         self._node.apply_now()
+        if self._node.revision < self._headers.highest_revision or self._has_read_enough():
+            return None
         try:
-            return self._one_key(read, 0) if self._node.revision >= self._headers.highest_revision else None
+            response = self._one_key(read, 0)
         except ColdRead:
             return None  # `range` can wait for the disk.
+        self._was_large = len(response) > LARGE_BYTES
+        if self._was_large:
+            self._node.scheduler.occupy()
+        return response
+
+    def _has_read_enough(self) -> bool:
+        """Keeps a burst of serializable reads of large values from blocking the event loop."""
+        return self._was_large and self._node.scheduler.must_wait()
 
     def _one_key(self, read: Callable[[int], KeyValue | None], index: int) -> bytes:
         item = read(index)
@@ -103,7 +113,7 @@ class KvService:
     def prepare_txn(self, rpc: Rpc, request: pb.TxnRequest) -> PreparedWrite[bytes | Remainder] | None:
         if not _is_conditional_put(request):
             return None
-        plan = _plan(request, rpc.context)
+        plan = complete(_plan(request, rpc.context))
         if plan.queries:
             rpc.pin = self._txns.pin_history(plan)
         return self._txns.prepare(rpc.context, plan, partial(self._finish_txn, plan))
@@ -113,7 +123,7 @@ class KvService:
             return puts_response(self._header(revision), revision, plan.puts)
         if not plan.queries:
             return self._header(revision)
-        return partial(self._resume, plan, decode_result(plan.request, numbers, revision))
+        return partial(self._resume, plan, complete(decode_result(plan.request, numbers, revision)))
 
     # -- in a task --------------------------------------------------------------------------------------------------
 
@@ -129,7 +139,8 @@ class KvService:
             if error.code == "forbidden" and not request.serializable:
                 await self._store.consensus.read_barrier()
             raise
-        with reader, Output(rpc, self._kept_memory) as output:
+        with reader:
+            output = Output(rpc, self._node.scheduler)
             read = await output.measure(selection, encode_items)
             return await output.send(range_response(self._header(revision), read))
 
@@ -140,15 +151,22 @@ class KvService:
         return await self._single_step(rpc, deletion_of(request))
 
     async def _single_step(self, rpc: Rpc, step: TxnStep) -> bytes | None:
-        plan = plan_transaction(TxnRequest((), (step,)), rpc.context, RANGE_FORMAT)
+        plan = complete(plan_transaction(TxnRequest((), (step,)), rpc.context, RANGE_FORMAT))
         return await self._run(rpc, plan, only_step=True)
 
     async def txn(self, rpc: Rpc, request: pb.TxnRequest) -> bytes | None:
-        if request.ByteSize() > MAX_INLINE_NESTED_BYTES and _is_nested(request):
-            plan = await self._txns.thread.run(partial(_plan, request, rpc.context))
-        else:
-            plan = _plan(request, rpc.context)
-        return await self._run(rpc, plan, only_step=False)
+        scheduler, usage = self._node.scheduler, rpc.usage
+        if usage.request_bytes <= SMALL_TXN_BYTES:
+            return await self._run(rpc, complete(_plan(request, rpc.context)), only_step=False)
+        with LongOperation(scheduler, usage, rpc.disconnected) as operation:
+            is_complex = usage.request_bytes > LARGE_BYTES and _is_nested(request)
+            if is_complex and not operation.request_memory(WORKING_BYTES + NESTED_EXPANSION * usage.request_bytes):
+                await operation.wait_for_memory()
+            await operation.share_loop()
+            plan = await run_steps(scheduler, usage, _plan(request, rpc.context))
+            if rpc.call.ended:  # A write must not take effect long after its client has given up.
+                raise Disconnected
+            return await self._run(rpc, plan, only_step=False)
 
     async def _run(self, rpc: Rpc, plan: TxnPlan, *, only_step: bool) -> bytes | None:
         reported_revision = self._headers.highest_revision
@@ -157,19 +175,19 @@ class KvService:
 
     async def _resume(self, plan: TxnPlan, result: TxnResult, rpc: Rpc) -> bytes | None:
         assert rpc.pin is not None
-        finished = await self._txns.resume(result, rpc.pin, rpc.disconnected)
+        finished = await self._txns.resume(rpc.context, result, rpc.pin, rpc.disconnected)
         return await self._respond(rpc, plan, finished, only_step=False)
 
     async def _respond(self, rpc: Rpc, plan: TxnPlan, finished: FinishedTxn, *, only_step: bool) -> bytes | None:
-        with finished, Output(rpc, self._kept_memory) as output:
+        with finished:
+            output = Output(rpc, self._node.scheduler)
             result, reads = finished.result, []
             for position, read in enumerate(result.reads):
                 encode = encode_deleted_items if isinstance(read.step, DeleteRange) else encode_items
                 reads.append(await output.measure(self._txns.selection(finished, position), encode))
             step = result.branch.steps[0] if only_step else result.branch
-            assemble = partial(step_response, self._header(result.revision), step, reads)
-            pieces = await self._txns.thread.run(assemble) if plan.steps > MAX_INLINE_STEPS else assemble()
-            return await output.send(pieces)
+            pieces = step_response(self._header(result.revision), step, reads)
+            return await output.send(await run_steps(self._node.scheduler, rpc.usage, pieces))
 
     async def compact(self, rpc: Rpc, request: pb.CompactionRequest) -> pb.CompactionResponse:
         history = self._store.history
@@ -179,8 +197,11 @@ class KvService:
         return pb.CompactionResponse(header=self._headers.of(max(revision, self._node.revision)))
 
 
-def _plan(request: pb.TxnRequest, context: RequestContext) -> TxnPlan:
-    return plan_transaction(transaction_of(request), context, RANGE_FORMAT)
+def _plan(request: pb.TxnRequest, context: RequestContext) -> Steps[TxnPlan]:
+    plan = yield from plan_transaction((yield from transaction_of(request)), context, RANGE_FORMAT)
+    if plan.steps > 2:  # The memory of a compare-and-put is part of that of every call.
+        context.usage.hold(plan.steps * OPERATION_BYTES)
+    return plan
 
 
 def _kind_of_range(request: pb.RangeRequest) -> Kind:

@@ -13,28 +13,34 @@ from typing import Final
 
 from oarlock.api.etcd.kv_responses import DeferredItems, EncodedRead, EncodeItems, Piece, join_pieces
 from oarlock.api.etcd.request import Rpc
+from oarlock.runtime.sharing.memory import OPTIONAL
+from oarlock.runtime.sharing.scheduler import Scheduler
 from oarlock.service.errors import ResultTooLarge
-from oarlock.service.memory_budget import MemoryBudget, Reservation
+from oarlock.service.long_operations import share_loop
 from oarlock.service.reads.selections import Selection
 
-KEPT_BYTES: Final = 4 << 20  # the encoded keys that one response keeps in memory
-ALL_KEPT_BYTES: Final = 32 << 20  # the same limit for all responses of a member together
+KEPT_BYTES: Final = 8 << 20  # the encoded keys that one response keeps, if the memory budget allows it
 PART_BYTES: Final = 64 << 10  # A larger response is sent in parts, and smaller pieces are joined up to this size.
 MAX_RESPONSE_BYTES: Final = (1 << 31) - 1  # protobuf's limit on the size of a message
 
 
-class Output(Reservation):
-    """Measures and sends the response of one KV call.
+class Output:
+    """Measures and sends the response of one KV call."""
 
-    Leaving the `with` block releases the memory that was reserved for the response.
-    """
+    __slots__ = ("_kept_bytes", "_measured_bytes", "_rpc", "_scheduler")
 
-    __slots__ = ("_measured_bytes", "_rpc")
+    def __init__(self, rpc: Rpc, scheduler: Scheduler) -> None:
+        self._rpc, self._scheduler = rpc, scheduler
+        self._kept_bytes = self._measured_bytes = 0
 
-    def __init__(self, rpc: Rpc, budget: MemoryBudget) -> None:
-        super().__init__(budget)
-        self._rpc = rpc
-        self._measured_bytes = 0
+    def _keep(self, size_bytes: int) -> bool:
+        """Reserves memory for encoded keys until the call ends, or releases it if `size_bytes` is negative."""
+        usage, total = self._rpc.usage, self._kept_bytes + size_bytes
+        if size_bytes > 0 and (total > KEPT_BYTES or not usage.account.allows(size_bytes, OPTIONAL)):
+            return False
+        usage.hold(size_bytes)
+        self._kept_bytes = total
+        return True
 
     async def measure(self, selection: Selection, encode: EncodeItems) -> EncodedRead:
         """Reads and encodes all selected keys to find their size in the response.
@@ -46,10 +52,10 @@ class Output(Reservation):
         async for items in selection.pages():
             page = encode(items)
             _check_size(self._measured_bytes + size + len(page))
-            if buffered_pages is not None and self.size_bytes + len(page) <= KEPT_BYTES and self.reserve(len(page)):
+            if buffered_pages is not None and self._keep(len(page)):
                 buffered_pages.append(page)
             elif buffered_pages is not None:
-                self.release(size)
+                self._keep(-size)
                 buffered_pages = None
             size += len(page)
         self._measured_bytes += size
@@ -67,13 +73,16 @@ class Output(Reservation):
         _check_size(size)
         await self._rpc.wait_until_writable()
         self._rpc.call.begin_response(size)
+        self._rpc.usage.response_bytes = size
         pending = bytearray()
         for piece in pieces:
             if isinstance(piece, bytes):
                 await self._write(pending, piece)
             else:
+                keys = self._rpc.usage.keys
                 async for items in piece.selection.pages():
                     await self._write(pending, piece.encode(items))
+                self._rpc.usage.keys = keys  # They were counted when they were measured.
         self._rpc.call.send_part(bytes(pending))
         return None
 
@@ -90,6 +99,7 @@ class Output(Reservation):
         pending.clear()
         call.send_part(data)
         await self._rpc.wait_until_writable()
+        await share_loop(self._scheduler, self._rpc.usage)
 
 
 def _check_size(size: int) -> None:

@@ -13,6 +13,7 @@ from oarlock.api.rpc import Code, RpcError
 from oarlock.etcd_messages import etcdserverpb as pb
 from oarlock.kv.commands import DeleteRange, Operator, RangeCompare, RangePut, Target
 from oarlock.kv.lease_ids import unsigned
+from oarlock.service.long_operations import Steps
 from oarlock.service.reads.selections import RangeQuery, RevisionFilter
 from oarlock.service.reads.sorting import Order, SortField
 from oarlock.service.txn.plans import TxnRequest, TxnStep, WithPrevious
@@ -114,12 +115,14 @@ def deletion_of(request: pb.DeleteRangeRequest) -> DeleteRange | WithPrevious:
     return WithPrevious(deletion) if request.prev_kv else deletion
 
 
-def transaction_of(request: pb.TxnRequest, allowed: int = MAX_TXN_OPERATIONS) -> TxnRequest:
+def transaction_of(request: pb.TxnRequest, allowed: int = MAX_TXN_OPERATIONS) -> Steps[TxnRequest]:
     compares, success, failure = request.compare, request.success, request.failure
     allowed -= max(len(compares), len(success), len(failure))
     if allowed < 0:
         raise etcd_error(Code.INVALID_ARGUMENT, "too many operations in txn request")
-    return TxnRequest(tuple(map(_compare, compares)), _steps(success, allowed), _steps(failure, allowed))
+    conditions = tuple(map(_compare, compares))
+    then = yield from _steps(success, allowed)
+    return TxnRequest(conditions, then, (yield from _steps(failure, allowed)) if failure else ())
 
 
 def _compare(compare: pb.Compare) -> RangeCompare:
@@ -133,7 +136,7 @@ def _compare(compare: pb.Compare) -> RangeCompare:
     return RangeCompare(key, compare.range_end, target, _OPERATORS[compare.result], getattr(compare, operand_field))
 
 
-def _steps(operations: Iterable[pb.RequestOp], allowed: int) -> list[TxnStep]:
+def _steps(operations: Iterable[pb.RequestOp], allowed: int) -> Steps[list[TxnStep]]:
     steps: list[TxnStep] = []
     for operation in operations:
         match operation.WhichOneof("request"):
@@ -144,7 +147,8 @@ def _steps(operations: Iterable[pb.RequestOp], allowed: int) -> list[TxnStep]:
             case "request_delete_range":
                 steps.append(deletion_of(operation.request_delete_range))
             case "request_txn":
-                steps.append(transaction_of(operation.request_txn, allowed))
+                yield
+                steps.append((yield from transaction_of(operation.request_txn, allowed)))
             case _:
                 raise etcd_error(Code.INVALID_ARGUMENT, "key not found")  # This is etcd's error for an empty operation.
     return steps

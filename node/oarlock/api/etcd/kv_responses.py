@@ -14,6 +14,7 @@ from typing import Final, TypeAlias
 from oarlock.etcd_messages import etcdserverpb as pb
 from oarlock.kv import KeyValue
 from oarlock.kv.lease_ids import signed
+from oarlock.service.long_operations import Steps
 from oarlock.service.reads.selections import Selection
 from oarlock.service.txn.results import BranchDone, DeleteDone, PutDone, QueryDone, StepDone
 
@@ -98,25 +99,32 @@ def one_key_response(header: bytes, item: KeyValue | None) -> bytes:
 
 def puts_response(header: bytes, revision: int, puts: int) -> bytes:
     """Encodes the response to a successful transaction that contains only puts. No put may ask for `prev_kv`."""
-    response = pb.TxnResponse(succeeded=True)
-    for _ in range(puts):
-        response.responses.add().response_put.header.revision = revision
-    return header + response.SerializeToString()
+    response = pb.TxnResponse()
+    response.responses.add().response_put.header.revision = revision
+    return header + _SUCCEEDED + response.SerializeToString() * puts
 
 
 def range_response(header: bytes, read: EncodedRead) -> list[Piece]:
     return [header, *read.items, (_MORE if read.more else b"") + _number_field(_COUNT, read.count)]
 
 
-def step_response(header: bytes, step: StepDone, reads: Sequence[EncodedRead]) -> list[Piece]:
+def step_response(header: bytes, step: StepDone, reads: Sequence[EncodedRead]) -> Steps[list[Piece]]:
     """Encodes the response to one operation of a transaction, or to the whole transaction.
 
     `header` is the response's `header` field, already encoded.
     """
     if isinstance(step, BranchDone):
         pieces: list[Piece] = [header + _SUCCEEDED if step.succeeded else header]
+        puts: dict[int, list[Piece]] = {}  # The responses to plain puts differ at most in their revision.
         for inner in step.steps:
-            pieces += _encode_operation(inner, reads)
+            if isinstance(inner, PutDone) and inner.read is None:
+                if inner.revision not in puts:
+                    puts[inner.revision] = yield from _encode_operation(inner, reads)
+                pieces += puts[inner.revision]
+                continue
+            if isinstance(inner, BranchDone):
+                yield
+            pieces += yield from _encode_operation(inner, reads)
         return pieces
     if isinstance(step, QueryDone):
         return range_response(header, reads[step.read])
@@ -125,13 +133,13 @@ def step_response(header: bytes, step: StepDone, reads: Sequence[EncodedRead]) -
     return [header] if step.read is None else [header, *reads[step.read].items]
 
 
-def _encode_operation(step: StepDone, reads: Sequence[EncodedRead]) -> list[Piece]:
+def _encode_operation(step: StepDone, reads: Sequence[EncodedRead]) -> Steps[list[Piece]]:
     """Encodes one entry of `responses`.
 
     As in etcd, the entry's header contains only a revision. For a nested transaction, the header is empty.
     """
     revision = b"" if isinstance(step, BranchDone) else _number_field(_REVISION, step.revision)
-    pieces = step_response(_HEADER + _ONE_BYTE[len(revision)] + revision, step, reads)
+    pieces = yield from step_response(_HEADER + _ONE_BYTE[len(revision)] + revision, step, reads)
     size = sum(map(len, pieces))
     inner = _OPERATIONS[type(step)] + _encode_varint(size)
     pieces.insert(0, _RESPONSES + _encode_varint(len(inner) + size) + inner)

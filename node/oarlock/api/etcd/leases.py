@@ -11,8 +11,9 @@ from oarlock.api.etcd.request import Procedure, Response, Rpc
 from oarlock.api.rpc import Code
 from oarlock.etcd_messages import etcdserverpb as pb
 from oarlock.kv.lease_ids import signed, unsigned
+from oarlock.runtime.sharing.memory import out_of_memory
 from oarlock.service.errors import ServiceError
-from oarlock.service.long_operations import WaitingClient
+from oarlock.service.long_operations import LongOperation
 from oarlock.service.store import Store
 from oarlock.service.types import LINEARIZABLE, STALE
 
@@ -59,6 +60,7 @@ class LeaseService:
             try:
                 async for request in rpc.requests():
                     await slots.acquire()
+                    self._consensus.node.load.row_of(rpc.usage.flow[1], b"").requests += 1
                     renewals.put_nowait(asyncio.create_task(self._renew(rpc, request.ID)))
             except Exception as error:
                 return error
@@ -108,12 +110,12 @@ class LeaseService:
         )
         parts = [response.SerializeToString()]
         keys = lease.keys
-        with WaitingClient(rpc.disconnected) as client:
+        with LongOperation(self._consensus.node.scheduler, rpc.usage, rpc.disconnected) as operation:
             while keys:
                 parts.append(pb.LeaseTimeToLiveResponse(keys=keys).SerializeToString())
                 if not lease.more_keys:
                     break
-                await client.yield_to_others()
+                await _keep_part(operation, parts[-1])
                 keys = self._leases.keys_after(lease.lease, keys[-1])
         return b"".join(parts)
 
@@ -126,14 +128,20 @@ class LeaseService:
         page = await self._leases.page_by_grant(rpc.context, 0, LINEARIZABLE)
         parts = [pb.LeaseLeasesResponse(header=self._headers.current()).SerializeToString()]
         listed_ids: set[int] = set()  # A lease that is granted again during the listing also appears on a later page.
-        with WaitingClient(rpc.disconnected) as client:
+        with LongOperation(self._consensus.node.scheduler, rpc.usage, rpc.disconnected) as operation:
             while page:
                 leases = [pb.LeaseStatus(ID=signed(lease)) for _, lease in page if lease not in listed_ids]
                 listed_ids.update(lease for _, lease in page)
                 parts.append(pb.LeaseLeasesResponse(leases=leases).SerializeToString())
-                await client.yield_to_others()
+                await _keep_part(operation, parts[-1])
                 page = await self._leases.page_by_grant(rpc.context, page[-1][0], STALE)
         return b"".join(parts)
+
+
+async def _keep_part(operation: LongOperation, part: bytes) -> None:
+    if not operation.usage.reserve(2 * len(part)):  # Joining the parts copies them.
+        raise out_of_memory()
+    await operation.share_loop()
 
 
 def _is_missing(error: Exception) -> bool:

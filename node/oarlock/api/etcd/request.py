@@ -11,7 +11,7 @@ from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable
 from dataclasses import dataclass
 from time import perf_counter
-from typing import Any, Final, Protocol, TypeAlias
+from typing import Any, Final, Protocol, TypeAlias, cast
 
 from google.protobuf.message import DecodeError, Message
 
@@ -22,6 +22,7 @@ from oarlock.runtime.cold_reads import ColdRead
 from oarlock.runtime.errors import RequestError
 from oarlock.runtime.node import Node
 from oarlock.runtime.pins import Pin
+from oarlock.runtime.sharing.usage import LARGE_BYTES
 from oarlock.service.auth import ANONYMOUS, check_still_valid
 from oarlock.service.context import RequestContext
 from oarlock.service.deadlines import DeadlineExceeded, Deadlines
@@ -97,8 +98,10 @@ class Rpc:
         "closing",
         "context",
         "finish",
+        "has_task",
         "pin",
         "procedure",
+        "usage",
     )
 
     finish: Callable[[Any], bytes | Remainder]  # It is set before a prepared operation starts.
@@ -106,6 +109,9 @@ class Rpc:
     def __init__(self, owner: RpcOwner, procedure: Procedure, call: Call, *, streams: bool) -> None:
         self._owner, self.procedure, self.call, self._streams = owner, procedure, call, streams
         self.context = RequestContext()
+        self.usage = usage = self.context.usage
+        usage.account, usage.flow, usage.waits_on_purpose = call.account, call.account.flow, streams
+        self.has_task = False  # A task keeps the call's memory until it returns, even if the call is canceled.
         self.pin: Pin | None = None  # It is released when the call ends.
         self.closing: RequestError | None = None  # See `close_soon`.
         self._started_at = perf_counter()
@@ -144,7 +150,9 @@ class Rpc:
         while not self.call.ended:
             if self.call.is_writable:
                 return
+            started_at = perf_counter()
             await self._next_event()
+            self.usage.client_seconds += perf_counter() - started_at
         raise Disconnected
 
     def when_writable(self, callback: Callable[[], None]) -> None:
@@ -167,7 +175,7 @@ class Rpc:
                     check_still_valid(node, caller)
                 yield self.parse(message)
             elif self._paused:
-                await asyncio.sleep(0)  # A client that sends without pause must not occupy the event loop.
+                await self._owner.node.scheduler.turn(self.usage.flow)  # This client sends without pause.
                 self._paused = False
                 self.call.resume_requests()
             elif self._requests_ended:
@@ -235,7 +243,11 @@ class Rpc:
                 and (caller is not ANONYMOUS or node.auth.state.on)
             ):
                 check_still_valid(node, caller)
-            self.call.reply(response if isinstance(response, bytes) else response.SerializeToString())
+            message = response if type(response) is bytes else cast(Message, response).SerializeToString()
+            if (size := len(message)) > LARGE_BYTES and not self.procedure.writes:
+                self.usage.check_response(size)
+            self.usage.response_bytes = size
+            self.call.reply(message)
         self._end(Code.OK)
 
     def done(self) -> bool:
@@ -248,6 +260,7 @@ class Rpc:
                 self.respond(response)
             else:
                 self._owner.deadlines.forget(self)  # A large response may take longer than the operation's deadline.
+                self.usage.raft_seconds = perf_counter() - self._started_at - self.usage.queue_seconds
                 self._owner.finish_in_task(self, response)
         except ColdRead as cold:
             cold.retry_for(self, result)
@@ -280,6 +293,11 @@ class Rpc:
         self._owner.deadlines.forget(self)
         if self.pin is not None:
             self.pin.release()
-        self._owner.count(self.procedure.path, code, perf_counter() - self._started_at)
+        usage, now = self.usage, perf_counter()
+        if not self.has_task:
+            usage.account.add(-usage.reserved_bytes)
+        failed = code is not Code.OK and not (code is Code.CANCELED and usage.waits_on_purpose)
+        self._owner.count(self.procedure.path, code, now - self._started_at)
+        self._owner.node.load.record(usage, self.procedure.path, failed, self._started_at, now)
         if self._waiters:
             self._wake()

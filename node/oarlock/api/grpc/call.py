@@ -31,10 +31,10 @@ from oarlock.api.grpc.port import SMALL_BYTES, GrpcPort
 from oarlock.api.grpc.request_buffer import RequestBuffer
 from oarlock.api.rpc import Code, Listener, Method, RpcError
 from oarlock.event_logging import log
+from oarlock.runtime.sharing.memory import EVICTION_SECONDS, Account
 
 MAX_BACKLOG_BYTES: Final = 256 << 10  # A call with this much queued output has no room.
 PROGRESS_BYTES: Final = 16 << 10  # A stream counts as stalled until its client has accepted this much more output.
-EVICTION_SECONDS: Final = 0.9  # While memory is scarce, a stream is reset if it stalls from one sweep to the next.
 
 _FAILURES = (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED, Code.RESOURCE_EXHAUSTED, Code.INTERNAL)
 _STOPPED = "etcdserver: server stopped"
@@ -45,6 +45,8 @@ class CallOwner(Protocol):
 
     port: GrpcPort
     session: Session
+    account: Account
+    is_reading: bool  # True if the client has accepted output since the last sweep.
     certificate_name: str | None
     after_flush: dict[Callable[[], None], None]  # These callbacks run once, after the connection's next write.
     drained: bool  # True if the last write took all output that flow control allowed.
@@ -62,13 +64,14 @@ class GrpcCall:
     __slots__ = (
         *("_buffer", "_deadline", "_input_ended", "_input_since", "_method", "_owner", "_part_bytes", "_paused"),
         *("_requests_ended", "_reserved_bytes", "_sent_bytes", "_stalled_at_bytes", "_stalled_since", "_started"),
-        *("_stream", "ended", "listener", "metadata", "needs_sweep"),
+        *("_stream", "_waits_for_turn", "account", "ended", "listener", "metadata", "needs_sweep"),
     )
 
     def __init__(self, owner: CallOwner, stream: int, method: Method, metadata: dict[bytes, bytes]) -> None:
         self._owner, self._stream, self._method, self.metadata = owner, stream, method, metadata
         self.listener: Listener | None = None
-        self.ended = self._started = self._paused = False
+        self.account = owner.account
+        self.ended = self._started = self._paused = self._waits_for_turn = False
         self._input_ended = self._requests_ended = False  # The second flag is set once the listener knows.
         self._buffer: RequestBuffer | None = None
         self._sent_bytes = 0  # The response headers are sent with the first byte.
@@ -98,11 +101,10 @@ class GrpcCall:
         owner = self._owner
         if self.ended:
             return False
-        if owner.session.backlog(self._stream) >= MAX_BACKLOG_BYTES:
+        if owner.session.backlog(self._stream) >= MAX_BACKLOG_BYTES or (
+            owner.session.queued_bytes > SMALL_BYTES and self.account.is_heavy
+        ):
             owner.after_flush[self._report_writable] = None
-            return False
-        if owner.port.counts.queued_bytes >= owner.port.wait_above_bytes:
-            owner.port.waiting_for_memory[self._report_writable] = None
             return False
         return True
 
@@ -121,7 +123,7 @@ class GrpcCall:
             self._end_output()
 
     def send(self, message: bytes) -> None:
-        if self._may_queue(len(message), fits=not self._part_bytes):
+        if self._may_queue(fits=not self._part_bytes):
             if len(message) > SMALL_BYTES:  # Two parts avoid a copy of the message.
                 self._queue(PREFIX.pack(0, len(message)))
                 self._queue(message)
@@ -129,27 +131,23 @@ class GrpcCall:
                 self._queue(PREFIX.pack(0, len(message)) + message)
 
     def begin_response(self, size: int) -> None:
-        if self._may_queue(PREFIX_BYTES, fits=not self._part_bytes and 0 <= size < 1 << 32):
+        if self._may_queue(fits=not self._part_bytes and 0 <= size < 1 << 32):
             self._part_bytes = size
             self._queue(PREFIX.pack(0, size))
 
     def send_part(self, part: bytes) -> None:
-        if part and self._may_queue(len(part), fits=len(part) <= self._part_bytes):
+        if part and self._may_queue(fits=len(part) <= self._part_bytes):
             self._part_bytes -= len(part)
             self._queue(part)
 
-    def _may_queue(self, size: int, *, fits: bool) -> bool:
-        """Returns True if the call may queue `size` more bytes of output. Otherwise, ends the call with an error."""
-        port = self._owner.port
+    def _may_queue(self, *, fits: bool) -> bool:
+        """Returns True if the call may queue more output. Otherwise, ends the call with an error."""
         if self.ended:
             return False
         if not fits:
             log.error("grpc_response_size_wrong", method=self._method.path)
             self._fail(Code.INTERNAL, "oarlock: the member failed unexpectedly; see its log for the cause")
-        elif (
-            port.counts.queued_bytes >= port.limits.max_queued_bytes
-            and size + self._owner.session.backlog(self._stream) > SMALL_BYTES
-        ):
+        elif self._owner.session.backlog(self._stream) > MAX_BACKLOG_BYTES and not self.account.allows(0):
             self.reject(overloaded("too_many_response_bytes", streams=True))
         return not self.ended
 
@@ -158,7 +156,9 @@ class GrpcCall:
         if not self._sent_bytes:
             owner.session.send_headers(self._stream, RESPONSE_HEADERS)
         owner.session.send_data(self._stream, data)
-        self._sent_bytes += len(data)
+        sent_before, self._sent_bytes = self._sent_bytes, self._sent_bytes + len(data)
+        if sent_before <= SMALL_BYTES < self._sent_bytes:
+            owner.session.interleave(self._stream)
         self.needs_sweep = True
         owner.port.call_soon(owner.flush)
 
@@ -229,7 +229,7 @@ class GrpcCall:
             if end and is_one_message and not self._method.client_streams:
                 self.start(data[PREFIX_BYTES:])
                 return
-            self._buffer = RequestBuffer(port, self.metadata.get(b"grpc-encoding"))
+            self._buffer = RequestBuffer(port, self.account, self.metadata.get(b"grpc-encoding"))
         self.needs_sweep = True
         if self._buffer.append(data):
             self._deliver()
@@ -237,11 +237,11 @@ class GrpcCall:
             self.reject(overloaded("too_many_request_bytes", streams=self.streams))
 
     def reserve_metadata(self, size: int) -> bool:
-        """Counts the call's metadata against the limit on buffered requests until the stream closes.
+        """Counts the call's metadata toward the memory budget until the stream closes.
 
-        Returns False if the metadata would exceed that limit.
+        Returns False if the metadata would exceed that budget.
         """
-        if self._owner.port.reserve(size):
+        if self._owner.port.reserve(self.account, size):
             self._reserved_bytes = size
         return bool(self._reserved_bytes)
 
@@ -263,6 +263,15 @@ class GrpcCall:
         except Rejected as rejected:
             self.reject(rejected)
 
+    def _deliver_in_turn(self) -> None:
+        def step() -> None:
+            self._waits_for_turn = False
+            self._deliver()
+
+        if not self._waits_for_turn:
+            self._waits_for_turn = True
+            self._owner.port.scheduler.submit(self.account.flow, step)
+
     def _deliver_single(self, buffer: RequestBuffer) -> None:
         size = buffer.first_message_bytes()
         if size is not None and len(buffer) > size:
@@ -272,7 +281,7 @@ class GrpcCall:
         if size is None:
             raise malformed("the client closed its side of the stream without a complete request")
         if buffer.must_wait():
-            self._owner.port.call_soon(self._deliver)
+            self._deliver_in_turn()
         else:
             self.start(buffer.pop(size))
 
@@ -290,7 +299,7 @@ class GrpcCall:
                 return
             self._input_since = None
             if buffer.must_wait():
-                self._owner.port.call_soon(self._deliver)
+                self._deliver_in_turn()
                 return
             message = buffer.pop(size)
             if self.listener is not None:
@@ -321,10 +330,8 @@ class GrpcCall:
         """Releases the call's resources, because its stream or its connection has closed."""
         self._input_ended = True
         if self._reserved_bytes:
-            self._owner.port.reserve(-self._reserved_bytes)
+            self._owner.port.reserve(self.account, -self._reserved_bytes)
             self._reserved_bytes = 0
-        if self._owner.port.waiting_for_memory:
-            self._owner.port.waiting_for_memory.pop(self._report_writable, None)
         if not self.ended:
             self.ended = True
             # A client cancels a call at its deadline. That is normal only for streams, locks and elections.
@@ -392,8 +399,8 @@ class GrpcCall:
         """Resets the stream if the client has stopped reading the response for too long.
 
         This time limit does not apply to a server-streaming call that is still running. Its procedure waits for
-        `is_writable`, so its queued output cannot keep growing. A stalled call of this kind is reset only if memory is
-        short, which means that the queued responses of all clients exceed half of the member's limit.
+        `is_writable`, so its queued output cannot keep growing. A stalled call of this kind is reset only if its caller
+        holds most of the memory budget. A stream that only waits behind other streams is not stalled.
         """
         owner, port = self._owner, self._owner.port
         backlog = owner.session.backlog(self._stream)
@@ -402,12 +409,13 @@ class GrpcCall:
             return
         self.needs_sweep = True
         accepted = self._sent_bytes - backlog
-        if self._stalled_since is None or accepted - self._stalled_at_bytes >= PROGRESS_BYTES:
+        waits_for_others = backlog > 0 and owner.is_reading and owner.session.has_stream_window(self._stream)
+        if self._stalled_since is None or waits_for_others or accepted - self._stalled_at_bytes >= PROGRESS_BYTES:
             self._stalled_since, self._stalled_at_bytes = now, accepted
         stalled = now - self._stalled_since
         if stalled > port.limits.stalled_write_seconds and (self.ended or not self._method.server_streams):
             reason = "stalled_answer"
-        elif stalled > EVICTION_SECONDS and backlog > SMALL_BYTES and port.counts.queued_bytes > port.evict_above_bytes:
+        elif stalled > EVICTION_SECONDS and backlog > SMALL_BYTES and self.account.is_heavy:
             reason = "too_many_response_bytes"
         else:
             return

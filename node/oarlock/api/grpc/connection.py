@@ -15,18 +15,24 @@ from collections.abc import Callable
 from itertools import chain
 from typing import Any, Final, cast
 
-from oarlock.api.grpc.call import EVICTION_SECONDS, GrpcCall
+from oarlock.api.grpc.call import PROGRESS_BYTES, GrpcCall
 from oarlock.api.grpc.encoding import CONTENT_TYPE, TIMEOUT, Rejected, is_grpc, malformed, overloaded
 from oarlock.api.grpc.frames import FrameTracker
 from oarlock.api.grpc.http2 import Fields, Session, SessionFailed
+from oarlock.api.grpc.input_queue import InputQueue
 from oarlock.api.grpc.plain_request import PlainRequest
 from oarlock.api.grpc.port import SMALL_BYTES, GrpcPort
 from oarlock.api.grpc.url_authority import without_url_authority
-from oarlock.api.http.connection import SHUTDOWN_GRACE_SECONDS, Evictable
+from oarlock.api.http.connection import SHUTDOWN_GRACE_SECONDS, Evictable, allowed_stall_seconds
 from oarlock.api.rpc import Code, Method
+from oarlock.runtime.sharing.memory import Account
 from oarlock.tls import certificate_name
 
 MAX_WRITE_BYTES: Final = 256 << 10  # A connection writes at most this much in one event loop iteration.
+MAX_PARSED_BYTES: Final = 32 << 10  # Further input of an iteration is left to the scheduler.
+SMALL_INPUT_BYTES: Final = 1024  # While the scheduler is busy, it also gets all larger input.
+READ_BYTES: Final = 256  # the overhead of one read, as an amount of input
+FEW_CALLS: Final = 16  # A connection with fewer calls may exceed the member's limit on calls, by a sixteenth in total.
 LINGER_SECONDS: Final = 1.0  # After the last frame, the client has this long to close the connection.
 ACKNOWLEDGMENT_SECONDS: Final = 1.0  # The final GOAWAY frame waits this long for the client to acknowledge the first.
 SHUTDOWN_SECONDS: Final = 1.5  # At shutdown, calls have this long to finish. It is less than the server's grace period.
@@ -41,9 +47,14 @@ class GrpcConnection(asyncio.Protocol):
     `idle_connections` while it is idle.
     """
 
-    def __init__(self, port: GrpcPort, connections: set[Any], idle_connections: dict[Evictable, None]) -> None:
+    def __init__(
+        self, port: GrpcPort, connections: set[Any], idle_connections: dict[Evictable, None], account: Account
+    ) -> None:
         self.port, self._connections, self._idle_connections = port, connections, idle_connections
-        self.session = Session(port.limits, port.counts)
+        self.account, self.session = account, Session(port.limits, port.counts, account)
+        self._input: InputQueue | None = InputQueue(port.scheduler, account, self._parse, self._update_reading)
+        self._unsent_bytes = 0  # the output in the transport's buffer, as it was charged to the account
+        self.is_reading, self._accepted_bytes = False, 0
         self.certificate_name: str | None = None
         self.after_flush: dict[Callable[[], None], None] = {}
         self.drained = True
@@ -53,7 +64,7 @@ class GrpcConnection(asyncio.Protocol):
         self._frames = FrameTracker()
         self._had_request = False
         self._incomplete: tuple[int, float] | None = None  # The number of an incomplete unit, and when it was seen.
-        self._reading = True
+        self._reading, self._has_unsent_rejections = True, False
         self._draining = self._shutting_down = False
         self._closed_at: float | None = None
 
@@ -66,11 +77,21 @@ class GrpcConnection(asyncio.Protocol):
     def connection_lost(self, exc: Exception | None) -> None:
         self._connections.discard(self)
         self.port.counts.connections -= 1
+        self._charge_unsent(0)
         self._release()
 
     def data_received(self, data: bytes) -> None:
-        if self._closed_at is not None:
+        if self._input is None:
             return
+        port, size = self.port, len(data)
+        is_long = port.parsed_bytes + size > MAX_PARSED_BYTES or (size > SMALL_INPUT_BYTES and port.scheduler.is_busy)
+        if self._input.data or is_long:
+            self._input.add(data)
+        else:
+            port.parsed_bytes += size + READ_BYTES
+            self._parse(data)
+
+    def _parse(self, data: bytes) -> None:
         if not self._had_request and (start := self._frames.next_frame) is not None:
             data = without_url_authority(data, start)
         self._frames.feed(data)
@@ -82,13 +103,23 @@ class GrpcConnection(asyncio.Protocol):
 
     def pause_writing(self) -> None:
         self.stalled_since = self.port.loop.time()
+        self._charge_unsent(self._transport.get_write_buffer_size())
 
     def resume_writing(self) -> None:
-        self.stalled_since = None
-        if not self._reading:
-            self._reading = True
-            self._transport.resume_reading()
+        self.stalled_since, self._has_unsent_rejections = None, False
+        self._charge_unsent(0)
+        self._update_reading()
         self.port.call_soon(self.flush)
+
+    def _charge_unsent(self, size: int) -> None:
+        self.account.add(size - self._unsent_bytes)
+        self._unsent_bytes = size
+
+    def _update_reading(self) -> None:
+        should_read = not self._has_unsent_rejections and not (self._input is not None and self._input.is_full)
+        if should_read != self._reading and not self._transport.is_closing():
+            self._reading = should_read
+            (self._transport.resume_reading if should_read else self._transport.pause_reading)()
 
     def flush(self) -> None:
         """Writes the next part of the output, and then notifies the calls that were waiting for a socket write."""
@@ -120,7 +151,8 @@ class GrpcConnection(asyncio.Protocol):
             self.idle_since = None
             del self._idle_connections[self]
         port.counts.streams += 1
-        over_limit = port.counts.streams > port.limits.max_streams
+        excess = port.counts.streams - port.limits.max_streams
+        over_limit = excess > 0 and (len(self._calls) >= FEW_CALLS or excess > port.limits.max_streams // FEW_CALLS)
         content_type, verb = metadata.get(b"content-type", b""), metadata.get(b":method")
         if not over_limit and (verb != b"POST" or (content_type != CONTENT_TYPE and not is_grpc(content_type))):
             self._calls[stream] = PlainRequest(self, stream, is_head=verb == b"HEAD")
@@ -130,9 +162,9 @@ class GrpcConnection(asyncio.Protocol):
         timeout, size = metadata.get(b"grpc-timeout"), sum(map(len, chain(*fields)))
         if over_limit:
             rejected = overloaded("too_many_streams", streams=call.streams)
-            if self.stalled_since is not None and self._reading:  # Rejections that cannot be sent would accumulate.
-                self._reading = False
-                self._transport.pause_reading()
+            if self.stalled_since is not None:  # Rejections that cannot be sent would accumulate.
+                self._has_unsent_rejections = True
+                self._update_reading()
         elif size > SMALL_BYTES and not call.reserve_metadata(size):
             rejected = overloaded("too_many_request_bytes", streams=call.streams)
         elif method is _NO_METHOD:
@@ -219,7 +251,7 @@ class GrpcConnection(asyncio.Protocol):
             unsent = self._transport.get_write_buffer_size()
             if now - self._closed_at > (limits.stalled_write_seconds if unsent else LINGER_SECONDS):
                 self._transport.abort()
-        elif self.stalled_since is not None and now - self.stalled_since > self._allowed_stall_seconds():
+        elif self.stalled_since is not None and now - self.stalled_since > allowed_stall_seconds(self.account, limits):
             self._abort("stalled_answer")
         elif self._incomplete_seconds(now) > limits.head_seconds:
             self._abort("slow_head")
@@ -227,16 +259,13 @@ class GrpcConnection(asyncio.Protocol):
             self.session.go_away()
             self.flush()
         else:
+            accepted_before, self._accepted_bytes = self._accepted_bytes, self.session.accepted_bytes
+            self.is_reading = self._accepted_bytes - accepted_before >= PROGRESS_BYTES
+            if self.after_flush:  # Other connections may have released the memory for which these calls are waiting.
+                self.port.call_soon(self.flush)
             for call in [call for call in self._calls.values() if call.needs_sweep]:
                 if self._closed_at is None:
                     call.sweep(now, check_output=self.stalled_since is None)
-
-    def _allowed_stall_seconds(self) -> float:
-        port = self.port
-        holds_scarce_memory = (
-            self.session.queued_bytes > SMALL_BYTES and port.counts.queued_bytes > port.evict_above_bytes
-        )
-        return EVICTION_SECONDS if holds_scarce_memory else port.limits.stalled_write_seconds
 
     def _incomplete_seconds(self, now: float) -> float:
         """Returns how long the current frame or header block has been incomplete, as observed by `sweep`."""
@@ -259,7 +288,9 @@ class GrpcConnection(asyncio.Protocol):
         self._closed_at, self.idle_since = self.port.loop.time(), None
         self._idle_connections.pop(self, None)
         self.session.release()
+        if self._input is not None:
+            self._input.take(len(self._input.data))
+            self._input = None  # The queue refers to this connection.
         for stream in list(self._calls):
             self.on_stream_closed(stream)
         self.after_flush.clear()
-        self.port.call_soon(self.flush)  # The pending work ends by waking the calls that wait for the released memory.

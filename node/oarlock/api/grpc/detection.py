@@ -74,7 +74,7 @@ class ProtocolDetector(asyncio.Protocol):
 
     def _serve_grpc(self) -> None:
         http = self._http
-        connection = GrpcConnection(self._port, http.connections, http.idle_connections)
+        connection = GrpcConnection(self._port, http.connections, http.idle_connections, http.account)
         http.hand_over()
         self._transport.set_protocol(connection)
         connection.connection_made(self._transport)

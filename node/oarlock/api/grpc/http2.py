@@ -29,11 +29,13 @@ from ngh2 import (
 
 from oarlock.api.http.counters import GrpcTransportCounts
 from oarlock.api.http.limits import Limits
+from oarlock.runtime.sharing.memory import Account
 
 Fields: TypeAlias = Sequence[tuple[bytes, bytes]]
 
 STREAM_WINDOW_BYTES: Final = 1 << 20
 CONNECTION_WINDOW_BYTES: Final = 4 << 20
+UNCHARGED_BYTES: Final = 4096
 MAX_HEADER_FIELDS: Final = 128
 MAX_CONTINUATIONS: Final = 8
 MAX_PENDING_ACKNOWLEDGMENTS: Final = 1000  # This limit applies to PING and SETTINGS frames together.
@@ -76,8 +78,10 @@ class Handler(Protocol):
 class Session:
     """The server's side of one HTTP/2 connection. It does no I/O."""
 
-    def __init__(self, limits: Limits, counts: GrpcTransportCounts) -> None:
-        self._counts = counts
+    def __init__(self, limits: Limits, counts: GrpcTransportCounts, account: Account) -> None:
+        self._counts, self._account = counts, account
+        self._charged_bytes = 0  # Small responses are charged to the account only if a write leaves them behind.
+        self.accepted_bytes = 0  # the output of all streams that has left the queue
         self.queued_bytes = 0  # This session's share of `counts.queued_bytes`.
         self._last_stream = 0
         self._accepting = True
@@ -98,6 +102,7 @@ class Session:
                 Setting.MAX_CONCURRENT_STREAMS: limits.max_connection_streams,
                 Setting.INITIAL_WINDOW_SIZE: STREAM_WINDOW_BYTES,
                 Setting.MAX_HEADER_LIST_SIZE: limits.max_head_bytes,
+                Setting.NO_RFC7540_PRIORITIES: 1,
             }
         )
         self._h2.set_local_window_size(CONNECTION_WINDOW_BYTES)
@@ -130,7 +135,10 @@ class Session:
         """
         queued = self._h2.queued_body_size()
         self._counts.queued_bytes += queued - self.queued_bytes
+        self.accepted_bytes += self.queued_bytes - queued
         self.queued_bytes = queued
+        if queued != self._charged_bytes:
+            self._charge()
         events: list[Any] = self._h2.events()
         closed = {event.stream_id for event in events if type(event) is StreamClosed} if len(events) > 1 else ()
         for event in events:
@@ -194,6 +202,23 @@ class Session:
             return
         self.queued_bytes += len(data)
         self._counts.queued_bytes += len(data)
+        if self.queued_bytes - self._charged_bytes > UNCHARGED_BYTES:
+            self._charge()
+
+    def _charge(self) -> None:
+        self._account.add(self.queued_bytes - self._charged_bytes)
+        self._charged_bytes = self.queued_bytes
+
+    def interleave(self, stream: int) -> None:
+        """Sends the stream's output after small responses, and in turns with the other long streams."""
+        self._attempt(self._h2.set_stream_priority, stream, ngh2.Priority(4, True))
+
+    def has_stream_window(self, stream: int) -> bool:
+        """Returns True if the client would accept more data for this stream."""
+        try:
+            return self._h2.stream_remote_window_size(stream) > 0
+        except NGH2Error:
+            return False
 
     def send_trailers(self, stream: int, fields: Fields) -> None:
         self._attempt(self._h2.send_trailers, stream, fields)
@@ -253,6 +278,7 @@ class Session:
         self._attempt(self._h2.terminate_connection)
         self._counts.queued_bytes -= self.queued_bytes
         self.queued_bytes = 0
+        self._charge()
 
     @staticmethod
     def _attempt(operation: Any, *arguments: object, **keywords: object) -> None:

@@ -1,7 +1,7 @@
 """Holds the state that all gRPC connections of a port share: the methods, the member's limits and the pending work.
 
 * All pending work runs in one callback per event loop iteration, so a connection can send many responses in one write.
-* The limits on request buffers and on queued responses apply to the whole member (safety rule 33, bounded resources).
+* Input and output count toward the memory budget, and long input is parsed in steps (safety rule 53, fair sharing).
 """
 
 from __future__ import annotations
@@ -14,10 +14,11 @@ from oarlock.api.http.counters import HttpCounts
 from oarlock.api.http.limits import Limits
 from oarlock.api.rpc import Method
 from oarlock.event_logging import log
+from oarlock.runtime.sharing.memory import REQUEST_COPIES, Account
+from oarlock.runtime.sharing.scheduler import Scheduler
 
 MESSAGE_OVERHEAD_BYTES: Final = 512 << 10  # As in etcd, a message may exceed the limit on requests by this amount.
 SMALL_BYTES: Final = 4096  # Buffers up to this size are limited only by the number of streams.
-MAX_DECOMPRESSED_BYTES: Final = 2 << 20  # Once a loop iteration has decompressed this much, the next one continues.
 
 CALL_REASONS: Final = (
     "malformed",
@@ -37,18 +38,19 @@ class GrpcPort:
     """The shared state of one port. `rejected` counts its rejected connections by reason."""
 
     def __init__(
-        self, methods: Mapping[str, Method], limits: Limits, counts: HttpCounts, rejected: dict[str, int]
+        self,
+        methods: Mapping[str, Method],
+        limits: Limits,
+        counts: HttpCounts,
+        rejected: dict[str, int],
+        scheduler: Scheduler,
     ) -> None:
         self.methods = {path.encode(): method for path, method in methods.items()}
-        self.limits, self.rejected = limits, rejected
+        self.limits, self.rejected, self.scheduler = limits, rejected, scheduler
         self.counts, self._http_counts = counts.grpc_transport, counts
         self.loop = asyncio.get_running_loop()
         self.max_message_bytes = limits.max_body_bytes + MESSAGE_OVERHEAD_BYTES
-        # Stalled streams are reset well before senders have to wait, so those streams cannot hold up other clients.
-        self.evict_above_bytes = limits.max_queued_bytes // 2
-        self.wait_above_bytes = limits.max_queued_bytes * 3 // 4
-        self.decompressed_bytes = 0
-        self.waiting_for_memory: dict[Callable[[], None], None] = {}
+        self.parsed_bytes = 0  # the input that this iteration has parsed without the scheduler
         self._pending: dict[Callable[[], None], None] = {}
         rejected.setdefault("flood", 0)
         for reason in CALL_REASONS:
@@ -62,23 +64,21 @@ class GrpcPort:
 
     def _run_pending(self) -> None:
         pending, self._pending = self._pending, {}
-        self.decompressed_bytes = 0
+        self.parsed_bytes = 0
         for work in pending:
             try:
                 work()
             except Exception:  # A failure on one connection must not stop the output of the others.
                 log.exception("grpc_callback_failed")
-        if self.waiting_for_memory and self.counts.queued_bytes < self.wait_above_bytes:
-            waiting, self.waiting_for_memory = self.waiting_for_memory, {}
-            for work in waiting:
-                self.call_soon(work)
 
-    def reserve(self, size: int) -> bool:
-        """Adds `size`, which may be negative, to the total size of the buffered gRPC and HTTP/1.1 requests.
+    def reserve(self, account: Account, size: int) -> bool:
+        """Adds `size`, which may be negative, to the size of a connection's buffered requests.
 
-        Returns False, and changes nothing, if an increase would exceed the limit.
+        Returns False, and changes nothing, if the memory budget has no room for handling that much more.
         """
-        if size > 0 and self._http_counts.reading_bytes + size > self.limits.max_bodies_bytes:
+        if size <= 0:
+            account.add(REQUEST_COPIES * size)
+        elif not account.reserve(REQUEST_COPIES * size):
             return False
         self._http_counts.reading_bytes += size
         return True

@@ -4,19 +4,20 @@ requests together."""
 from __future__ import annotations
 
 from oarlock.api.grpc.encoding import PREFIX, PREFIX_BYTES, decompress, malformed, too_large
-from oarlock.api.grpc.port import MAX_DECOMPRESSED_BYTES, SMALL_BYTES, GrpcPort
+from oarlock.api.grpc.port import SMALL_BYTES, GrpcPort
+from oarlock.runtime.sharing.memory import Account
 
 
 class RequestBuffer:
     """Holds the request bytes that a call has received but not yet passed to its procedure.
 
-    These bytes count against the member's limit on buffered requests, so the call must release them with `clear`.
+    These bytes count toward the member's memory budget, so the call must release them with `clear`.
     """
 
-    __slots__ = ("_data", "_encoding", "_port", "_reserved")
+    __slots__ = ("_account", "_data", "_encoding", "_port", "_reserved")
 
-    def __init__(self, port: GrpcPort, encoding: bytes | None) -> None:
-        self._port, self._encoding = port, encoding
+    def __init__(self, port: GrpcPort, account: Account, encoding: bytes | None) -> None:
+        self._port, self._account, self._encoding = port, account, encoding
         self._data = bytearray()
         self._reserved = 0
 
@@ -24,7 +25,7 @@ class RequestBuffer:
         return len(self._data)
 
     def append(self, data: bytes) -> bool:
-        """Appends `data` to the buffer. Returns False if that exceeds the member's limit on buffered request bytes."""
+        """Appends `data` to the buffer. Returns False if that exceeds the member's memory budget."""
         self._data += data
         return self._update_reservation()
 
@@ -40,9 +41,8 @@ class RequestBuffer:
         return PREFIX_BYTES + size if len(self._data) >= PREFIX_BYTES + size else None
 
     def must_wait(self) -> bool:
-        """Returns True if the first message is compressed and must wait for a later event loop iteration, because the
-        port has already decompressed MAX_DECOMPRESSED_BYTES in this iteration."""
-        return bool(self._data[0]) and self._port.decompressed_bytes >= MAX_DECOMPRESSED_BYTES
+        """Returns True if the first message is compressed, and must wait for a step of the scheduler."""
+        return bool(self._data[0]) and self._port.scheduler.must_wait()
 
     def pop(self, size: int) -> bytes:
         """Removes and returns the first message. `size` is the result of `first_message_bytes`. Raises Rejected."""
@@ -51,9 +51,8 @@ class RequestBuffer:
         del self._data[:size]
         self._update_reservation()
         if compressed:
-            port.decompressed_bytes += port.max_message_bytes  # An invalid message may have cost this much.
+            port.scheduler.occupy()
             message = decompress(message, self._encoding, port.max_message_bytes)
-            port.decompressed_bytes -= port.max_message_bytes - len(message)
         return message
 
     def clear(self) -> None:
@@ -62,7 +61,7 @@ class RequestBuffer:
 
     def _update_reservation(self) -> bool:
         needed = len(self._data) if len(self._data) > SMALL_BYTES else 0
-        if not self._port.reserve(needed - self._reserved):
+        if needed != self._reserved and not self._port.reserve(self._account, needed - self._reserved):
             return False
         self._reserved = needed
         return True

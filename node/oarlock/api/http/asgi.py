@@ -13,6 +13,8 @@ from typing import Any, TypeAlias
 
 from oarlock.api.http.counters import HttpCounts
 from oarlock.api.http.errors import CONTENT_TYPE, ApiError, BodyRejected, Headers, problem_body, too_large
+from oarlock.runtime.sharing.memory import REQUEST_COPIES, out_of_memory
+from oarlock.runtime.sharing.usage import LARGE_BYTES, NO_CONNECTION, RequestUsage
 from oarlock.service.long_operations import Disconnected, WaitForDisconnect
 
 Scope: TypeAlias = MutableMapping[str, Any]
@@ -27,8 +29,13 @@ CERTIFICATE_NAME = "oarlock.certificate_name"
 The key may be absent, so read it with `scope.get`.
 """
 
+ACCOUNT = "oarlock.account"
+"""The ASGI scope key for the memory account of the request's connection. The key may be absent."""
+
 CLIENT_CLOSED = 499
 """The HTTP status that the metrics record if the client disconnected before the response was sent."""
+
+SMALL_BODY_BYTES = 1024  # A larger body is parsed in a step of the scheduler.
 
 LINGER_BYTES = 16 << 20
 LINGER_SECONDS = 2.0
@@ -52,25 +59,24 @@ def disconnect_of(receive: Receive) -> WaitForDisconnect:
     return partial(until_disconnected, receive)
 
 
-class BodyBudget:
-    """Limits the total size of partly received bodies on all connections. See safety rule 33 (bounded resources)."""
+def usage_of(scope: Scope) -> RequestUsage:
+    account = scope.get(ACCOUNT, NO_CONNECTION)
+    return RequestUsage(account, account.flow)
 
-    def __init__(self, max_bytes: int, counts: HttpCounts) -> None:
-        self._max_bytes = max_bytes
-        self._counts = counts
+
+class BodyBudget:
+    """Counts the body of one request toward the memory budget, until `usage` is released."""
+
+    def __init__(self, usage: RequestUsage, counts: HttpCounts) -> None:
+        self.usage, self._counts = usage, counts
 
     def reserve(self, size: int) -> None:
-        """Reserves `size` bytes. If that would exceed the budget, raises a 429 and reserves nothing."""
-        reserved_bytes = self._counts.reading_bytes
-        if reserved_bytes + size > self._max_bytes:
-            detail = (
-                f"this member is already receiving {reserved_bytes >> 20} MiB of requests;"
-                " slow down, or use another member"
-            )
-            raise BodyRejected("overloaded", detail, retryable=True, wait=True)
+        """Counts `size` more bytes as being received. If that would exceed the budget, raises a 429 instead."""
+        if not self.usage.reserve(REQUEST_COPIES * size):
+            raise BodyRejected("overloaded", out_of_memory().message, retryable=True, wait=True)
         self._counts.reading_bytes += size
 
-    def release(self, size: int) -> None:
+    def received(self, size: int) -> None:
         self._counts.reading_bytes -= size
 
 
@@ -78,13 +84,13 @@ async def read_body(receive: Receive, limit: int, bodies: BodyBudget) -> bytes:
     """Reads and returns the complete body.
 
     Raises a 413 as soon as more than `limit` bytes have arrived, regardless of the declared length. Raises a 429 if the
-    bodies of all requests together exceed the budget.
+    body exceeds the memory budget.
     """
     message = await receive()
     if message["type"] == "http.disconnect":
         raise Disconnected
     body: bytes = message.get("body", b"")
-    if not message.get("more_body", False):
+    if not message.get("more_body", False) and len(body) <= LARGE_BYTES:
         if len(body) > limit:
             raise body_too_large(limit)
         return body
@@ -104,7 +110,7 @@ async def read_body(receive: Receive, limit: int, bodies: BodyBudget) -> bytes:
                 raise Disconnected
             body = message.get("body", b"")
     finally:
-        bodies.release(size)
+        bodies.received(size)
 
 
 def body_too_large(limit: int) -> BodyRejected:

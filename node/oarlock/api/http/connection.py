@@ -26,7 +26,7 @@ from uvicorn.config import Config
 from uvicorn.protocols.http.httptools_impl import STATUS_LINE, HttpToolsProtocol, RequestResponseCycle
 from uvicorn.server import ServerState
 
-from oarlock.api.http.asgi import CERTIFICATE_NAME, Scope
+from oarlock.api.http.asgi import ACCOUNT, CERTIFICATE_NAME, Scope
 from oarlock.api.http.errors import ApiError, problem_body
 from oarlock.api.http.header_bytes import encode_headers
 from oarlock.api.http.header_cache import HeaderCache
@@ -35,11 +35,14 @@ from oarlock.api.http.limits import Limits
 from oarlock.api.http.request_head import head_error, malformed
 from oarlock.api.http.response_writer import WRITER_KEY, ResponseBatch, ResponseWriter, WriteResponse
 from oarlock.event_logging import log
+from oarlock.runtime.sharing.memory import EVICTION_SECONDS, Account, MemoryBudget
+from oarlock.runtime.sharing.usage import NO_CONNECTION
 from oarlock.tls import certificate_name
 
 SWEEP_SECONDS = 1.0
 MIN_IDLE_SECONDS = 1.0  # A connection must be idle this long before it is evicted, because a request may be in transit.
 SHUTDOWN_GRACE_SECONDS = 0.25  # At shutdown, a request is still served if it arrives within this time.
+MAX_NAME_LENGTH = 128
 MAX_CACHE_MISSES = 16  # After this many consecutive cache misses, a connection stops using the header cache.
 
 REASONS = (
@@ -104,12 +107,13 @@ class BoundedProtocol(HttpToolsProtocol):
 
     # Attribute access is slower in objects with more than 30 attributes. Slots do not count towards that limit.
     __slots__ = (
-        *("active", "body_since", "cache_misses", "certificate_name", "ended"),
+        *("account", "active", "body_since", "cache_misses", "certificate_name", "ended"),
         *("fast_app", "fast_writer", "head_bytes", "head_since", "idle_since"),
-        *("incomplete_request", "on_drained", "shutting_down", "stalled_since"),
+        *("incomplete_request", "on_drained", "shutting_down", "stalled_since", "unsent_bytes"),
     )
 
     limits: Limits
+    memory: MemoryBudget | None  # Only the client port has a budget.
     rejected: dict[str, int]  # Closed connections by reason, for the metrics.
     idle_connections: dict[Evictable, None]  # The idle connections of the port, longest idle first.
     header_cache: HeaderCache  # Shared by all connections of the port.
@@ -138,10 +142,15 @@ class BoundedProtocol(HttpToolsProtocol):
         self.fast_writer: ResponseWriter | None = None  # The writer of the last fast-path request.
         self.cache_misses = 0  # The number of consecutive header cache misses.
         self.certificate_name: str | None = None
+        self.account = NO_CONNECTION
+        self.unsent_bytes = 0  # The output in the transport's buffer, as it was charged to the account.
 
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]  # as uvicorn's own
         super().connection_made(transport)
         self.certificate_name = certificate_name(transport)
+        if self.memory is not None:
+            address = self.client[0].removeprefix("::ffff:") if self.client else "unknown"
+            self.account = self.memory.account(str(self.certificate_name or address)[:MAX_NAME_LENGTH])
         if len(self.connections) > self.limits.max_connections and not self._evict_longest_idle():
             detail = (
                 f"this member has reached its limit of {self.limits.max_connections} connections per port;"
@@ -154,6 +163,7 @@ class BoundedProtocol(HttpToolsProtocol):
 
     def connection_lost(self, exc: Exception | None) -> None:
         self.head_since = self.body_since = self.stalled_since = None
+        self._charge_unsent(0)
         self._mark_busy()
         self._abandon_requests()
         super().connection_lost(exc)
@@ -168,6 +178,7 @@ class BoundedProtocol(HttpToolsProtocol):
             if cached is not None and fits and self.fast_app is not None:
                 scope, body = cached
                 scope[CERTIFICATE_NAME] = self.certificate_name  # All connections of the port share the cached scope.
+                scope[ACCOUNT] = self.account
                 if self.fast_app.knows_caller(scope):
                     self._serve_cached(self.fast_writer, scope, body)
                     return
@@ -304,6 +315,7 @@ class BoundedProtocol(HttpToolsProtocol):
     def _start_asgi_task(self, cycle: RequestResponseCycle, app: ASGI3Application) -> None:
         self.active = cycle
         cycle.scope[CERTIFICATE_NAME] = self.certificate_name  # type: ignore[literal-required]
+        cycle.scope[ACCOUNT] = self.account  # type: ignore[literal-required]
         if self._takes_fast_path(cycle):
             if cycle.more_body:
                 self.incomplete_request = cycle
@@ -377,10 +389,16 @@ class BoundedProtocol(HttpToolsProtocol):
 
     def pause_writing(self) -> None:
         self.stalled_since = self.loop.time()
+        self._charge_unsent(self.transport.get_write_buffer_size())
         super().pause_writing()
+
+    def _charge_unsent(self, size: int) -> None:
+        self.account.add(size - self.unsent_bytes)
+        self.unsent_bytes = size
 
     def resume_writing(self) -> None:
         self.stalled_since = None
+        self._charge_unsent(0)
         super().resume_writing()
         if self.on_drained is not None:
             self.on_drained()
@@ -388,7 +406,7 @@ class BoundedProtocol(HttpToolsProtocol):
     def sweep(self, now: float) -> None:
         """Closes the connection if one of its timeouts has expired. This method is called once per second."""
         limits = self.limits
-        if self.stalled_since is not None and now - self.stalled_since > limits.stalled_write_seconds:
+        if self.stalled_since is not None and now - self.stalled_since > allowed_stall_seconds(self.account, limits):
             self.ended, self.stalled_since = True, None
             self.rejected["stalled_answer"] += 1
             self.transport.abort()
@@ -486,16 +504,21 @@ class BoundedProtocol(HttpToolsProtocol):
                 cycle.message_event.set()
 
 
+def allowed_stall_seconds(account: Account, limits: Limits) -> float:
+    return EVICTION_SECONDS if account.is_heavy else limits.stalled_write_seconds
+
+
 def _mutable_scope(cycle: RequestResponseCycle) -> Scope:
     return cycle.scope  # type: ignore[return-value]  # a TypedDict is a dictionary
 
 
-def protocol_for(limits: Limits, rejected: dict[str, int]) -> type[BoundedProtocol]:
+def protocol_for(limits: Limits, rejected: dict[str, int], memory: MemoryBudget | None) -> type[BoundedProtocol]:
     """Returns the protocol class for one port. `rejected` counts the connections that the port closes, by reason."""
     for reason in REASONS:
         rejected.setdefault(reason, 0)
     port = {
         "limits": limits,
+        "memory": memory,
         "rejected": rejected,
         "idle_connections": {},
         "header_cache": HeaderCache(),

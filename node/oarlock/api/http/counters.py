@@ -18,6 +18,9 @@ OTHER = "other"
 FAILURE_STATUSES = (429, 500, 503, 504, 507)
 """The statuses of requests that failed through no fault of the client."""
 
+ERROR_STATUSES = frozenset(range(400, 600)) - {404, 409, 412}
+"""The statuses that count as errors of a caller. A missing key, a held lock and a failed condition are results."""
+
 
 @dataclass(slots=True)
 class GrpcTransportCounts:

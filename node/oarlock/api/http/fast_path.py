@@ -18,13 +18,15 @@ from time import perf_counter
 from typing import Any, Protocol, TypeAlias
 
 from oarlock.api.http.asgi import NO_STORE, Scope
-from oarlock.api.http.counters import OTHER
+from oarlock.api.http.counters import ERROR_STATUSES, OTHER
 from oarlock.api.http.errors import CONTENT_TYPE, problem_body, to_problem
 from oarlock.api.http.header_bytes import HeaderBytes, encode_headers
 from oarlock.api.http.request_headers import NO_HEADERS, RequestHeaders
 from oarlock.api.http.response_writer import WriteResponse
 from oarlock.event_logging import log
 from oarlock.runtime.cold_reads import ColdRead
+from oarlock.runtime.node import Node
+from oarlock.runtime.sharing.usage import LARGE_BYTES, RequestUsage
 from oarlock.service.deadlines import DeadlineExceeded, Deadlines
 from oarlock.service.types import Prepared
 
@@ -43,6 +45,7 @@ this pair to serve a request."""
 class FastPathOwner(Protocol):
     """The interface that a FastRequest requires from its application."""
 
+    node: Node
     deadlines: Deadlines
     count: Callable[[str, int, float], None]  # route, status, seconds
 
@@ -67,13 +70,24 @@ def has_no_body(scope: Scope) -> bool:
 class FastRequest:
     """A fast-path request whose result is pending. It implements `service.consensus.Callback`."""
 
-    __slots__ = ("_app", "_done", "_started_at", "_write_response", "encode", "finish", "headers", "route", "writes")
+    __slots__ = (
+        "_app",
+        "_done",
+        "_started_at",
+        "_write_response",
+        "encode",
+        "finish",
+        "headers",
+        "route",
+        "usage",
+        "writes",
+    )
 
     finish: Callable[[Any], Any]  # `finish` and `encode` are set before the operation starts.
     encode: Callable[[Any], Response]
 
-    def __init__(self, app: FastPathOwner, write_response: WriteResponse) -> None:
-        self._app, self._write_response = app, write_response
+    def __init__(self, app: FastPathOwner, write_response: WriteResponse, usage: RequestUsage) -> None:
+        self._app, self._write_response, self.usage = app, write_response, usage
         self._started_at = perf_counter()
         self._done = False
         self.headers = NO_HEADERS
@@ -86,6 +100,9 @@ class FastRequest:
     def set_result(self, result: Any) -> None:
         try:
             status, lines, body, revision = self.encode(self.finish(result))
+            if (size := len(body)) > LARGE_BYTES and not self.writes:
+                self.usage.check_response(size)
+            self.usage.response_bytes = size
         except ColdRead as cold:
             cold.retry_for(self, result)
         except Exception as error:
@@ -111,6 +128,8 @@ class FastRequest:
         try:
             if not self._write_response(status, lines, body, False):
                 log.error("answer_not_written")
-            self._app.count(self.route, status, perf_counter() - self._started_at)
+            now = perf_counter()
+            self._app.count(self.route, status, now - self._started_at)
+            self._app.node.load.record(self.usage, self.route, status in ERROR_STATUSES, self._started_at, now)
         except Exception:
             log.exception("answer_not_written")

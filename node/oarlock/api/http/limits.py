@@ -14,8 +14,6 @@ class Limits:
 
     max_key_bytes: int = 1536  # See safety rule 23 (key size).
     max_body_bytes: int = 1536 * 1024  # A client request with a larger body gets 413.
-    # The limit on the total size of all bodies above 16 KiB that are being read. A request beyond this limit gets 429.
-    max_bodies_bytes: int = 64 << 20
     max_admin_body_bytes: int = 64 * 1024
     # A request gets 431 if its request line and headers exceed this size. A key of 1,536 bytes takes up to 4.5 KiB when
     # percent-encoded.
@@ -27,7 +25,6 @@ class Limits:
     max_ops_connections: int = 4096  # Connections from probes and scrapers.
     max_connection_streams: int = 10_000  # Concurrent gRPC calls on one connection. A client queues further calls.
     max_streams: int = 50_000  # Concurrent gRPC calls on all connections. Further calls are rejected.
-    max_queued_bytes: int = 128 << 20  # The total size of the gRPC responses that wait for a client to accept them.
     head_seconds: float = 10.0  # The time from connecting, or from a request's first byte, to the end of the headers.
     body_seconds: float = 30.0  # The time from the end of the headers to the end of the body.
     stalled_write_seconds: float = 30.0  # A client is disconnected if it reads none of its response for this long.

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import replace
+from time import perf_counter
 from typing import Final
 from urllib.parse import quote_from_bytes
 
@@ -25,7 +26,9 @@ from oarlock.kv import Page
 from oarlock.kv.key_ranges import end_of_prefix
 from oarlock.kv.query import MAX_PAGE_KEYS
 from oarlock.runtime.errors import RequestError
+from oarlock.runtime.sharing.usage import RequestUsage
 from oarlock.service.reads.selections import RangeQuery, Selection
+from oarlock.service.reads.views import PARTS
 from oarlock.service.store import Store
 
 _STREAMED: Final = ((b"content-type", NDJSON), NO_STORE, UNBUFFERED)
@@ -78,15 +81,15 @@ class ListRoutes:
             if head_only and (streamed or query.count_only):  # No header depends on the keys.
                 kind = _STREAMED if streamed else (JSON, NO_STORE)
                 return await _respond_head(send, [*app.common_with_cluster(headers), *kind])
-            page = await selection.page(after, limit)
+            page = await selection.page(after, limit, PARTS if streamed or query.count_only else 1)
             if streamed:
                 return await _stream_items(
-                    send, app.common_with_cluster(headers), selection, page, limit, query.keys_only
+                    send, app.common_with_cluster(headers), selection, page, limit, query.keys_only, reader.usage
                 )
             if query.count_only:
                 count = page.count + (await selection.count_after(page.after) if page.more else 0)
                 body = CountResponse(count, page.revision)
-                return await _respond_json(send, app.common_with_cluster(headers), body)
+                return await _respond_json(send, app.common_with_cluster(headers), body, reader.usage)
         common = app.common_with_cluster(headers)
         link: OptionalText = UNSET
         if page.more:
@@ -95,11 +98,17 @@ class ListRoutes:
         if head_only:
             return await _respond_head(send, [*common, JSON, NO_STORE])
         items = [item_json(KeyResponse, item, with_value=not query.keys_only) for item in page.items]
-        return await _respond_json(send, common, ListResponse(items, page.revision, page.more, link))
+        return await _respond_json(send, common, ListResponse(items, page.revision, page.more, link), reader.usage)
 
 
 async def _stream_items(
-    send: Send, headers: Headers, selection: Selection, page: Page, remaining: int | None, keys_only: bool
+    send: Send,
+    headers: Headers,
+    selection: Selection,
+    page: Page,
+    remaining: int | None,
+    keys_only: bool,
+    usage: RequestUsage,
 ) -> int:
     """Sends one item per line. An error is sent as the last line, and only that line has the field `code`."""
     await send({"type": "http.response.start", "status": 200, "headers": [*headers, *_STREAMED]})
@@ -108,7 +117,10 @@ async def _stream_items(
         if remaining is not None:
             remaining -= len(page.items)
         more = page.more and remaining != 0
-        await send({"type": "http.response.body", "body": b"\n".join([*lines, b""]), "more_body": more})
+        body, started_at = b"\n".join([*lines, b""]), perf_counter()
+        await send({"type": "http.response.body", "body": body, "more_body": more})
+        usage.response_bytes += len(body)
+        usage.client_seconds += perf_counter() - started_at
         if not more:
             return 200
         try:
@@ -119,8 +131,11 @@ async def _stream_items(
             return problem.status
 
 
-async def _respond_json(send: Send, headers: Headers, body: Struct) -> int:
-    await respond(send, 200, [*headers, JSON, NO_STORE], msgspec.json.encode(body))
+async def _respond_json(send: Send, headers: Headers, body: Struct, usage: RequestUsage) -> int:
+    encoded = msgspec.json.encode(body)
+    usage.check_response(len(encoded))
+    usage.response_bytes = len(encoded)
+    await respond(send, 200, [*headers, JSON, NO_STORE], encoded)
     return 200
 
 

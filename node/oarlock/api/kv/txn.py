@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Annotated, Final
+from typing import Annotated, Final, cast
 
-from msgspec import UNSET, Meta, Raw, Struct, UnsetType
+from msgspec import UNSET, Meta, Raw, Struct, UnsetType, json
 
 from oarlock.api.http.asgi import disconnect_of
 from oarlock.api.http.errors import ApiError, bad_request, problem_body, to_problem
@@ -22,7 +22,10 @@ from oarlock.api.routing.parameters import FENCE, IDEMPOTENCY
 from oarlock.api.routing.route import QueryCheck, Route, Success, json_of, reference_to
 from oarlock.kv import KeyValue
 from oarlock.kv.key_ranges import ONE_KEY
+from oarlock.runtime.sharing.memory import out_of_memory
+from oarlock.runtime.sharing.usage import LARGE_BYTES, RequestUsage
 from oarlock.service.batches import check_batch
+from oarlock.service.long_operations import complete
 from oarlock.service.store import Store
 from oarlock.service.txn.formats import PREFIX_FORMAT
 from oarlock.service.txn.plans import plan_transaction
@@ -88,23 +91,26 @@ class TxnRoutes:
             raise bad_request('the request has no body: send the transaction as JSON, such as {"then": [...]}')
         txn = parse(decode_body(body, Body, {"if": If, "then": Then, "else": Then}), self._app.limits)
         context = request.headers.write_context()
-        plan = plan_transaction(txn, context, PREFIX_FORMAT)
+        plan = complete(plan_transaction(txn, context, PREFIX_FORMAT))
         with await self._transactions.run(context, plan, disconnect_of(request.receive), outlasts_pin=True) as finished:
-            result, reads = finished.result, await self._encode_reads(finished)
+            result, reads = finished.result, await self._encode_reads(finished, context.usage)
         results = [_result_json(step, reads) for step in result.branch.steps]
         return json_response(TxnResponse(result.branch.succeeded, results, result.revision), result.revision)
 
-    async def _encode_reads(self, finished: FinishedTxn) -> list[OperationResult]:
+    async def _encode_reads(self, finished: FinishedTxn, usage: RequestUsage) -> list[OperationResult]:
         """Encodes each page as soon as it is read. Encoding all pages at the end could block the event loop."""
         encode_item = _ItemEncoder(self._app.limits.max_body_bytes)
         reads: list[OperationResult] = []
         for position, read in enumerate(finished.result.reads):
-            page = await self._transactions.selection(finished, position).page(limit=read.query.limit)
+            page = await self._transactions.selection(finished, position).page(limit=read.query.limit, parts=1)
             items = list(map(encode_item, page.items))
             if read.query.end == ONE_KEY:
-                reads.append(OperationResult(item=items[0] if items else None))
+                encoded = json.encode(OperationResult(item=items[0] if items else None))
             else:
-                reads.append(OperationResult(items=items, more=page.more))
+                encoded = json.encode(OperationResult(items=items, more=page.more))
+            if len(encoded) > LARGE_BYTES and not usage.reserve(2 * len(encoded)):  # The response is another copy.
+                raise out_of_memory()
+            reads.append(cast(OperationResult, Raw(encoded)))
         return reads
 
     async def run_batch(self, request: Request) -> Response:

@@ -14,8 +14,10 @@ from typing import Final
 from urllib.parse import quote
 
 from oarlock.api.http.asgi import (
+    ACCOUNT,
     CERTIFICATE_NAME,
     CLIENT_CLOSED,
+    SMALL_BODY_BYTES,
     BodyBudget,
     Receive,
     Scope,
@@ -25,8 +27,9 @@ from oarlock.api.http.asgi import (
     reject_body,
     respond,
     respond_problem,
+    usage_of,
 )
-from oarlock.api.http.counters import OTHER, HttpCounts
+from oarlock.api.http.counters import ERROR_STATUSES, OTHER, HttpCounts
 from oarlock.api.http.errors import CHALLENGE, ApiError, BodyRejected, Headers, after_effect, bad_request, to_problem
 from oarlock.api.http.fast_path import FastRequest, PreparedCall
 from oarlock.api.http.header_bytes import HeaderBytes, decode_headers
@@ -39,6 +42,7 @@ from oarlock.api.routing.route import QueryCheck
 from oarlock.runtime.client_lifecycle import Kind
 from oarlock.runtime.errors import no_leader
 from oarlock.runtime.node import Node
+from oarlock.runtime.sharing.usage import NO_CONNECTION, RequestUsage
 from oarlock.service.auth import (
     ANONYMOUS,
     Authenticator,
@@ -49,7 +53,7 @@ from oarlock.service.auth import (
 )
 from oarlock.service.consensus import Consensus
 from oarlock.service.errors import UNKNOWN_TOKEN
-from oarlock.service.long_operations import Disconnected
+from oarlock.service.long_operations import Disconnected, share_loop
 
 _POSITION_LINES: Final = b"oarlock-revision: %d\r\noarlock-term: %d\r\noarlock-leader: %s\r\noarlock-member: %s\r\n"
 
@@ -74,7 +78,7 @@ class RawApp:
         self.consensus = Consensus(node, limits.request_seconds)
         self.deadlines = self.consensus.deadlines
         self.authenticator = Authenticator(node, bearer_token)
-        self._bodies = BodyBudget(limits.max_bodies_bytes, counts)
+        self._counts = counts
         self._position = (-1, (0, ""), "")  # The values from which `_position_lines` was formatted.
         self._position_lines = b""
         self._id_line = ID_LINE % (os.urandom(6).hex().encode() + b"-%x")
@@ -98,6 +102,21 @@ class RawApp:
         return Kind.STALE_READ if is_stale or scope["path"] == "/v1/permissions" else Kind.CALL
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        usage = usage_of(scope)
+        try:
+            await self._serve(scope, receive, send, usage)
+        finally:
+            usage.release()
+
+    def _record(self, usage: RequestUsage, label: str, status: int, started: float) -> None:
+        now, failed = (
+            perf_counter(),
+            status in ERROR_STATUSES and not (status == CLIENT_CLOSED and usage.waits_on_purpose),
+        )
+        self.count(label, status, now - started)
+        self.node.load.record(usage, label, failed, started, now)
+
+    async def _serve(self, scope: Scope, receive: Receive, send: Send, usage: RequestUsage) -> None:
         started, node = perf_counter(), self.node
         head = scope["method"] == "HEAD"
         label, writes = OTHER, False
@@ -107,34 +126,39 @@ class RawApp:
         write: WriteResponse | None = scope.pop(WRITER_KEY, None)
         try:
             headers = parse_headers(scope)
+            headers.context.usage = usage
             if not node.clients.is_open:
                 node.clients.check(self.kind_of(scope))
             if auth.on:
                 await self.authenticate(headers, scope.get(CERTIFICATE_NAME))
+            usage.identify(headers.context.caller.name)
             (route, handler, label), name = self.find(scope)
-            writes = route.writes
+            writes, usage.waits_on_purpose = route.writes, route.streams
             if route.streams:
                 scope[STREAM_KEY] = getattr(write, "stream", None)
             if scope["method"] == "DELETE":
-                await self.skip_body(receive)
+                await self.skip_body(receive, usage)
             query = NO_PARAMETERS
             if scope["query_string"] and route.query_check is QueryCheck.BEFORE_HANDLER:
                 query = parse_query(scope["query_string"], route.query_names)
             response = await handler(Request(name, query, scope, headers, receive, send))
             if isinstance(response, int):
-                self.count(label, response, perf_counter() - started)
+                self._record(usage, label, response, started)
                 return
             # Check the token even if `auth` is unchanged, because the token may have expired while the request waited.
             if not writes and (headers.context.caller is not ANONYMOUS or auth is not node.auth.state):
                 check_still_valid(node, headers.context.caller)
             status, lines, body, revision = response
+            if not writes:
+                usage.check_response(len(body))
+            usage.response_bytes = len(body)
             lines += self.common_lines(headers, revision)
             if write is None or not write(status, lines, body, head):
                 await respond(send, status, decode_headers(lines), body, head=head)
-            self.count(label, status, perf_counter() - started)
+            self._record(usage, label, status, started)
             return
         except Disconnected:
-            self.count(label, CLIENT_CLOSED, perf_counter() - started)
+            self._record(usage, label, CLIENT_CLOSED, started)
             return
         except Exception as raised:
             # The traceback and this frame form a reference cycle, which would keep the body in memory until the next
@@ -146,7 +170,8 @@ class RawApp:
             error = to_problem(invalidation_error(node, caller))
         if headers.context.took_effect:
             error = after_effect(error, repeatable=not writes or b"idempotency-key" in headers)
-        self.count(label, error.status, perf_counter() - started)
+        self._record(usage, label, error.status, started)
+        usage.release()
         if isinstance(error, BodyRejected):
             await reject_body(scope, receive, send, error, self.common_headers(headers))
         else:
@@ -190,7 +215,11 @@ class RawApp:
         declared_length = headers.get(b"content-length")
         if declared_length is not None and content_length(declared_length) > limit:
             raise body_too_large(limit)
-        body = await read_body(request.receive, limit, self._bodies)
+        usage, started_at = headers.context.usage, perf_counter()
+        body = await read_body(request.receive, limit, BodyBudget(usage, self._counts))
+        usage.request_bytes, usage.client_seconds = len(body), perf_counter() - started_at
+        if len(body) > SMALL_BODY_BYTES:
+            await share_loop(self.node.scheduler, usage)
         if not body and b"upgrade" in headers:
             # uvicorn's own protocol loses the body of a request that has an Upgrade header. BoundedProtocol removes
             # that header, so this case occurs only if a program embeds a member and uses uvicorn's protocol.
@@ -201,13 +230,13 @@ class RawApp:
             raise bad_request(detail, "malformed_request")
         return body
 
-    async def skip_body(self, receive: Receive) -> None:
+    async def skip_body(self, receive: Receive, usage: RequestUsage) -> None:
         """Waits for the end of a body that the handler does not use.
 
         If the rest of the body is malformed or never arrives, BoundedProtocol sends an error with the outcome
         `not_applied`. For that outcome to be true, a handler must not change anything until the request is complete.
         """
-        await read_body(receive, self.limits.max_body_bytes, self._bodies)
+        await read_body(receive, self.limits.max_body_bytes, BodyBudget(usage, self._counts))
 
     # -- the fast path (http/fast_path.py) --------------------------------------------------------------------------
 
@@ -228,16 +257,18 @@ class RawApp:
 
         This method never raises.
         """
-        request, node = FastRequest(self, write), self.node
+        account = scope.get(ACCOUNT, NO_CONNECTION)
+        usage = RequestUsage(account, account.flow, len(body))
+        request, node = FastRequest(self, write, usage), self.node
         try:
             if not node.clients.is_open:
                 node.clients.check(Kind.CALL)
             headers: RequestHeaders | None = scope.get(HEADERS_KEY)
             if headers is None:
                 headers = scope[HEADERS_KEY] = parse_headers(scope)
-            request.headers = headers
+            request.headers, headers.context.usage = headers, usage
             headers.context.caller = ANONYMOUS  # A cached `headers` object may still hold an earlier request's caller.
-            if len(body) > self.limits.max_body_bytes:
+            if usage.request_bytes > self.limits.max_body_bytes:
                 raise body_too_large(self.limits.max_body_bytes)
             if node.auth.state.on or node.auth.has_client_ca:
                 authorization, certificate_name = headers.get(b"authorization"), scope.get(CERTIFICATE_NAME)
@@ -245,6 +276,8 @@ class RawApp:
                 if caller is None:
                     raise _unauthenticated(authorization, certificate_name)
                 headers.context.caller = caller
+            if headers.context.caller.name != account.token_name:
+                usage.identify(headers.context.caller.name)
             operation, request.encode = self.prepare_fast(scope, headers, body, request)
             request.finish = operation.finish
             self.consensus.start(operation, request)

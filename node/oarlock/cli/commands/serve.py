@@ -31,10 +31,12 @@ from oarlock.cli.output import USAGE, CommandError, fail
 from oarlock.cli.process.cert_reload import CertificateReloader
 from oarlock.cli.process.log_setup import LogFormat, LogLevel, configure
 from oarlock.cli.process.machine_loader import load_machine, suspend_frozen, watch_commands
+from oarlock.cli.process.memory_limit import memory_limit_bytes
 from oarlock.cli.process.preflight import check_addresses, check_directory, share_files, start_threads
 from oarlock.cli.process.token_reload import read_tokens, reload_tokens
 from oarlock.cluster_scope import check_scope
 from oarlock.runtime.settings import NodeSettings, RetainSnapshots
+from oarlock.runtime.sharing.memory import MIN_BUDGET_BYTES, budget_for
 from oarlock.tls import Credentials, Mode, TlsError, TlsFiles
 from oarlock.wire.admin_models import NODE_ID
 
@@ -367,6 +369,16 @@ def serve(
             " release. The version rises once no member has this option.",
         ),
     ] = SETTINGS.hold_cluster_version,
+    request_memory_mib: Annotated[
+        int | None,
+        typer.Option(
+            envvar="OARLOCK_REQUEST_MEMORY_MIB",
+            min=MIN_BUDGET_BYTES >> 20,
+            help="Memory that all requests and responses may use together, in MiB. Beyond it, the requests of the"
+            " heaviest caller wait or are rejected.",
+            show_default="a third of the container's memory limit, or 512 without a limit",
+        ),
+    ] = None,
     log_format: Annotated[
         LogFormat | None,
         typer.Option(
@@ -427,6 +439,8 @@ def serve(
             watch_progress_seconds=watch_progress_ms / 1000,
             etcd_metrics=etcd_metrics,
             hold_cluster_version=hold_cluster_version,
+            admission_seconds=request_timeout_ms / 1000 * SETTINGS.admission_seconds / LIMITS.request_seconds,
+            request_memory_bytes=_checked_budget(request_memory_mib),
             console=console,
             pod_uid=argument_text(pod_uid, "--pod-uid"),
             scope=_checked_scope(scope),
@@ -619,6 +633,19 @@ def _checked_name(name: str, data_dir: Path) -> str:
     if re.fullmatch(NODE_ID, name) and not (data_dir / "identity").exists():
         raise CommandError(f"{name} is a node ID, but --name takes the member's name, {name.rpartition('-')[0]}", USAGE)
     return name
+
+
+def _checked_budget(request_memory_mib: int | None) -> int:
+    limit = memory_limit_bytes()
+    if request_memory_mib is None:
+        return budget_for(limit)
+    if limit is not None and request_memory_mib << 20 >= limit:
+        raise CommandError(
+            f"--request-memory-mib must be below this process's memory limit of {limit >> 20} MiB;"
+            " remove the option to use a third of that limit",
+            USAGE,
+        )
+    return request_memory_mib << 20
 
 
 def _checked_scope(scope: str) -> str:

@@ -19,6 +19,7 @@ from oarlock.runtime.driver import Driver
 from oarlock.runtime.errors import DamagedState
 from oarlock.runtime.integrity.scrubber import STEP_BYTES, store_record
 from oarlock.runtime.node_state import NodeState
+from oarlock.runtime.sharing.scheduler import SCRUBBING
 from oarlock.storage.integrity_record import IntegrityRecord
 
 
@@ -39,7 +40,7 @@ async def repair_if_damaged(node: NodeState, lifecycle: Lifecycle, driver: Drive
                         return
             except StateOutOfSpace:
                 return
-        await asyncio.sleep(0)
+        await node.scheduler.turn(SCRUBBING)
 
 
 async def _restart_without_state(node: NodeState, lifecycle: Lifecycle, driver: Driver) -> None:

@@ -114,8 +114,7 @@ class Checkpointer:
         return has_more
 
     async def pace(self) -> None:
-        """Yields to the event loop between two steps of the sweep, and waits for a checkpoint that is behind."""
-        await asyncio.sleep(0)
+        """Waits between two steps of the sweep if a checkpoint is behind."""
         if self.is_behind():
             await asyncio.wait(self._tasks, timeout=PACE_SECONDS)
 

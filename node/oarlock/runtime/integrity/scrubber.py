@@ -27,6 +27,7 @@ from oarlock.runtime.integrity.monitor import Integrity
 from oarlock.runtime.metrics import Counters
 from oarlock.runtime.replica.replica import Replica
 from oarlock.runtime.settings import NodeSettings
+from oarlock.runtime.sharing.scheduler import SCRUBBING, Scheduler
 from oarlock.storage import integrity_record
 from oarlock.storage.directory import DataDirectory
 from oarlock.storage.integrity_record import IntegrityRecord
@@ -57,6 +58,7 @@ class ScrubberOwner(Protocol):
 
     settings: NodeSettings
     host: Host
+    scheduler: Scheduler
     machine: StateMachine
     metrics: Counters
     directory: DataDirectory
@@ -223,7 +225,9 @@ class Scrubber:
                 self._record = replace(self._record, scrub_position=scrub.position)
                 seconds = owner.host.work_clock() - started_at
                 pause = pause_seconds(seconds, state_bytes, owner.settings.scrub_seconds, is_urgent=self._is_urgent)
-                await asyncio.sleep(0 if scrub.is_behind else pause)
+                if not scrub.is_behind:
+                    await asyncio.sleep(pause)
+                await owner.scheduler.turn(SCRUBBING)
         finally:
             environment.handles.report_writes_to(None)
         return False

@@ -11,6 +11,7 @@ Invariants:
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import TypeAlias
 
@@ -36,6 +37,7 @@ class PendingWrite(Struct):
     size: int  # the approximate memory use
     is_leader_request: bool = False  # whether this is a leader-only request, which is not written to the log
     body: bytes | None = None  # the result of the leader's execution, if it is too large for the log
+    seconds: float = 0.0  # its part of this member's window; see `sharing/write_admission.py`
 
 
 class ProposedBatch(Struct):
@@ -65,6 +67,9 @@ class Forwards:
 
     def __len__(self) -> int:
         return len(self._sent)
+
+    def __iter__(self) -> Iterator[ProposedBatch]:
+        return iter(self._sent.values())
 
     def send(self, sender: NodeId, batch: ProposedBatch) -> Forward:
         self._next += 1

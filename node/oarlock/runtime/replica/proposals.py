@@ -80,7 +80,14 @@ class Proposals:
         self.conflicts = 0
 
     def submit(
-        self, command: Command, waiter: Waiter, now: float, *, grows: bool = True, is_leader_request: bool = False
+        self,
+        command: Command,
+        waiter: Waiter,
+        now: float,
+        *,
+        grows: bool = True,
+        is_leader_request: bool = False,
+        seconds: float = 0.0,
     ) -> None:
         """Queues a command for the next iteration.
 
@@ -102,7 +109,7 @@ class Proposals:
             )
         self.in_flight_bytes += size
         (self.leader_requests if is_leader_request else self.queue).append(
-            PendingWrite(command, waiter, grows, now, size, is_leader_request)
+            PendingWrite(command, waiter, grows, now, size, is_leader_request, None, seconds)
         )
 
     def requeue_leader_request(self, pending: PendingWrite, now: float) -> bool:
@@ -205,6 +212,12 @@ class Proposals:
         """
         batch = self._proposed.get(index)
         return (len(batch.pending), batch.at) if batch is not None and batch.term == term else None
+
+    def admitted_seconds(self, since: float) -> float:
+        """Adds up the estimates of the queued writes, and of the unfinished writes that were sent in this term."""
+        term, batches = self._core.term, (*self._proposed.values(), *self._forwards)
+        sent = [batch.pending for batch in batches if batch.term == term and batch.at > since]
+        return sum([pending.seconds for writes in (self.queue, *sent) for pending in writes])
 
     def commit_wait_seconds(self, now: float) -> float:
         """Returns how long this member's oldest uncommitted proposal has waited for a majority, or 0 if it has none."""

@@ -16,7 +16,7 @@ from oarlock.service.reads.views import View
 
 MAX_RANGES: Final = 64
 MAX_STARTS: Final = 16  # per range, so that several clients can page through the same range
-MAX_GAP_PAGES: Final = 8  # A known count is not used if its start is more than this many pages away.
+MAX_GAP_PAGES: Final = 32  # A known count is not used if its start is more than this many pages away.
 
 
 class RangeCounts:

@@ -2,21 +2,18 @@
 
 from __future__ import annotations
 
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 from oarlock import kv
 from oarlock.runtime.node import Node
 from oarlock.service.consensus import Consensus
 from oarlock.service.context import RequestContext
 from oarlock.service.errors import revision_error
-from oarlock.service.long_operations import FairQueue, WaitForDisconnect
-from oarlock.service.memory_budget import MemoryBudget
+from oarlock.service.long_operations import WaitForDisconnect
 from oarlock.service.reads.counts import RangeCounts
 from oarlock.service.reads.selections import RangeQuery, Selection
 from oarlock.service.reads.views import PinnedReader, View
 from oarlock.service.types import LINEARIZABLE, Freshness
-
-SORT_MEMORY_BYTES: Final = 64 << 20
 
 
 class RangeRead(NamedTuple):
@@ -31,10 +28,9 @@ class RangeRead(NamedTuple):
 
 
 class Ranges:
-    def __init__(self, consensus: Consensus, queue: FairQueue) -> None:
+    def __init__(self, consensus: Consensus) -> None:
         self._consensus, self._node = consensus, consensus.node
-        self._queue, self._counts = queue, RangeCounts()
-        self.sort_memory = MemoryBudget(SORT_MEMORY_BYTES)
+        self._counts = RangeCounts()
 
     async def begin(
         self,
@@ -46,22 +42,23 @@ class Ranges:
         outlasts_pin: bool = False,
     ) -> RangeRead:
         """Starts to read a range of keys. For `outlasts_pin`, see `PinnedReader`."""
+        context.usage.key = query.key
         context.caller.check_read_range(query.key, query.end)
         await self._consensus.wait_until_fresh(context, freshness)
         revision = current = self._node.revision
         if query.revision is not None:
             revision = query.revision
             check_revision(self._node, revision)
-        reader = self.reader(revision, disconnect, outlasts_pin=outlasts_pin)
+        reader = self.reader(context, revision, disconnect, outlasts_pin=outlasts_pin)
         return RangeRead(reader, self.select(View(reader, revision), query), current)
 
-    def reader(self, revision: int, disconnect: WaitForDisconnect, *, outlasts_pin: bool = False) -> PinnedReader:
+    def reader(
+        self, context: RequestContext, revision: int, disconnect: WaitForDisconnect, *, outlasts_pin: bool = False
+    ) -> PinnedReader:
         """Returns a reader. While it is open, compaction cannot delete `revision` or any later revision."""
         pin = self._node.pins.hold(revision)
         self._counts.use_state(pin.lineage)
-        return PinnedReader(
-            pin, self._queue, self._node.cold_reads, self.sort_memory, disconnect, outlasts_pin=outlasts_pin
-        )
+        return PinnedReader(self._node, pin, context.usage, disconnect, outlasts_pin=outlasts_pin)
 
     def select(self, view: View, query: RangeQuery) -> Selection:
         return Selection(view, query, self._counts)

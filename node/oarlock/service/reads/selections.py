@@ -16,7 +16,7 @@ from oarlock.kv.key_ranges import ONE_KEY
 from oarlock.kv.query import MAX_PAGE_KEYS
 from oarlock.service.reads.counts import RangeCounts
 from oarlock.service.reads.sorting import Order, SortedItems
-from oarlock.service.reads.views import View
+from oarlock.service.reads.views import PARTS, View
 
 
 class RevisionFilter(NamedTuple):
@@ -75,14 +75,15 @@ class Selection:
             return self._filtered_pages(query.filter)
         return self._plain_pages()
 
-    async def page(self, after: bytes = b"", limit: int | None = None) -> Page:
+    async def page(self, after: bytes = b"", limit: int | None = None, parts: int = PARTS) -> Page:
         """Returns one page in key order, without counting the rest of the range. The query must have no filter.
 
         The page has at most `limit` keys, which sort after `after`. It may be short or empty even if more pages follow.
+        With `parts=1`, it has the size of a page of `/v1`.
         """
         query, size = self._query, min(limit, MAX_PAGE_KEYS) if limit else MAX_PAGE_KEYS
         return await self._view.page(
-            query.key, query.end, after, size, keys_only=query.keys_only, count_only=query.count_only
+            query.key, query.end, after, size, keys_only=query.keys_only, count_only=query.count_only, parts=parts
         )
 
     async def count_after(self, after: bytes) -> int:

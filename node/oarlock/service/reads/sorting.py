@@ -8,17 +8,17 @@ kept in memory.
 from __future__ import annotations
 
 import heapq
-from collections.abc import AsyncIterator, Iterable, Sequence
+from collections.abc import AsyncIterator, Sequence
 from itertools import islice
 from operator import attrgetter
 from typing import Final, Literal, NamedTuple, TypeAlias
 
 from oarlock.kv import KeyValue
-from oarlock.kv.query import MAX_PAGE_KEYS, PAGE_BYTES
+from oarlock.runtime.sharing.memory import out_of_memory
 from oarlock.service.errors import ResultTooLarge
-from oarlock.service.reads.views import PinnedReader
+from oarlock.service.reads.views import STEP_BYTES, STEP_KEYS, PinnedReader, size_of
 
-ITEM_BYTES: Final = 200  # the memory of one item, without the bytes of its key and value
+MAX_SORTED_BYTES: Final = 64 << 20  # for one request
 
 SortField: TypeAlias = Literal["key", "version", "create_revision", "mod_revision", "value"]
 
@@ -31,7 +31,7 @@ class Order(NamedTuple):
 class SortedItems:
     """The first `limit` items in the given order, or all items if `limit` is 0.
 
-    The memory of the items is charged to `reader.sort_memory` until the request ends.
+    The memory of the items counts toward the memory budget until the request ends.
     """
 
     def __init__(self, reader: PinnedReader, order: Order, limit: int) -> None:
@@ -41,47 +41,45 @@ class SortedItems:
         self._count = self._size_bytes = 0
 
     async def add(self, items: Sequence[KeyValue]) -> None:
-        """Adds a page of items. The pages must be added in ascending key order. Raises ResultTooLarge."""
+        """Adds a page of items. The pages must be added in ascending key order. Raises RequestError."""
         run = sorted(items, key=self._field, reverse=self._descending)[: self._limit or None]
-        self._add_run(run, _size_bytes(run))
+        self._add_run(run, size_of(run))
         if 0 < 2 * self._limit <= self._count:
             best: list[KeyValue] = []
             size_bytes = 0
             async for page in self.pages():
                 best += page
-                size_bytes += _size_bytes(page)
-            self._reader.sort_memory.release(self._size_bytes)
+                size_bytes += size_of(page)
+            self._reader.usage.hold(-self._size_bytes)
+            self._reader.sorted_bytes -= self._size_bytes
             self._runs, self._count, self._size_bytes = [], 0, 0
             self._add_run(best, size_bytes)
 
     async def pages(self) -> AsyncIterator[Sequence[KeyValue]]:
-        """Yields the items in order. A page is never empty, and its total size is limited to about PAGE_BYTES."""
+        """Yields the items in order. A page is never empty, and its total size is limited to about STEP_BYTES."""
         merged = islice(heapq.merge(*self._runs, key=self._field, reverse=self._descending), self._limit or None)
         while True:
-            await self._reader.pause()
+            await self._reader.share_loop()
             page: list[KeyValue] = []
             size_bytes = 0
             for item in merged:
                 page.append(item)
                 size_bytes += len(item.key) + len(item.value)
-                if len(page) == MAX_PAGE_KEYS or size_bytes >= PAGE_BYTES:
+                if len(page) == STEP_KEYS or size_bytes >= STEP_BYTES:
                     break
             if not page:
                 return
-            self._reader.add_work(MAX_PAGE_KEYS if size_bytes >= PAGE_BYTES else len(page))
             yield page
 
     def _add_run(self, run: list[KeyValue], size_bytes: int) -> None:
-        memory = self._reader.sort_memory
-        if not memory.reserve(size_bytes):
+        self._reader.sorted_bytes += size_bytes
+        if self._reader.sorted_bytes > MAX_SORTED_BYTES:
             raise ResultTooLarge(
-                f"the sorted reads on this member need more than {memory.budget.limit_bytes >> 20} MiB of memory; "
+                f"sorting these keys needs more than {MAX_SORTED_BYTES >> 20} MiB of memory; "
                 "set a limit, read a smaller range, or read in ascending key order"
             )
+        if not self._reader.usage.reserve(size_bytes):
+            raise out_of_memory()
         self._runs.append(run)
         self._count += len(run)
         self._size_bytes += size_bytes
-
-
-def _size_bytes(items: Iterable[KeyValue]) -> int:
-    return sum([ITEM_BYTES + len(item.key) + len(item.value) for item in items])

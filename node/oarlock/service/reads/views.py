@@ -3,8 +3,9 @@
 Invariants:
 * A request pins its revision, which keeps that revision readable even if it is compacted (see `runtime/pins.py`). Every
   read uses this pin, so a compaction during the request cannot make the read fail.
-* A request reads about one page before it lets other work run (safety rule 25, short read transactions). A small read
+* A request reads one page in each step of the scheduler (safety rule 25, short read transactions). A small read
   therefore never has to wait until a large read has finished.
+* A large read holds no page while it waits for memory (safety rule 53, fair sharing).
 """
 
 from __future__ import annotations
@@ -20,78 +21,66 @@ from oarlock.kv.key_ranges import ONE_KEY
 from oarlock.kv.query import MAX_PAGE_KEYS, PAGE_BYTES
 from oarlock.machine import Trees
 from oarlock.machine.interruption import current
-from oarlock.runtime.cold_reads import ColdReads
+from oarlock.runtime.node import Node
 from oarlock.runtime.pins import Pin
+from oarlock.runtime.sharing.usage import RequestUsage
 from oarlock.service.errors import revision_error
-from oarlock.service.long_operations import FairQueue, WaitForDisconnect, WaitingClient
-from oarlock.service.memory_budget import MemoryBudget, Reservation
+from oarlock.service.long_operations import LongOperation, WaitForDisconnect
 
-STEP_WORK: Final = 128
-"""A request lets other tasks run after this many units of work.
-
-Reading one key counts as one unit, and so does reading WORK_BYTES of values.
-"""
-WORK_BYTES: Final = 2048
-_SEEK_WORK: Final = 4  # the cost of opening a read transaction and seeking to a key
+PARTS: Final = 4  # A page that fits into one step is this many times smaller than a page of `/v1`.
+STEP_KEYS: Final = MAX_PAGE_KEYS // PARTS
+STEP_BYTES: Final = PAGE_BYTES // PARTS
+ITEM_BYTES: Final = 200  # the memory of one item, without the bytes of its key and value
+SMALL_READ_BYTES: Final = 32 << 10
+WORKING_BYTES: Final = 4 << 20  # A larger read reserves this much for its current page, in decoded and encoded form.
+_KEY: Final = attrgetter("key")
 _VALUE: Final = attrgetter("value")
 
 
-class PinnedReader:
+class PinnedReader(LongOperation):
     """Holds the resources of one request while it reads keys. Leaving the `with` block releases them.
 
-    The resources are the request's memory for sorting, its entry in the `FairQueue`, and a pin. The pin prevents
-    compaction from deleting the revision that is being read.
+    The resources are the request's working memory and a pin. The pin prevents compaction from deleting the revision
+    that is being read.
 
     A pin ends after a time limit, or when the member installs a snapshot. A read then raises PinEnded. With
     `outlasts_pin`, the read continues instead, and fails only if its revision has been compacted. `/v1` needs this,
     because it has no time limit for a streamed list. A read can also raise Disconnected or another RequestError.
     """
 
-    __slots__ = ("_client", "_outlasts_pin", "_pin", "_queue", "_work", "cold_reads", "sort_memory")
-
     def __init__(
-        self,
-        pin: Pin,
-        queue: FairQueue,
-        cold_reads: ColdReads,
-        sort_memory: MemoryBudget,
-        disconnect: WaitForDisconnect,
-        *,
-        outlasts_pin: bool,
+        self, node: Node, pin: Pin, usage: RequestUsage, disconnect: WaitForDisconnect, *, outlasts_pin: bool
     ) -> None:
+        super().__init__(node.scheduler, usage, disconnect)
         self._pin, self._outlasts_pin = pin, outlasts_pin
-        self.sort_memory = Reservation(sort_memory)
-        self._queue, self._client = queue, WaitingClient(disconnect, queue)
-        self.cold_reads = cold_reads
-        self._work = 0
-
-    def __enter__(self) -> PinnedReader:
-        return self
+        self.cold_reads = node.cold_reads
+        self.sorted_bytes = self._read_bytes = 0
 
     def __exit__(self, *_: object) -> None:
         self._pin.release()
-        if self.sort_memory.size_bytes:
-            self.sort_memory.__exit__()
-        self._client.__exit__()
+        super().__exit__()
 
     def trees(self) -> AbstractContextManager[Trees]:
         """Opens a read transaction, which must be closed before the next `await`."""
         return self._pin.reader(optional=self._outlasts_pin)
 
-    async def pause(self, *, before_long_step: bool = False) -> None:
-        """Yields to other tasks once this request has done STEP_WORK units of work since its last pause.
+    @property
+    def is_short(self) -> bool:
+        """True if the request may read a single key without waiting for its turn."""
+        return not self._read_bytes and not self._scheduler.is_busy
 
-        Pass `before_long_step=True` if slow work comes next. The request then also pauses if this event loop iteration
-        has already run other slow work.
-        """
-        if self._work >= STEP_WORK or (before_long_step and self._queue.busy):
-            self._work = 0
-            await self._client.yield_to_others()
+    def may_keep(self, items: Sequence[KeyValue]) -> bool:
+        """Counts items that have been read. If the result is False, drop them, and call `wait_for_memory`."""
+        if self._read_bytes <= SMALL_READ_BYTES:
+            self._read_bytes += ITEM_BYTES + size_of(items)
+        if self._read_bytes <= SMALL_READ_BYTES:
+            return True
+        self._scheduler.occupy()
+        return self.request_memory(WORKING_BYTES)
 
-    def add_work(self, work: int) -> None:
-        self._work += work
-        if self._work >= STEP_WORK:
-            self._queue.occupy()
+
+def size_of(items: Sequence[KeyValue]) -> int:
+    return ITEM_BYTES * len(items) + sum(map(len, map(_KEY, items))) + sum(map(len, map(_VALUE, items)))
 
 
 class View(NamedTuple):
@@ -114,20 +103,23 @@ class View(NamedTuple):
         *,
         keys_only: bool = False,
         count_only: bool = False,
+        parts: int = PARTS,
     ) -> Page:
         """Returns one page of a range. See `kv.range_page`."""
-        reader = self.reader
-        await reader.pause(before_long_step=end != ONE_KEY)
-        try:
-            page = await reader.cold_reads.run(
-                kv.range_page, reader.trees, key, end, after, limit, keys_only, count_only, self.revision, self.changes
-            )
-        except kv.RevisionUnavailable as error:
-            raise revision_error(error) from None
-        ended_early = page.more and (count_only or page.count < limit)
-        value_bytes = 0 if keys_only else sum(map(len, map(_VALUE, page.items)))
-        reader.add_work(STEP_WORK if ended_early else _SEEK_WORK + page.count + value_bytes // WORK_BYTES)
-        return page
+        reader, limit = self.reader, min(limit, MAX_PAGE_KEYS // parts)
+        arguments = key, end, after, limit, keys_only, count_only, self.revision, self.changes, parts
+        while True:
+            if end != ONE_KEY or not reader.is_short:
+                await reader.share_loop()
+            try:
+                page = await reader.cold_reads.run(kv.range_page, reader.trees, *arguments)
+            except kv.RevisionUnavailable as error:
+                raise revision_error(error) from None
+            if count_only or reader.may_keep(page.items):
+                reader.usage.keys += page.count
+                return page
+            del page
+            await reader.wait_for_memory()
 
     async def pages(self, key: bytes, end: bytes, *, keys_only: bool) -> AsyncIterator[Sequence[KeyValue]]:
         """Yields all keys of a range in key order. No page is empty."""
@@ -149,25 +141,28 @@ class View(NamedTuple):
     async def with_values(self, items: Sequence[KeyValue]) -> AsyncIterator[Sequence[KeyValue]]:
         """Loads the value of each item in `items`. Every item's key must exist in this view.
 
-        Yields the items in pages of about PAGE_BYTES.
+        Yields the items in pages of about STEP_BYTES.
         """
         reader, position = self.reader, 0
         while position < len(items):
-            await reader.pause()
-            page, value_bytes = await reader.cold_reads.run(self._read_values, reader.trees, items, position)
-            position += len(page)
-            reader.add_work(_SEEK_WORK * len(page) + value_bytes // WORK_BYTES)
-            yield page
+            await reader.share_loop()
+            page = await reader.cold_reads.run(self._read_values, reader.trees, items, position)
+            if reader.may_keep(page):
+                position += len(page)
+                yield page
+            else:
+                del page
+                await reader.wait_for_memory()
 
-    def _read_values(self, trees: Trees, items: Sequence[KeyValue], position: int) -> tuple[list[KeyValue], int]:
-        """Returns the page that starts at `items[position]`, and the size of its values."""
+    def _read_values(self, trees: Trees, items: Sequence[KeyValue], position: int) -> list[KeyValue]:
+        """Returns the page that starts at `items[position]`."""
         page: list[KeyValue] = []
         value_bytes = 0
-        while position < len(items) and value_bytes < PAGE_BYTES:
+        while position < len(items) and value_bytes < STEP_BYTES:
             current.check()
             item = kv.get(trees, items[position].key, self.revision, self.changes)
             assert item is not None, "a key has disappeared from a pinned revision"
             page.append(item)
             value_bytes += len(item.value)
             position += 1
-        return page, value_bytes
+        return page

@@ -20,15 +20,16 @@ from itertools import accumulate
 from oarlock.kv.commands import DeleteRange, RangePut, RangeStep, RangeTxn
 from oarlock.kv.key_ranges import upper_bound
 from oarlock.service.errors import invalid_argument
+from oarlock.service.long_operations import Steps
 
 
-def check_single_writes(transaction: RangeTxn) -> None:
+def check_single_writes(transaction: RangeTxn) -> Steps[None]:
     """Raises a ServiceError with the code `duplicate_key` if any path through the transaction writes a key twice."""
-    if contested := _contested_keys(transaction):
-        _write_masks((transaction,), contested)
+    if contested := (yield from _contested_keys(transaction)):
+        yield from _write_masks((transaction,), contested)
 
 
-def _contested_keys(transaction: RangeTxn) -> list[bytes]:
+def _contested_keys(transaction: RangeTxn) -> Steps[list[bytes]]:
     puts: list[bytes] = []
     deletions: list[DeleteRange] = []
     pending = [transaction]
@@ -41,19 +42,24 @@ def _contested_keys(transaction: RangeTxn) -> list[bytes]:
                 deletions.append(write)
             elif isinstance(write, RangeTxn):
                 pending.append(write)
-    if not puts or len(puts) + len(deletions) == 1:
-        return []
+        if pending:
+            yield
     put_counts = Counter(puts)
+    if not puts or (not deletions and len(put_counts) == len(puts)):
+        return []
+    yield
     keys = sorted(put_counts)
+    yield
     edges = [0] * (len(keys) + 1)  # The running sum of `edges` is the number of deletions that cover each key.
     for deletion in deletions:
         first, after = _covered_positions(keys, deletion)
         edges[first] += 1
         edges[after] -= 1
+        yield
     return [key for key, deleted in zip(keys, accumulate(edges), strict=False) if deleted or put_counts[key] > 1]
 
 
-def _write_masks(branch: Sequence[RangeStep], contested: list[bytes]) -> tuple[int, int]:
+def _write_masks(branch: Sequence[RangeStep], contested: list[bytes]) -> Steps[tuple[int, int]]:
     """Returns one bit mask for the keys that the branch may put, and one for the keys that it may delete.
 
     Bit N stands for `contested[N]`. `contested` lists the keys that the transaction might write twice.
@@ -72,7 +78,9 @@ def _write_masks(branch: Sequence[RangeStep], contested: list[bytes]) -> tuple[i
             first, after = _covered_positions(contested, write)
             more_deletes = (1 << after) - (1 << first)
         elif isinstance(write, RangeTxn):
-            then, otherwise = _write_masks(write.then, contested), _write_masks(write.otherwise, contested)
+            yield
+            then = yield from _write_masks(write.then, contested)
+            otherwise = yield from _write_masks(write.otherwise, contested)
             more_puts, more_deletes = then[0] | otherwise[0], then[1] | otherwise[1]
         if conflicts := more_puts & (puts | deletes) or more_deletes & puts:
             lowest = (conflicts & -conflicts).bit_length() - 1

@@ -12,9 +12,11 @@ from typing import NamedTuple, TypeAlias
 from oarlock.kv import MAX_KEY_BYTES
 from oarlock.kv.commands import DeleteRange, RangeCompare, RangePut, RangeStep, RangeTxn, Readable
 from oarlock.kv.key_ranges import ONE_KEY
+from oarlock.runtime.sharing.write_admission import RANGE_STEPS
 from oarlock.service.auth import Caller
 from oarlock.service.context import RequestContext
 from oarlock.service.errors import invalid_argument
+from oarlock.service.long_operations import Steps
 from oarlock.service.reads.selections import RangeQuery
 from oarlock.service.txn.duplicate_writes import check_single_writes
 from oarlock.service.txn.formats import LogFormat
@@ -48,6 +50,8 @@ class TxnPlan:
     steps: int = 0
     puts: int = 0
     deletions: int = 0
+    write_steps: int = 0  # the estimated cost of applying the command, in puts
+    key: bytes = b""  # the first key that an operation names
     has_previous: bool = False
     queries: list[RangeQuery] = field(default_factory=list)
 
@@ -56,17 +60,19 @@ class TxnPlan:
         return self.has_previous or bool(self.queries)
 
 
-def plan_transaction(request: TxnRequest, context: RequestContext, log_format: LogFormat) -> TxnPlan:
-    """Checks a transaction, and returns its plan.
+def plan_transaction(request: TxnRequest, context: RequestContext, log_format: LogFormat) -> Steps[TxnPlan]:
+    """Checks a transaction, and returns its plan. Each nested transaction is a step.
 
     Raises a ServiceError if a key is too long or is written twice, or if the caller lacks a permission.
     """
     plan = TxnPlan(request, log_format)
-    command = _command(request, plan)
+    command = yield from _command(request, plan)
+    usage = context.usage
+    usage.key, usage.keys, usage.write_steps = plan.key, plan.puts + plan.deletions, plan.write_steps or 1
     if plan.puts and plan.puts + plan.deletions > 1:
-        check_single_writes(command)
+        yield from check_single_writes(command)
     if context.caller.permissions is not None:
-        check_permissions(request, context.caller)
+        yield from check_permissions(request, context.caller)
     # Only a command in the log can record an idempotency key or check a fencing token.
     if plan.puts or plan.deletions or context.idempotency_key or context.fence is not None:
         plan.payload = log_format.encode(command)
@@ -79,42 +85,53 @@ def check_key_length(key: bytes) -> None:
         raise invalid_argument(message, "request_too_large")
 
 
-def _command(request: TxnRequest, plan: TxnPlan) -> RangeTxn:
+def _command(request: TxnRequest, plan: TxnPlan) -> Steps[RangeTxn]:
     """Builds the command that is written to the log. The command omits the transaction's reads.
 
     The function also records the transaction's steps in `plan`.
     """
-    return RangeTxn(request.compares, _command_steps(request.then, plan), _command_steps(request.otherwise, plan))
+    for compare in request.compares:
+        plan.write_steps += 1 if compare.end == ONE_KEY else RANGE_STEPS
+    then = yield from _command_steps(request.then, plan)
+    otherwise = (yield from _command_steps(request.otherwise, plan)) if request.otherwise else ()
+    return RangeTxn(request.compares, then, otherwise)
 
 
-def _command_steps(branch: Sequence[TxnStep], plan: TxnPlan) -> tuple[RangeStep, ...]:
+def _command_steps(branch: Sequence[TxnStep], plan: TxnPlan) -> Steps[tuple[RangeStep, ...]]:
     steps: list[RangeStep] = []
     plan.steps += len(branch)
     for step in branch:
         if isinstance(step, RangeQuery):
+            plan.key = plan.key or step.key
             plan.queries.append(step)
             if step.revision is not None:
                 steps.append(Readable(step.revision))
         elif isinstance(step, TxnRequest):
-            steps.append(_command(step, plan))
+            yield
+            plan.write_steps += 1
+            steps.append((yield from _command(step, plan)))
         else:
             write = step.write if isinstance(step, WithPrevious) else step
+            plan.key = plan.key or write.key
             plan.has_previous |= write is not step
             if isinstance(write, RangePut):
                 check_key_length(write.key)
                 plan.puts += 1
+                plan.write_steps += 1
             else:
                 plan.deletions += 1
+                plan.write_steps += 1 if write.end == ONE_KEY else RANGE_STEPS
             steps.append(write)
     return tuple(steps)
 
 
-def check_permissions(request: TxnRequest, caller: Caller) -> None:
+def check_permissions(request: TxnRequest, caller: Caller) -> Steps[None]:
     for compare in request.compares:
         caller.check_read_range(compare.key, compare.end)
     for step in (*request.then, *request.otherwise):
         if isinstance(step, TxnRequest):
-            check_permissions(step, caller)
+            yield
+            yield from check_permissions(step, caller)
         elif isinstance(step, RangeQuery):
             caller.check_read_range(step.key, step.end)
         elif isinstance(step, WithPrevious):

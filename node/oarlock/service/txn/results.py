@@ -11,8 +11,9 @@ from collections.abc import Iterator, Sequence
 from typing import NamedTuple, TypeAlias
 
 from oarlock.kv.commands import DeleteRange, RangePut
+from oarlock.service.long_operations import Steps
 from oarlock.service.reads.selections import RangeQuery
-from oarlock.service.txn.plans import TxnRequest, TxnStep, WithPrevious, range_of
+from oarlock.service.txn.plans import TxnRequest, WithPrevious, range_of
 
 
 class PutDone(NamedTuple):
@@ -67,14 +68,14 @@ class TxnResult(NamedTuple):
     reads: list[HistoryRead]
 
 
-def decode_result(request: TxnRequest, numbers: Sequence[int], revision: int) -> TxnResult:
+def decode_result(request: TxnRequest, numbers: Sequence[int], revision: int) -> Steps[TxnResult]:
     """Returns the result of each step that ran. `revision` is the store's revision after the transaction."""
-    changed = _changes_keys(request, iter(numbers))
+    changed = yield from _changes_keys(request, iter(numbers))
     decoder = _Decoder(iter(numbers), revision - 1 if changed else revision)
-    return TxnResult(decoder.branch(request), revision, changed, decoder.reads)
+    return TxnResult((yield from decoder.branch(request)), revision, changed, decoder.reads)
 
 
-def _changes_keys(request: TxnRequest, numbers: Iterator[int]) -> bool:
+def _changes_keys(request: TxnRequest, numbers: Iterator[int]) -> Steps[bool]:
     """Returns True if the transaction changed any key.
 
     `numbers` is the command's result. For a put, it holds the key's new version. For a deletion, it holds the number of
@@ -82,7 +83,8 @@ def _changes_keys(request: TxnRequest, numbers: Iterator[int]) -> bool:
     """
     for step in request.then if next(numbers) else request.otherwise:
         if isinstance(step, TxnRequest):
-            if _changes_keys(step, numbers):
+            yield
+            if (yield from _changes_keys(step, numbers)):
                 return True
         elif not isinstance(step, RangeQuery) and next(numbers):
             return True
@@ -99,13 +101,17 @@ class _Decoder:
     def _revision(self) -> int:
         return self._before + 1 if self._changes else self._before
 
-    def branch(self, request: TxnRequest) -> BranchDone:
-        succeeded = bool(next(self._numbers))
-        return BranchDone(succeeded, [self._step(step) for step in (request.then if succeeded else request.otherwise)])
+    def branch(self, request: TxnRequest) -> Steps[BranchDone]:
+        done = BranchDone(bool(next(self._numbers)), [])
+        for step in request.then if done.succeeded else request.otherwise:
+            if isinstance(step, TxnRequest):
+                yield
+                done.steps.append((yield from self.branch(step)))
+            else:
+                done.steps.append(self._step(step))
+        return done
 
-    def _step(self, step: TxnStep) -> StepDone:
-        if isinstance(step, TxnRequest):
-            return self.branch(step)
+    def _step(self, step: RangePut | DeleteRange | WithPrevious | RangeQuery) -> StepDone:
         if isinstance(step, RangeQuery):
             return QueryDone(self._revision, self._read(step, step))
         write = step.write if isinstance(step, WithPrevious) else step

@@ -23,10 +23,11 @@ from oarlock.kv.comparisons import grouped, holds_for_absent, holds_for_items
 from oarlock.kv.metadata import read_metadata
 from oarlock.machine import Result, Status
 from oarlock.runtime.pins import Pin
+from oarlock.runtime.sharing.usage import RequestUsage
 from oarlock.service.consensus import Consensus, check_version
 from oarlock.service.context import RequestContext
 from oarlock.service.errors import ServiceError, error_for, revision_error
-from oarlock.service.long_operations import WaitForDisconnect, WorkerThread
+from oarlock.service.long_operations import WaitForDisconnect, run_steps
 from oarlock.service.reads.ranges import Ranges, required_freshness
 from oarlock.service.reads.selections import Selection
 from oarlock.service.reads.views import PinnedReader, View
@@ -36,12 +37,6 @@ from oarlock.service.txn.results import TxnResult, decode_result
 from oarlock.service.types import PreparedWrite
 
 T = TypeVar("T")
-
-MAX_INLINE_STEPS: Final = 1000
-"""If a transaction has more operations than this, its result is decoded and its response is encoded in a thread.
-
-Only a transaction with nested transactions can have that many operations.
-"""
 
 _SUCCESSES: Final = frozenset({int(Status.OK), int(Status.CREATED)})
 
@@ -66,12 +61,12 @@ class FinishedTxn(NamedTuple):
 class Transactions:
     def __init__(self, consensus: Consensus, reads: Ranges) -> None:
         self._consensus, self._node, self._reads = consensus, consensus.node, reads
-        self.thread = WorkerThread()
 
     def prepare_put(
         self, context: RequestContext, key: bytes, value: bytes, lease: int, respond: Callable[[int], T]
     ) -> PreparedWrite[T]:
         """Builds the command for a single put. After the put is applied, `respond` is called with the new revision."""
+        context.usage.key, context.usage.keys = key, 1
         caller = context.caller
         if len(key) > kv.MAX_KEY_BYTES:
             check_key_length(key)
@@ -97,7 +92,9 @@ class Transactions:
         """Prevents compaction from deleting the revisions that the transaction may read."""
         return self._node.pins.hold(self._oldest_needed_revision(plan))
 
-    async def resume(self, result: TxnResult, pin: Pin, disconnect: WaitForDisconnect) -> FinishedTxn:
+    async def resume(
+        self, context: RequestContext, result: TxnResult, pin: Pin, disconnect: WaitForDisconnect
+    ) -> FinishedTxn:
         """Waits until this member has applied the transaction's revision, so that it can serve the transaction's reads.
 
         The transaction must have been built with `prepare`, and the branch that ran must not have changed any key.
@@ -105,7 +102,7 @@ class Transactions:
         assert not result.changed
         await self._consensus.wait_for_revision(result.revision)
         pin.check()
-        return FinishedTxn(result, self._reads.reader(pin.revision, disconnect))
+        return FinishedTxn(result, self._reads.reader(context, pin.revision, disconnect))
 
     async def run(
         self,
@@ -127,7 +124,7 @@ class Transactions:
             await self._consensus.wait_until_fresh(context, required_freshness(stale, reported_revision))
         elif not plan.reads:
             return FinishedTxn(await self._propose(context, plan), None)
-        reader = self._reads.reader(self._oldest_needed_revision(plan), disconnect, outlasts_pin=outlasts_pin)
+        reader = self._reads.reader(context, self._oldest_needed_revision(plan), disconnect, outlasts_pin=outlasts_pin)
         try:
             result = await (self._propose(context, plan) if plan.payload else self._evaluate(plan, reader))
             if result.reads:
@@ -164,21 +161,19 @@ class Transactions:
 
     async def _propose(self, context: RequestContext, plan: TxnPlan) -> TxnResult:
         applied = _check_status(await self._consensus.propose(context, plan.payload, grows=plan.puts > 0))
-        result = await self._decode(plan, numbers_of(applied.body), applied.revision)
+        result = await self._decode(context.usage, plan, numbers_of(applied.body), applied.revision)
         context.took_effect = result.changed
         return result
 
-    async def _decode(self, plan: TxnPlan, numbers: Sequence[int], revision: int) -> TxnResult:
-        if plan.steps > MAX_INLINE_STEPS:
-            return await self.thread.run(partial(decode_result, plan.request, numbers, revision))
-        return decode_result(plan.request, numbers, revision)
+    async def _decode(self, usage: RequestUsage, plan: TxnPlan, numbers: Sequence[int], revision: int) -> TxnResult:
+        return await run_steps(self._node.scheduler, usage, decode_result(plan.request, numbers, revision))
 
     async def _evaluate(self, plan: TxnPlan, reader: PinnedReader) -> TxnResult:
         """Evaluates a transaction without writes at the current revision."""
         revision, floor = self._node.revision, self._compact_revision()
         outcomes: list[int] = []
         await _choose_branches(View(reader, revision), plan.request, plan.log_format, outcomes)
-        result = await self._decode(plan, outcomes, revision)
+        result = await self._decode(reader.usage, plan, outcomes, revision)
         for read in result.reads:
             if read.revision > revision:
                 raise revision_error(kv.FutureRevision(read.revision, revision))
@@ -197,10 +192,9 @@ async def _choose_branches(view: View, request: TxnRequest, log_format: LogForma
         succeeded = succeeded and await _comparisons_hold(view, compares, log_format)
     outcomes.append(succeeded)
     branch = request.then if succeeded else request.otherwise
-    view.reader.add_work(1 + len(branch) // 16)
-    await view.reader.pause()
     for step in branch:
         if isinstance(step, TxnRequest):
+            await view.reader.share_loop()
             await _choose_branches(view, step, log_format, outcomes)
 
 
@@ -213,8 +207,8 @@ async def _comparisons_hold(view: View, compares: list[RangeCompare], log_format
         for compare in compares:
             if not holds_for_items(compare, items, signed_leases=log_format.signed_leases):
                 return False
-            view.reader.add_work(1 + len(items) // 16)
-            await view.reader.pause()
+            if len(items) > 1:
+                await view.reader.share_loop()
     return exists or all(map(holds_for_absent, compares))
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import time
 from collections.abc import AsyncIterator
 from functools import partial
 from typing import Any
@@ -14,16 +15,20 @@ from tests.support.waiting import async_wait_until
 from oarlock.api.etcd.gateway import responder
 from oarlock.api.etcd.gateway.app import Gateway
 from oarlock.api.etcd.gateway.routes import ROUTES
+from oarlock.api.http.asgi import ACCOUNT
 from oarlock.api.http.counters import HttpCounts
 from oarlock.api.http.limits import Limits
 from oarlock.api.rpc import Call, Code, Method, RpcError
 from oarlock.api.server import Servers, bind
 from oarlock.etcd_messages import POOL
 from oarlock.etcd_messages import etcdserverpb as pb
+from oarlock.runtime.metrics import Counters
+from oarlock.runtime.sharing.memory import MemoryBudget
+from oarlock.runtime.sharing.scheduler import Scheduler
 
 pytestmark = pytest.mark.timeout(60)
 
-LIMITS = Limits(max_body_bytes=30_000, max_bodies_bytes=150_000, body_seconds=1.0)
+LIMITS = Limits(max_body_bytes=30_000, body_seconds=1.0)
 UNAVAILABLE = RpcError(Code.UNAVAILABLE, "etcdserver: no leader", ((b"oarlock-outcome", b"not_applied"),))
 KEYS = pb.RangeResponse(kvs=[{"key": b"k", "value": bytes(1000)}] * 50).SerializeToString()
 EVENTS = pb.WatchResponse(events=[{"kv": {"key": b"k", "value": bytes(1000)}}] * 50).SerializeToString()
@@ -101,8 +106,16 @@ class Server:
         self.started: asyncio.Queue[Procedure] = asyncio.Queue()
         self.connections: list[Connection] = []
         self.gateway = Gateway(
-            {r.method_path: self._method(r.method_path) for r in ROUTES.values()}, LIMITS, self.counts
+            {r.method_path: self._method(r.method_path) for r in ROUTES.values()},
+            LIMITS,
+            self.counts,
+            Scheduler(asyncio.get_running_loop(), time.perf_counter, Counters()),
         )
+        self.memory = MemoryBudget(450_000)
+
+    async def __call__(self, scope, receive, send) -> None:
+        scope[ACCOUNT] = self.memory.account("client")
+        await self.gateway(scope, receive, send)
 
     def _method(self, path: str) -> Method:
         method = POOL.FindMethodByName(path[1:].replace("/", "."))
@@ -124,12 +137,12 @@ class Server:
 @pytest.fixture
 async def server() -> AsyncIterator[Server]:
     made = Server()
-    servers = await Servers.start_embedded(made.gateway, made.listener)
+    servers = await Servers.start_embedded(made, made.listener)
     yield made
     for connection in made.connections:
         connection.writer.transport.abort()
     await servers.stop()
-    assert made.counts.reading_bytes == 0
+    assert made.counts.reading_bytes == made.memory.used_bytes == 0
 
 
 until = partial(async_wait_until, seconds=300, interval=0.005)

@@ -10,11 +10,10 @@ import pytest
 from tests.support.etcd_kv import KvCaller, get, put, values
 from tests.support.in_process_member import running_member, until
 
-from oarlock.api.etcd import kv as kv_service
 from oarlock.api.etcd import kv_output
 from oarlock.api.http.limits import Limits
 from oarlock.runtime import pins
-from oarlock.service.reads import ranges as range_reads
+from oarlock.service.reads import sorting
 
 EVERYTHING = {"key": b"\0", "range_end": b"\0"}
 LARGE_VALUES = [bytes([number]) * (600 << 10) for number in range(8)]
@@ -24,7 +23,8 @@ SORT_MEMORY_BYTES = 1 << 20
 
 @pytest.fixture
 async def kv(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[KvCaller]:
-    monkeypatch.setattr(range_reads, "SORT_MEMORY_BYTES", SORT_MEMORY_BYTES)
+    monkeypatch.setattr(kv_output, "KEPT_BYTES", 4 << 20)
+    monkeypatch.setattr(sorting, "MAX_SORTED_BYTES", SORT_MEMORY_BYTES)
     async with running_member(tmp_path / "data", limits=Limits(request_seconds=60)) as member:
         caller = KvCaller(member)
         await caller.call("Range", key=b"a")
@@ -146,7 +146,7 @@ async def test_responses_are_complete_without_memory_to_keep_them(
     sorted_read = get(b"a", range_end=b"c", sort_order="DESCEND", limit=1)
     steps = [get(b"a", range_end=b"c"), {"request_txn": {"success": [sorted_read, get(b"c")]}}, get(b"b")]
     kept = await kv.call("Txn", success=steps)
-    monkeypatch.setattr(kv_service, "ALL_KEPT_BYTES", 0)
+    monkeypatch.setattr(kv_output, "KEPT_BYTES", 0)
     assert await KvCaller(kv.member).call("Txn", success=steps) == kept
 
 

@@ -70,7 +70,7 @@ async def test_decompression_is_spread_over_loop_iterations() -> None:
 
 
 async def test_incomplete_requests_share_the_limit_on_request_bodies() -> None:
-    async with serving(max_bodies_bytes=100_000) as server, connect(server.port) as client:
+    async with serving(memory_bytes=400_000) as server, connect(server.port) as client:
         body = message(bytes(80_000))
         first = await client.call(ECHO, body[:-1], end=False)
         await client.synchronize()
@@ -85,7 +85,7 @@ async def test_incomplete_requests_share_the_limit_on_request_bodies() -> None:
 
 
 async def test_large_metadata_counts_as_a_buffered_request() -> None:
-    async with serving(max_bodies_bytes=30_000) as server, connect(server.port) as client:
+    async with serving(memory_bytes=100_000) as server, connect(server.port) as client:
         await client.call(UNARY, message(b""), large="x" * 20_000)
         second = await client.complete(UNARY, message(b""), large="x" * 20_000)
         assert (second.code, second.text, second.outcome) == TOO_MANY
@@ -282,30 +282,58 @@ async def test_connection_is_closed_if_its_socket_is_not_read() -> None:
         assert (server.rejected_connections, recorded.events) == ({"stalled_answer": 1}, ["cancel"])
 
 
-async def test_stalled_streams_are_reset_until_half_of_the_response_memory_is_free() -> None:
+async def test_stalled_streams_are_reset_until_memory_is_no_longer_scarce() -> None:
     async with (
-        serving(max_queued_bytes=4 * MIB) as server,
+        serving(memory_bytes=7 * MIB // 2) as server,
         connect(server.port, window=0) as slow,
         connect(server.port) as fast,
     ):
-        stalled = [await slow.call(RESPONSES, message(b"")) for _ in range(4)]
-        await server.started(4)
-        await fast.call(RESPONSES, message(b""))
+        stalled = [await slow.call(RESPONSES, message(b"")) for _ in range(5)]
         waiting = await server.started(5)
+        await fast.call(RESPONSES, message(b""))
+        unaffected = await server.started(6)
         for recorded in server.calls[:4]:
             recorded.call.send(bytes(MIB - 5))
-        assert not waiting.call.is_writable
-        large, small = await fast.complete(ECHO, message(bytes(5000))), await fast.complete(ECHO, message(b"x"))
-        assert (large.code, large.outcome, small.code) == (Code.UNAVAILABLE, "unknown", Code.OK)
+        assert (waiting.call.is_writable, unaffected.call.is_writable) == (False, True)
         server.sweep(0, 1, 2)
         await slow.synchronize()
-        assert [response.reset for response in stalled] == [ErrorCode.INTERNAL_ERROR] * 2 + [None] * 2
-        assert [recorded.events for recorded in server.calls] == [["cancel"], ["cancel"], [], [], ["writable"]]
-        assert server.rejected_calls == {"too_many_response_bytes": 3}
+        assert [response.reset for response in stalled] == [ErrorCode.INTERNAL_ERROR] * 2 + [None] * 3
+        assert [recorded.events for recorded in server.calls] == [["cancel"], ["cancel"], [], [], ["writable"], []]
+        assert server.rejected_calls == {"too_many_response_bytes": 2}
+
+
+async def test_a_sender_that_does_not_wait_fails_when_the_budget_is_exhausted() -> None:
+    async with serving(memory_bytes=2 * MIB) as server, connect(server.port, window=0) as client:
+        await client.call(RESPONSES, message(b""))
+        call = (await server.started()).call
+        for _ in range(5):
+            call.send(bytes(MIB))
+        assert call.ended
+        assert server.memory.used_bytes < 3 * MIB
+
+
+async def test_a_connection_with_few_calls_is_served_at_the_limit_on_calls() -> None:
+    async with serving(max_streams=32) as server, connect(server.port) as noisy, connect(server.port) as quiet:
+        for _ in range(32):
+            await noisy.call(DUPLEX, end=False)
+        await server.started(32)
+        assert (await noisy.complete(ECHO, message(b""))).code is Code.RESOURCE_EXHAUSTED
+        assert (await quiet.complete(ECHO, message(b""))).code is Code.OK
+
+
+async def test_a_later_response_does_not_wait_for_a_large_one() -> None:
+    async with serving() as server, connect(server.port) as client:
+        large, later = [await client.call(UNARY, message(b"")) for _ in range(2)]
+        await server.started(2)
+        server.calls[0].call.reply(bytes(32 * MIB))
+        server.calls[1].call.reply(bytes(100_000))
+        await client.closed(later)
+        assert server.counts.grpc_transport.queued_bytes > 16 * MIB
+        assert (await client.closed(large)).code is Code.OK
 
 
 async def test_unread_socket_is_closed_early_while_response_memory_is_scarce() -> None:
-    async with serving(max_queued_bytes=MIB) as server, connect(server.port) as client:
+    async with serving(memory_bytes=MIB) as server, connect(server.port) as client:
         shrink_socket_buffers(server, client)
         await client.call(UNARY, message(b""))
         (await server.started()).call.reply(bytes(4 * MIB))

@@ -18,6 +18,7 @@ from oarlock.api.http.connection import MAX_CACHE_MISSES
 from oarlock.api.http.counters import HttpCounts
 from oarlock.api.http.fast_path import FastRequest
 from oarlock.api.http.response_writer import MAX_BATCHED_BODY_BYTES
+from oarlock.runtime.sharing.usage import RequestUsage
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -165,7 +166,7 @@ async def test_late_result_after_a_timeout_sends_no_second_response(member: Runn
         told.append(status)
         return True
 
-    waiter = FastRequest(ClientApp(member.node, member.limits, HttpCounts())._raw_app, answer)
+    waiter = FastRequest(ClientApp(member.node, member.limits, HttpCounts())._raw_app, answer, RequestUsage())
     waiter.cancel()
     waiter.set_exception(RuntimeError())
     assert told == [504]

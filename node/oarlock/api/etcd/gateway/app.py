@@ -22,6 +22,7 @@ from oarlock.api.etcd.gateway.statuses import error_body, error_headers, http_st
 from oarlock.api.http.asgi import (
     CERTIFICATE_NAME,
     CLIENT_CLOSED,
+    SMALL_BODY_BYTES,
     BodyBudget,
     Receive,
     Scope,
@@ -31,6 +32,7 @@ from oarlock.api.http.asgi import (
     respond,
     respond_and_close,
     until_disconnected,
+    usage_of,
 )
 from oarlock.api.http.connection import NO_BODY_TIMEOUT, UNTIL_CLOSED
 from oarlock.api.http.counters import OTHER, HttpCounts
@@ -38,7 +40,9 @@ from oarlock.api.http.errors import BodyRejected
 from oarlock.api.http.limits import Limits
 from oarlock.api.http.response_writer import WRITER_KEY, ResponseWriter
 from oarlock.api.rpc import Code, Method, RpcError
-from oarlock.service.long_operations import Disconnected
+from oarlock.runtime.sharing.scheduler import Scheduler
+from oarlock.runtime.sharing.usage import RequestUsage
+from oarlock.service.long_operations import Disconnected, share_loop
 
 JSON_OVERHEAD_BYTES: Final = 64 << 10
 _METADATA_PREFIX: Final = b"grpc-metadata-"
@@ -47,11 +51,10 @@ _METADATA_PREFIX: Final = b"grpc-metadata-"
 class Gateway:
     """The ASGI application of the JSON gateway."""
 
-    def __init__(self, methods: Mapping[str, Method], limits: Limits, counts: HttpCounts) -> None:
-        self._methods, self._limits, self._counts = methods, limits, counts
+    def __init__(self, methods: Mapping[str, Method], limits: Limits, counts: HttpCounts, scheduler: Scheduler) -> None:
+        self._methods, self._limits, self._counts, self._scheduler = methods, limits, counts, scheduler
         # Base64 enlarges keys and values by a third. The adapter applies the exact limit to the decoded request.
         self._max_body_bytes = limits.max_body_bytes * 4 // 3 + JSON_OVERHEAD_BYTES
-        self._bodies = BodyBudget(limits.max_bodies_bytes, counts)
         self._large_documents = asyncio.Semaphore(LARGE_DOCUMENTS)
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
@@ -87,7 +90,7 @@ class Gateway:
                 scope[NO_BODY_TIMEOUT] = True
                 request = b""
             else:
-                request = parse_request(await self._body(headers, receive), route.request_type)
+                request = parse_request(await self._body(headers, receive, usage_of(scope)), route.request_type)
         except Disconnected:
             return CLIENT_CLOSED
         except BodyRejected as rejection:
@@ -98,7 +101,7 @@ class Gateway:
         except RpcError as error:
             await respond(send, http_status(error), error_headers(error), error_body(error))
             return http_status(error)
-        call = GatewayCall(_metadata(headers), scope.get(CERTIFICATE_NAME))
+        call = GatewayCall(_metadata(headers), scope.get(CERTIFICATE_NAME), usage_of(scope), self._scheduler)
         reader: asyncio.Task[None] | None = None
 
         def start_reader() -> None:
@@ -117,22 +120,28 @@ class Gateway:
             return await responder.unary()
         finally:
             call.cancel()
+            call.usage.release()
             scope.pop(NO_BODY_TIMEOUT, None)  # If the body is still open, the usual timeout closes the connection.
             if reader is not None:
                 reader.cancel()
 
-    async def _body(self, headers: Mapping[bytes, bytes], receive: Receive) -> bytes:
+    async def _body(self, headers: Mapping[bytes, bytes], receive: Receive, usage: RequestUsage) -> bytes:
         if int(headers.get(b"content-length", 0)) > self._max_body_bytes:
             raise body_too_large(self._max_body_bytes)
-        return await read_body(receive, self._max_body_bytes, self._bodies)
+        try:
+            body = await read_body(receive, self._max_body_bytes, BodyBudget(usage, self._counts))
+            if len(body) > SMALL_BODY_BYTES:
+                await share_loop(self._scheduler, usage)
+            return body
+        finally:
+            usage.release()  # The call reserves its own memory when it starts.
 
     async def _read(self, call: GatewayCall, method: Method, route: Route, receive: Receive) -> None:
         """Passes any streamed requests to the call, and ends the call as soon as the client disconnects."""
         try:
             if method.client_streams:
-                stream = RequestStream(
-                    route.request_type, self._bodies, self._max_body_bytes, self._limits.body_seconds
-                )
+                bodies = BodyBudget(RequestUsage(call.account), self._counts)
+                stream = RequestStream(route.request_type, bodies, self._max_body_bytes, self._limits.body_seconds)
                 await stream.deliver(receive, call)
         except Disconnected:
             call.disconnect()

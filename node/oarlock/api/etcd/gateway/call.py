@@ -12,13 +12,18 @@ from collections.abc import Mapping
 from typing import Final
 
 from oarlock.api.rpc import Listener, RpcError
+from oarlock.runtime.sharing.scheduler import Scheduler
+from oarlock.runtime.sharing.usage import RequestUsage
 
 MAX_QUEUED_BYTES: Final = 64 << 10
 _ENTRY_BYTES: Final = 64  # The approximate overhead of a queue entry, so that empty responses also fill the queue.
 
 
 class GatewayCall:
-    def __init__(self, metadata: Mapping[bytes, bytes], certificate_name: str | None) -> None:
+    def __init__(
+        self, metadata: Mapping[bytes, bytes], certificate_name: str | None, usage: RequestUsage, scheduler: Scheduler
+    ) -> None:
+        self.usage, self.account, self._scheduler = usage, usage.account, scheduler
         self.listener: Listener | None = None
         self.metadata, self.certificate_name = metadata, certificate_name
         self.ended = False
@@ -37,6 +42,8 @@ class GatewayCall:
         return self._queued_bytes < MAX_QUEUED_BYTES
 
     def reply(self, message: bytes) -> None:
+        if not self.ended:  # The response outlives the procedure's own reservation.
+            self.usage.hold(len(message))
         self.send(message)
         self.finish()
 
@@ -71,6 +78,10 @@ class GatewayCall:
             self._changed.set()
 
     # -- for the gateway --------------------------------------------------------------------------------------------
+
+    async def share_loop(self) -> None:
+        if not self._scheduler.has_time():
+            await self._scheduler.turn(self.account.flow)
 
     def cancel(self, error: RpcError | None = None) -> None:
         """Ends the call without waiting for its procedure to finish.

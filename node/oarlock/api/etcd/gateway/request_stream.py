@@ -65,12 +65,13 @@ class RequestStream:
             listener.on_request(parse_request(document, self._type))
             delivered = True
             if self._splitter.buffered_bytes:
-                await asyncio.sleep(0)  # One piece of a body can hold thousands of requests.
+                await call.share_loop()  # One piece of a body can hold thousands of requests.
         return delivered
 
     def _reserve(self, size: int) -> None:
-        """Counts the incomplete request against the budget that all request bodies share."""
-        self._bodies.release(self._reserved)
+        """Counts the incomplete request toward the memory budget."""
+        self._bodies.received(self._reserved)
+        self._bodies.usage.release()
         self._reserved = 0
         if size > self._max_bytes:
             raise body_too_large(self._max_bytes)

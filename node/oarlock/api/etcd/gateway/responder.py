@@ -160,7 +160,7 @@ class Responder:
         self._work += converted_bytes
         if self._work >= SLICE_BYTES:
             self._work = 0
-            await asyncio.sleep(0)
+            await self._call.share_loop()
             if self._call.disconnected:
                 raise _Incomplete
 

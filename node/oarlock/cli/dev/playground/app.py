@@ -25,6 +25,7 @@ from oarlock.cli.dev.playground.guards import check_host, check_origin
 from oarlock.cli.dev.playground.load import RATE, SECONDS, Load, LoadReport, Workload, workload_for
 from oarlock.cli.dev.probe_messages import LoadedClass
 from oarlock.client.diagnostics import problem_of
+from oarlock.runtime.sharing.usage import RequestUsage
 from oarlock.service.long_operations import Disconnected
 from oarlock.version import __version__
 from oarlock.wire.admin_models import Role, State
@@ -63,7 +64,6 @@ class PlaygroundApp:
         self._current_class, self._port = current_class, port
         self._console = ConsoleApp(self._settings)
         self._load = Load(forwarder)
-        self._bodies = BodyBudget(LIMITS.max_bodies_bytes, HttpCounts())
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         path: str = scope["path"]
@@ -74,7 +74,7 @@ class PlaygroundApp:
                 return
             check_origin(scope)
             if path.startswith("/v1/") or path == "/openapi.json":
-                body = await read_body(receive, LIMITS.max_body_bytes, self._bodies)
+                body = await read_body(receive, LIMITS.max_body_bytes, BodyBudget(RequestUsage(), HttpCounts()))
                 await self._forwarder.forward(scope, body, receive, send)
             else:
                 await self._control(scope)

@@ -1,0 +1,179 @@
+"""Limits the memory that all requests and responses of a member use together (safety rule 53, fair sharing).
+
+Each connection has an account. An account may grow while its weight, which is the memory of its caller plus that of its
+connection, is at most a multiple of the free memory.
+
+Invariants:
+* As memory runs out, the heaviest caller is refused first, and within a caller, the heaviest connection.
+* No caller can take the last free memory, so there is always some for a caller that holds little.
+* Work that can wait stops growing earlier than work that would be refused, and always makes progress.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from itertools import count
+from typing import Final
+from weakref import WeakValueDictionary
+
+from oarlock.runtime.errors import RequestError, overloaded
+from oarlock.runtime.settings import DEFAULT_REQUEST_MEMORY_BYTES
+from oarlock.runtime.sharing.fair_queue import Flow
+from oarlock.runtime.sharing.scheduler import REQUESTS
+
+MIN_BUDGET_BYTES: Final = 32 << 20
+
+# These are the multiples, in the order in which a growing caller reaches them.
+WAITING: Final = 1  # Large reads wait.
+OPTIONAL: Final = 2  # Memory that only saves time is refused.
+FIRST: Final = 4  # Even the first large read of a connection waits.
+SCARCE: Final = 8  # Senders wait, and clients that do not read are disconnected.
+NEEDED: Final = 32  # Requests are refused. A lone caller then has at least 94% of the budget.
+
+REQUEST_COPIES: Final = 3  # A request is in memory as it was received, in parsed form, and as a command.
+LIGHT_BYTES: Final = 64 << 10  # A connection with less than this is refused only if no memory is free.
+MIN_GRANTS: Final = 2  # This many requests of each caller never wait, because only their end may free any memory.
+EVICTION_SECONDS: Final = 0.9  # the time limit for a heavy caller that does not read its responses
+POLL_SECONDS: Final = 0.005
+
+
+def budget_for(memory_limit_bytes: int | None) -> int:
+    """Returns the default budget. The rest of the limit is for the process, its log and the page cache."""
+    return (
+        DEFAULT_REQUEST_MEMORY_BYTES if memory_limit_bytes is None else max(MIN_BUDGET_BYTES, memory_limit_bytes // 3)
+    )
+
+
+class CallerMemory:
+    __slots__ = ("__weakref__", "grants", "name", "used_bytes")
+
+    def __init__(self, name: str) -> None:
+        self.name, self.used_bytes, self.grants = name, 0, 0
+
+
+class MemoryBudget:
+    def __init__(self, limit_bytes: int) -> None:
+        self.limit_bytes = limit_bytes
+        self.used_bytes = 0
+        self.callers: WeakValueDictionary[str, CallerMemory] = WeakValueDictionary()
+        self.waiting: dict[Account, deque[Grant]] = {}
+        self._numbers = count()
+
+    def account(self, name: str) -> Account:
+        """Returns the account for a new connection. `name` is its certificate's name, or else its IP address."""
+        return Account(self, name, next(self._numbers))
+
+    def enqueue(self, grant: Grant) -> None:
+        if not self.waiting:
+            asyncio.get_running_loop().call_later(POLL_SECONDS, self._serve_waiting)
+        self.waiting.setdefault(grant.account, deque()).append(grant)
+
+    def _serve_waiting(self) -> None:
+        """Offers memory to each waiting connection in turn. A connection that received some moves to the end."""
+        accounts = deque(self.waiting)
+        while accounts:
+            account = accounts.popleft()
+            grants = self.waiting[account]
+            if grants[0].ready.done() or grants[0].take():
+                grants.popleft()
+                del self.waiting[account]
+                if grants:
+                    self.waiting[account] = grants
+                    accounts.append(account)
+        if self.waiting:
+            asyncio.get_running_loop().call_later(POLL_SECONDS, self._serve_waiting)
+
+
+class Account:
+    """The memory and the flow of one connection. Both belong to the caller of its latest request."""
+
+    __slots__ = ("_number", "budget", "caller", "connection_name", "flow", "token_name", "used_bytes")
+
+    flow: Flow
+
+    def __init__(self, budget: MemoryBudget, name: str, number: int) -> None:
+        self.budget, self.connection_name, self._number = budget, name, number
+        self.used_bytes = 0
+        self.caller = CallerMemory(name)
+        self.identify("")
+
+    def identify(self, token_name: str) -> None:
+        """Assigns the connection to a token. Without a token, the caller has the connection's name."""
+        self.token_name, name = token_name, token_name or self.connection_name
+        self.caller.used_bytes -= self.used_bytes
+        self.caller = self.budget.callers.setdefault(name, CallerMemory(name))
+        self.caller.used_bytes += self.used_bytes
+        self.flow = (REQUESTS, name, self._number)
+
+    def reserve(self, size_bytes: int, multiple: int = NEEDED) -> bool:
+        """Adds to the account's memory. Returns False, and adds nothing, if the account may not grow that much."""
+        budget, caller, held = self.budget, self.caller, self.used_bytes + size_bytes
+        weight = 0 if held <= LIGHT_BYTES else held + caller.used_bytes + size_bytes
+        if weight > multiple * (budget.limit_bytes - budget.used_bytes - size_bytes):
+            return False
+        self.used_bytes = held
+        caller.used_bytes += size_bytes
+        budget.used_bytes += size_bytes
+        return True
+
+    def add(self, size_bytes: int) -> None:
+        """Counts memory that is already in use, or releases memory if `size_bytes` is negative."""
+        self.used_bytes += size_bytes
+        self.caller.used_bytes += size_bytes
+        self.budget.used_bytes += size_bytes
+
+    def allows(self, size_bytes: int, multiple: int = NEEDED) -> bool:
+        """Returns whether `reserve` would succeed."""
+        if is_allowed := self.reserve(size_bytes, multiple):
+            self.add(-size_bytes)
+        return is_allowed
+
+    @property
+    def is_heavy(self) -> bool:
+        """True if the caller holds so much of the budget that its requests are about to be refused."""
+        return not self.allows(0, SCARCE)
+
+
+class Grant:
+    """Memory that a request can wait for. It is reserved when `ready` completes, and must always be released."""
+
+    __slots__ = ("_caller", "_size_bytes", "account", "ready")
+
+    def __init__(self, account: Account, size_bytes: int) -> None:
+        self.account, self._size_bytes = account, size_bytes
+        self._caller: CallerMemory | None = None
+        self.ready: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        if account in account.budget.waiting or not self.take():
+            account.budget.enqueue(self)
+
+    def take(self) -> bool:
+        account, budget = self.account, self.account.budget
+        if not account.reserve(self._size_bytes, FIRST if account.used_bytes <= LIGHT_BYTES else WAITING):
+            if account.caller.grants >= MIN_GRANTS:
+                return False
+            # An estimate beyond the free memory would make the member refuse everybody.
+            self._size_bytes = min(self._size_bytes, max(0, budget.limit_bytes - budget.used_bytes) // 4)
+            account.add(self._size_bytes)
+        self._caller = account.caller
+        self._caller.grants += 1
+        self.ready.set_result(None)
+        return True
+
+    def release(self) -> None:
+        self.ready.cancel()
+        if self._caller is not None:
+            self._caller.grants -= 1
+            self._caller = None
+            self.account.add(-self._size_bytes)
+
+
+def out_of_memory() -> RequestError:
+    return overloaded(
+        "this caller's requests use too much of the member's memory; send fewer at a time, or use another member"
+    )
+
+
+def unlimited_account() -> Account:
+    """Returns an account for requests that do not come from a connection to the client port."""
+    return MemoryBudget(1 << 62).account("")

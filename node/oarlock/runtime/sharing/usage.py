@@ -1,0 +1,59 @@
+"""Defines the record of what one request uses. It accompanies the request from its first byte to its response."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from msgspec import Struct
+
+from oarlock.runtime.sharing.fair_queue import Flow
+from oarlock.runtime.sharing.memory import Account, out_of_memory, unlimited_account
+
+LARGE_BYTES: Final = 16 << 10
+NO_CONNECTION: Final = unlimited_account()
+
+
+class RequestUsage(Struct, gc=False):
+    account: Account = NO_CONNECTION
+    flow: Flow = NO_CONNECTION.flow  # (kind of work, name of the caller, number of the connection)
+    request_bytes: int = 0
+    response_bytes: int = 0
+    reserved_bytes: int = 0  # The protocol releases this memory when the request ends.
+    has_grant: bool = False  # True while the request holds or awaits a `memory.Grant`
+    key: bytes = b""  # the first key or prefix that the request names
+    keys: int = 0  # the keys that the request has read or named
+    write_steps: int = 1  # the estimated cost of applying the request's command, in puts
+    waits_on_purpose: bool = False  # True for streams, long polls and waiting locks, which are never slow
+    is_prepared: bool = False  # True if the request has no task, so that it waits only for admission and for Raft
+    # These fields hold the time for which the request has waited, by cause.
+    queue_seconds: float = 0.0
+    memory_seconds: float = 0.0
+    raft_seconds: float = 0.0
+    client_seconds: float = 0.0
+
+    def identify(self, token_name: str) -> None:
+        """Attributes the request and its connection to the token that the request has presented."""
+        if self.account is not NO_CONNECTION:
+            if token_name != self.account.token_name:
+                self.account.identify(token_name)
+            self.flow = self.account.flow
+
+    def reserve(self, size_bytes: int) -> bool:
+        """Reserves memory until the request ends. Returns False if the request must be refused."""
+        if is_reserved := self.account.reserve(size_bytes):
+            self.reserved_bytes += size_bytes
+        return is_reserved
+
+    def hold(self, size_bytes: int) -> None:
+        """Counts memory that is already in use, until the request ends."""
+        self.account.add(size_bytes)
+        self.reserved_bytes += size_bytes
+
+    def check_response(self, size_bytes: int) -> None:
+        """Raises RequestError if the member cannot afford a large response that the client may read slowly."""
+        if size_bytes > LARGE_BYTES and not self.account.allows(size_bytes):
+            raise out_of_memory()
+
+    def release(self) -> None:
+        self.account.add(-self.reserved_bytes)
+        self.reserved_bytes = 0

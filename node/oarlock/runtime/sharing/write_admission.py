@@ -1,0 +1,128 @@
+"""Decides when a client's write may be proposed or forwarded (safety rule 53, fair sharing).
+
+The log is applied in order, so a write waits for everything that was proposed before it. Each member therefore limits
+the estimated apply time of its clients' unfinished writes to a window. Further writes wait here, in fair order.
+
+Invariants:
+* The writes of one caller on one connection keep their order.
+* A waiting write has not been proposed, so its rejection has the outcome `not_applied` (safety rule 8, write outcomes).
+* A member's own commands, such as lease expiries, and writes that a peer has already admitted never wait.
+"""
+
+from __future__ import annotations
+
+from collections import OrderedDict, deque
+from itertools import count
+from math import inf
+from typing import Final, NamedTuple
+
+from oarlock.machine.command import Command
+from oarlock.runtime.errors import RequestError, no_leader, overloaded
+from oarlock.runtime.replica.replica import Replica
+from oarlock.runtime.replica.types import ResultWaiter
+from oarlock.runtime.sharing.fair_queue import FairQueue
+from oarlock.runtime.sharing.usage import RequestUsage
+
+SECONDS_PER_STEP: Final = 20e-6
+SECONDS_PER_BYTE: Final = 3e-9
+RANGE_STEPS: Final = 32  # the estimate for deleting or comparing a range, whose size is unknown
+WINDOW_SECONDS: Final = 0.004  # The window also includes a round trip, so that a slow disk or network stays busy.
+MAX_ROUND_TRIP_SECONDS: Final = 0.1
+LARGEST_SHARE: Final = 0.6  # A write counts as at most this share of the window, so small writes fit beside it.
+STUCK_SECONDS: Final = 1.0  # An older write no longer counts, because its outcome may never arrive.
+SAMPLE_SECONDS: Final = 0.25
+SAMPLES: Final = 8
+
+
+class _Write(NamedTuple):
+    command: Command
+    waiter: ResultWaiter
+    grows: bool
+    usage: RequestUsage
+    seconds: float
+    at: float
+
+
+class WriteAdmission:
+    """The driver submits a write directly while its estimate is at most `free_seconds`, and otherwise calls `add`."""
+
+    def __init__(self, replica: Replica, wait_seconds: float) -> None:
+        self._replica, self._wait_seconds = replica, wait_seconds
+        self._window_seconds = WINDOW_SECONDS
+        self.free_seconds = 0.0  # This is a lower bound, because only `admit` notices that writes have finished.
+        self.waiting: OrderedDict[int, _Write] = OrderedDict()  # oldest first
+        self._order: FairQueue[int] = FairQueue()
+        self._numbers = count()
+        self.sample: tuple[ResultWaiter, float] | None = None
+        self.next_sample_at = -inf
+        self._round_trips: deque[float] = deque(maxlen=SAMPLES)
+
+    def add(
+        self, command: Command, waiter: ResultWaiter, grows: bool, usage: RequestUsage, seconds: float, now: float
+    ) -> None:
+        number = next(self._numbers)
+        self.waiting[number] = _Write(command, waiter, grows, usage, seconds, now)
+        self._order.push(usage.flow[1:], number)
+        usage.account.add(usage.request_bytes)  # The command stays here even if its request is canceled.
+
+    def update(self, now: float) -> None:
+        """Computes `free_seconds` exactly."""
+        self.free_seconds = self._window_seconds - self._replica.writes.admitted_seconds(now - STUCK_SECONDS)
+
+    def admit(self, now: float) -> None:
+        """Submits the waiting writes that fit into the window, and rejects those that have waited for too long."""
+        replica, order = self._replica, self._order
+        self.update(now)
+        oldest = now - (self._wait_seconds if replica.writes.has_leader else replica.limits.leaderless_seconds)
+        if next(iter(self.waiting.values())).at < oldest:
+            why = "this write waited too long for earlier writes to be applied; retry at a lower rate"
+            self.reject(overloaded(why) if replica.writes.has_leader else no_leader(), now, before=oldest)
+        while order:
+            write = self.waiting.get(order.peek())
+            seconds = 0.0 if write is None or write.waiter.done() else write.seconds
+            share = min(seconds, LARGEST_SHARE * self._window_seconds)
+            if seconds and share > self.free_seconds:
+                return
+            flow, number = order.pop()
+            order.charge(flow, seconds)
+            if write is not None:
+                self._remove(number, now)
+                if seconds:
+                    self._submit(write, share, now)
+
+    def reject(self, error: RequestError, now: float, before: float = inf) -> None:
+        """Rejects the writes that arrived before the given time."""
+        overdue = []
+        for number, write in self.waiting.items():
+            if write.at >= before:
+                break
+            overdue.append(number)
+        for number in overdue:
+            self._replica.outputs.reject(self._remove(number, now).waiter, error)
+
+    def _submit(self, write: _Write, share: float, now: float) -> None:
+        writes = self._replica.writes
+        try:  # Without a leader, the time that the write has already waited counts toward its time limit.
+            writes.submit(
+                write.command, write.waiter, now if writes.has_leader else write.at, grows=write.grows, seconds=share
+            )
+        except RequestError as error:
+            self._replica.outputs.reject(write.waiter, error.with_traceback(None))
+        else:
+            self.free_seconds -= share
+
+    def _remove(self, number: int, now: float) -> _Write:
+        write = self.waiting.pop(number)
+        write.usage.account.add(-write.usage.request_bytes)
+        write.usage.queue_seconds += now - write.at
+        return write
+
+    def start_sample(self, waiter: ResultWaiter, seconds: float, now: float) -> None:
+        """Measures the round trip of a write that has no other write before it."""
+        self.sample, self.next_sample_at = (waiter, now + 2 * seconds), now + SAMPLE_SECONDS
+
+    def finish_sample(self, now: float) -> None:
+        if self.sample is not None and self.sample[0].done():
+            self._round_trips.append(max(0.0, now - self.sample[1]))
+            self._window_seconds = WINDOW_SECONDS + min(*self._round_trips, MAX_ROUND_TRIP_SECONDS)
+            self.sample = None
