@@ -52,7 +52,13 @@ class BrowseResponse(Struct, kw_only=True):
 
 
 class HistoryChange(Struct, kw_only=True):
-    """A change of a key, with the first bytes of the value. A deletion has only `type` and `mod_revision`."""
+    """A change of a key. Only a put has `create_revision`, `version`, `lease` and the first bytes of the value.
+
+    `time_ms` is the leader's Unix time in milliseconds. `caller_type` is `token`, `anonymous` (authentication was
+    disabled), `lease_expiry`, or `cluster` (any other action of a member). Both are absent if they were not recorded.
+    `caller` is the token's name. It is absent if the name is not the reader's own, unless the reader is an
+    administrator.
+    """
 
     type: Literal["put", "delete"]
     create_revision: int | UnsetType = UNSET
@@ -62,6 +68,9 @@ class HistoryChange(Struct, kw_only=True):
     size: int | UnsetType = UNSET
     preview: OptionalText = UNSET
     preview_b64: OptionalText = UNSET
+    time_ms: int | UnsetType = UNSET
+    caller_type: Literal["token", "anonymous", "lease_expiry", "cluster"] | UnsetType = UNSET
+    caller: OptionalText = UNSET
 
 
 class HistoryResponse(Struct):
