@@ -109,6 +109,18 @@ class RecordTree:
             raise damaged(self.name, key, "does not match its checksum")
         return content
 
+    def content_size(self, trees: Trees, key: bytes, data: bytes) -> int:
+        """Returns the size of a stored record's content. It reads at most one of the record's pages."""
+        if self._plain_sizes or not data.startswith(SPLIT):
+            return len(self.read(trees, key, data))
+        first = checked_content(self.name, key, data, SPLIT)
+        sequence, checksum, pages = _PAGE_KEY.unpack_from(first)
+        if not (remainder := len(first) - _PAGE_KEY.size):  # Only in this case can the last page be shorter.
+            pages -= 1
+            last = _PAGE_KEY.pack(sequence, checksum, pages)
+            remainder = len(checked_content(PAGES, last, trees.txn.get(last, b"", trees.named[PAGES])))
+        return int(pages) * PAGE_CONTENT_BYTES + remainder
+
     def plain_content(self, trees: Trees, data: bytes) -> bytes | None:
         """Returns the content of a record without a checksum, or None if `data` cannot be such a record."""
         return data if is_plain(data) and self.name not in fully_checked_trees(trees) else None

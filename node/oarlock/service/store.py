@@ -11,6 +11,7 @@ from oarlock.service.keys import Keys
 from oarlock.service.leases import Leases
 from oarlock.service.locks import Locks
 from oarlock.service.reads.ranges import Ranges
+from oarlock.service.store_usage import StoreUsage
 from oarlock.service.txn.transactions import Transactions
 from oarlock.service.watch.hub import WatchHub
 
@@ -27,6 +28,7 @@ class Store:
         self.batches = Batches(consensus)
         self.history = History(consensus)
         self.browsing = Browsing(consensus)
+        self.usage = StoreUsage(consensus)
         self.leases = Leases(consensus)
         self.locks = Locks(consensus, self.watches)
         self.elections = Elections(consensus, self.watches, self.locks)
