@@ -28,6 +28,8 @@ PAGED_RECORDS_SINCE: Final = 5
 """Stored records have checksums, and large values are split into pages (rule 50, record checks)."""
 OPTIONAL_SNAPSHOTS_SINCE: Final = 5
 """A member may rely on its checkpoint alone, which earlier releases cannot read (rule 47, snapshot policy)."""
+CHANGE_RECORDS_SINCE: Final = 5
+"""Each new version of a key is stored with its time and its caller (rule 22, store layout)."""
 
 LATEST_VERSION: Final = 5
 """The highest version that this release supports, for the key-value store and for custom state machines."""

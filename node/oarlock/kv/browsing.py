@@ -16,6 +16,7 @@ from oarlock.kv.encoding import (
     META,
     REVISION_BYTES,
     TOMBSTONE,
+    change_record_of,
     end_of,
     escape,
     lease_of,
@@ -28,6 +29,7 @@ from oarlock.kv.metadata import KEYS, read_metadata
 from oarlock.kv.query import PAGE_STEPS
 from oarlock.kv.versions import VERSIONS, value_at
 from oarlock.machine import Trees, interruption
+from oarlock.machine.change_records import ChangeRecord, decode_change_record
 from oarlock.machine.permissions import Permissions
 
 PREVIEW_BYTES: Final = 128
@@ -56,6 +58,13 @@ class KeySummary(NamedTuple):
     version: int
     lease: int
     preview: Preview | None
+
+
+class RecordedChange(NamedTuple):
+    """A change in the history of a key. `record` is None if the time and the caller were not recorded."""
+
+    summary: KeySummary
+    record: ChangeRecord | None
 
 
 class Group(NamedTuple):
@@ -144,14 +153,14 @@ def list_level(trees: Trees, prefix: bytes, start: bytes, limit: int, previews: 
     return Level(entries, None, examined)
 
 
-def list_versions(trees: Trees, key: bytes, before: int | None, limit: int) -> list[KeySummary]:
+def list_versions(trees: Trees, key: bytes, before: int | None, limit: int) -> list[RecordedChange]:
     """Returns up to `limit` changes of a key before the revision `before`, newest first.
 
     The list ends with the version that was current at the compaction revision. Older versions are omitted even if this
     member has not deleted them yet, so that all members return the same list.
     """
     floor, escaped, previews = read_metadata(trees).floor, escape(key), PreviewReader()
-    changes: list[KeySummary] = []
+    changes: list[RecordedChange] = []
     with trees.txn.cursor(trees.named[KEYS]) as cursor:
         oldest, _ = VERSIONS.find(trees, cursor, escaped + end_of(floor))
         tree_key, meta = VERSIONS.seek(trees, cursor, escaped if before is None else escaped + end_of(before - 1))
@@ -160,7 +169,8 @@ def list_versions(trees: Trees, key: bytes, before: int | None, limit: int) -> l
                 break
             if revision_of(tree_key) <= floor and (tree_key != oldest or meta[0] & TOMBSTONE):
                 break
-            changes.append(previews.summary(trees, key, tree_key, meta))
+            record = decode_change_record(change_record_of(meta))
+            changes.append(RecordedChange(previews.summary(trees, key, tree_key, meta), record))
             tree_key, meta = VERSIONS.next(trees, cursor, tree_key)
     return changes
 

@@ -1,12 +1,14 @@
 """Encodes keys, revisions and values for the store's LMDB trees (safety rule 22, store layout). It performs no I/O.
 
-    keys       escape(key) ~revision   ->  flags  create_revision  version  digest  [lease]   one record per version
+    keys       escape(key) ~revision   ->  flags  create_revision  version  digest  [lease]  [change record]
     revisions  revision                ->  flags  length of key  key  value             one record per version
     trail      cluster time (ms)       ->  revision                                     see retention.py
     kv         "head", "swept"         ->  see metadata.py and compaction.py
     lease...   see leases.py
 
 From cluster version 5 on, `machine/records.py` adds a checksum to each record, and splits large records into pages.
+Each new record in `keys` then also ends with a change record, which has the time and the caller of that version (see
+`machine/change_records.py`). The change record has no flag, because the size of the record shows whether it is present.
 
 A packed revision has twelve bytes: eight for the store's revision, and four for a sub-revision, which orders the
 changes within one revision. In `keys`, the bits of the packed revision are inverted (written `~revision`), so that the
@@ -43,7 +45,7 @@ DIGEST_MODULUS: Final = 1 << (8 * DIGEST_BYTES)
 TOMBSTONE = 1
 """The flag that marks a record as a tombstone, which represents the deletion of a key."""
 LEASED = 2
-"""A flag that is set if the record ends with a lease ID (cluster version 2). All other flag bits are 0."""
+"""A flag that is set if the record contains a lease ID (cluster version 2). All other flag bits are 0."""
 
 META = struct.Struct(f">BQQ{DIGEST_BYTES}s")
 """The layout of a record in the `keys` tree: flags, create_revision, version (from 1), and the record's digest."""
@@ -53,6 +55,7 @@ LAST_SUB: Final = (1 << 32) - 1
 _GROUP = 8
 _ZERO = b"\0"
 _LEASED_FLAG = bytes((LEASED,))
+_LEASE = slice(META.size, META.size + 8)
 _MORE = b"\x08"
 _COUNTS = tuple(bytes((n,)) for n in range(_GROUP))
 _TWO_GROUPS = struct.Struct("8sB8sB")  # "8s" truncates longer input and pads shorter input with zeros.
@@ -133,8 +136,13 @@ def unpack_revision(packed: bytes) -> tuple[int, int]:
 
 
 def lease_of(meta: bytes) -> int:
-    """Returns the lease ID from a record in the `keys` tree that has the LEASED flag."""
-    return int.from_bytes(meta[META.size :], "big")
+    """Returns the lease ID from a record in the `keys` tree, or 0 if the version has no lease."""
+    return int.from_bytes(meta[_LEASE], "big") if meta[0] & LEASED else 0
+
+
+def change_record_of(meta: bytes) -> bytes:
+    """Returns the change record from a record in the `keys` tree. It is empty if the version was stored without one."""
+    return meta[_LEASE.stop if meta[0] & LEASED else META.size :]
 
 
 def pack_meta(create_revision: int, version: int, digest: bytes, lease: int) -> bytes:
@@ -212,6 +220,6 @@ def matches_digest(position: bytes, key: bytes, meta: bytes, record: bytes) -> b
         return False
     if meta[0] & TOMBSTONE:
         return len(record) == _RECORD.size + len(key)
-    digest = blake2b(digest_size=DIGEST_BYTES, salt=meta[META.size :]) if meta[0] else _UNSALTED.copy()
+    digest = blake2b(digest_size=DIGEST_BYTES, salt=meta[_LEASE]) if meta[0] else _UNSALTED.copy()
     digest.update(position + meta[1 : META.size - DIGEST_BYTES] + record[1:])
     return digest.digest() == meta[META.size - DIGEST_BYTES : META.size]

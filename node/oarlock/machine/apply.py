@@ -22,7 +22,8 @@ import msgspec
 from oarlock.cluster_versions import AUTH_SINCE, PAGED_RECORDS_SINCE, WRITE_TIME_SINCE
 from oarlock.machine import applied_metadata, state_records
 from oarlock.machine.auth import AuthSession, AuthState
-from oarlock.machine.command import Command, Result, Status, decode_batch
+from oarlock.machine.change_records import BY_CLUSTER, BY_TOKEN, anonymous_record
+from oarlock.machine.command import MEMBER, Command, Result, Status, decode_batch
 from oarlock.machine.errors import CannotApply, UnknownEntry, convert_space_errors
 from oarlock.machine.idempotency import MAX_BODY_BYTES, SWEEP_AFTER_COMMAND, SWEEP_AFTER_ENTRY, IdempotencyTable
 from oarlock.machine.interface import ApplyContext, StateMachine, StateSummary, Tree, Trees
@@ -210,7 +211,8 @@ class ApplyJob:
             try:
                 if entry.kind == EntryKind.COMMANDS:
                     batch = decode_batch(entry.data)
-                    unrestricted = ApplyContext(entry.index, entry.term, time_ms, batch.wall_ms, version)
+                    record = anonymous_record(batch.wall_ms)
+                    unrestricted = ApplyContext(entry.index, entry.term, time_ms, batch.wall_ms, version, None, record)
                     self._written_ms = batch.wall_ms
                     self._bytes += len(entry.data)
                     token_contexts: dict[int, ApplyContext | None] = {}  # by token number
@@ -279,14 +281,17 @@ class ApplyJob:
             state_records.activate_checksums(self._txn, self._own.state)
 
     def _context_for_token(self, by: int, unrestricted: ApplyContext) -> ApplyContext | None:
-        """Returns a copy of the context `unrestricted` that has only the permissions of the token with the number `by`.
+        """Returns a copy of the context `unrestricted` with the permissions and the name of token number `by`.
 
         Returns None if that token is not valid.
         """
         access = self._access.state
         if access.rejects(by, unrestricted.wall_ms):
             return None
-        return msgspec.structs.replace(unrestricted, permissions=access.permissions_of(by))
+        caller = BY_CLUSTER if by == MEMBER else BY_TOKEN + access.numbers[by].name.encode()
+        return msgspec.structs.replace(
+            unrestricted, permissions=access.permissions_of(by), change_record=unrestricted.change_record + caller
+        )
 
     def _reject_token(self, by: int) -> Result:
         return Result(int(self._access.state.rejection(by)), 0)

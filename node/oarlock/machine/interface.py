@@ -64,7 +64,8 @@ class ApplyContext(Struct, frozen=True, gc=False):
     `time_ms` is cluster time, which is used for lifetimes (safety rule 28, cluster time). `wall_ms` is the leader's
     wall clock, which can jump in either direction, so a state machine should use it only for display. `cluster_version`
     is the version that is active at this entry (safety rule 34, mixed versions). `permissions` holds the client's
-    permissions, or None if the client is unrestricted.
+    permissions, or None if the client is unrestricted. `change_record` encodes the wall time and the caller of a
+    command (see change_records.py).
     """
 
     index: int
@@ -73,6 +74,7 @@ class ApplyContext(Struct, frozen=True, gc=False):
     wall_ms: int
     cluster_version: int
     permissions: Permissions | None = None
+    change_record: bytes = b""
 
 
 class StateSummary(NamedTuple):

@@ -10,11 +10,13 @@ from contextlib import AbstractContextManager
 from copy import copy
 from typing import Final, NamedTuple
 
+from oarlock.cluster_versions import CHANGE_RECORDS_SINCE
 from oarlock.kv import browsing
-from oarlock.kv.browsing import Group, KeySummary, Level, LockSummary, PreviewReader
+from oarlock.kv.browsing import Group, KeySummary, Level, LockSummary, PreviewReader, RecordedChange
 from oarlock.kv.metadata import read_metadata
 from oarlock.kv.query import PAGE_STEPS
 from oarlock.machine import Trees
+from oarlock.machine.auth import Token
 from oarlock.service.consensus import Consensus
 from oarlock.service.context import RequestContext
 from oarlock.service.long_operations import LongOperation, WaitForDisconnect, share_loop
@@ -24,9 +26,10 @@ MAX_EXAMINED: Final = 8 * PAGE_STEPS
 
 
 class KeyHistory(NamedTuple):
-    changes: list[KeySummary]
+    changes: list[RecordedChange]
     more: bool
     compact_revision: int
+    recording: bool  # whether the cluster records the time and the caller of new changes
 
 
 class Browsing:
@@ -65,8 +68,11 @@ class Browsing:
         await self._consensus.wait_until_fresh(context, LINEARIZABLE)
         await share_loop(self._node.scheduler, context.usage)
         changes = await self._node.cold_reads.run(browsing.list_versions, self._reader, key, before, limit + 1)
+        token = self._node.auth.state.numbers.get(context.caller.number)
+        visible = [_as_seen_by(token, change) for change in changes[:limit]]
+        recording = self._node.environment.cluster_version >= CHANGE_RECORDS_SINCE
         with self._reader() as trees:
-            return KeyHistory(changes[:limit], len(changes) > limit, read_metadata(trees).floor)
+            return KeyHistory(visible, len(changes) > limit, read_metadata(trees).floor, recording)
 
     async def locks(
         self, context: RequestContext, prefix: bytes, start: bytes, limit: int
@@ -80,6 +86,17 @@ class Browsing:
 
     def _reader(self) -> AbstractContextManager[Trees]:
         return self._node.environment.reader()
+
+
+def _as_seen_by(token: Token | None, change: RecordedChange) -> RecordedChange:
+    """Removes the caller's name, unless the reader's `token` has the same name or is an administrator token.
+
+    While authentication is disabled, a reader has no token. It cannot list the tokens, so it sees no names here either.
+    """
+    record = change.record
+    if record is None or (token is not None and (token.rights.admin or token.name == record.token_name)):
+        return change
+    return change._replace(record=record._replace(token_name=""))
 
 
 def _level(

@@ -18,7 +18,8 @@ from oarlock.api.routing.base_app import RawApp
 from oarlock.api.routing.dispatch import Request
 from oarlock.api.routing.parameters import LIMIT, page_limit
 from oarlock.api.routing.route import Route, Success, json_of, query_parameter
-from oarlock.kv.browsing import MAX_COUNTED_WAITERS, Group, KeySummary, LockSummary, Preview
+from oarlock.kv.browsing import MAX_COUNTED_WAITERS, Group, KeySummary, LockSummary, Preview, RecordedChange
+from oarlock.machine.change_records import CallerType
 from oarlock.service.store import Store
 
 
@@ -69,17 +70,18 @@ class HistoryChange(Struct, kw_only=True):
     preview: OptionalText = UNSET
     preview_b64: OptionalText = UNSET
     time_ms: int | UnsetType = UNSET
-    caller_type: Literal["token", "anonymous", "lease_expiry", "cluster"] | UnsetType = UNSET
+    caller_type: CallerType | UnsetType = UNSET
     caller: OptionalText = UNSET
 
 
 class HistoryResponse(Struct):
-    """One page of a key's changes, newest first."""
+    """One page of a key's changes, newest first. `recording` is true if new changes get a time and a caller."""
 
     changes: list[HistoryChange]
     more: bool
     compact_revision: int
     revision: int
+    recording: bool
 
 
 class LockHolder(Struct):
@@ -128,7 +130,9 @@ class BrowsingRoutes:
         before = number(request.query, "before", 1, MAX_REVISION)
         history = await self._browsing.history(request.headers.context, key, before, page_limit(request.query))
         changes = [_change_json(change) for change in history.changes]
-        return json_response(HistoryResponse(changes, history.more, history.compact_revision, self._app.node.revision))
+        return json_response(
+            HistoryResponse(changes, history.more, history.compact_revision, self._app.node.revision, history.recording)
+        )
 
     async def list_locks(self, request: Request) -> Response:
         locks, next_start = await self._browsing.locks(request.headers.context, *self._page_request(request.query))
@@ -157,10 +161,13 @@ def _entry_json(entry: KeySummary | Group) -> BrowseEntry:
     return body
 
 
-def _change_json(change: KeySummary) -> HistoryChange:
-    body = HistoryChange(type="put" if change.version else "delete", mod_revision=change.mod_revision)
-    if change.version:
-        _add_version(body, change)
+def _change_json(change: RecordedChange) -> HistoryChange:
+    summary, record = change
+    body = HistoryChange(type="put" if summary.version else "delete", mod_revision=summary.mod_revision)
+    if summary.version:
+        _add_version(body, summary)
+    if record is not None:
+        body.time_ms, body.caller_type, body.caller = record.wall_ms, record.caller_type, record.token_name or UNSET
     return body
 
 
@@ -223,7 +230,8 @@ ROUTES: Final = (
         BrowsingRoutes.list_changes,
         tag="Keys",
         summary="Get the history of a key",
-        description="Returns a key's writes and deletions, newest first. Compacted changes are not included.",
+        description="Returns a key's writes and deletions, newest first, each with its time and its caller. Compacted"
+        " changes are not included.",
         parameters=(
             query_parameter("key", {"type": "string", "minLength": 1}, "The key.", required=True),
             query_parameter("before", {"type": "integer", "minimum": 1}, "List only the changes before this revision."),

@@ -6,6 +6,7 @@ from oarlock.kv.apply.store import CHUNK_KEYS, RevisionWriter, Work, WritableSto
 from oarlock.kv.commands import CheckpointLeases, GrantLease, RevokeLease, pack_number
 from oarlock.kv.leases import MAX_LEASES, may_use_lease
 from oarlock.machine import ApplyContext, Result, Status
+from oarlock.machine.change_records import as_lease_expiry
 from oarlock.machine.permissions import Permissions
 
 
@@ -33,6 +34,8 @@ def apply_revoke(store: WritableStore, revoke: RevokeLease, context: ApplyContex
         return store.result(Status.LEASE_NOT_FOUND)
     if not may_use_lease(store.trees, lease, context.permissions):
         return store.result(Status.FORBIDDEN)
+    if revoke.term:  # Only the leader sets the term, when the lease has expired.
+        store.change_record = as_lease_expiry(store.change_record)
     writer, count = RevisionWriter(store, context.time_ms), 0
     while chunk := store.leases.detach_keys(lease, CHUNK_KEYS):
         writer.write_tombstones(chunk)

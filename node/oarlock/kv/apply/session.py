@@ -11,7 +11,13 @@ from typing import Any, Final, TypeAlias
 
 import msgspec
 
-from oarlock.cluster_versions import KEYS_SINCE, PAGED_RECORDS_SINCE, RANGES_SINCE, TRANSACTIONS_SINCE
+from oarlock.cluster_versions import (
+    CHANGE_RECORDS_SINCE,
+    KEYS_SINCE,
+    PAGED_RECORDS_SINCE,
+    RANGES_SINCE,
+    TRANSACTIONS_SINCE,
+)
 from oarlock.kv import commands
 from oarlock.kv.apply import keys, leases, locks, txn
 from oarlock.kv.apply.store import Work, WritableStore
@@ -33,6 +39,7 @@ class KvSession(WritableStore, SessionWithoutVersions):
         if context.cluster_version < first_version:
             return self.result(Status.INVALID)
         self.has_checksums = context.cluster_version >= PAGED_RECORDS_SINCE
+        self.change_record = context.change_record if context.cluster_version >= CHANGE_RECORDS_SINCE else b""
         return handler(self, operation, context)
 
 

@@ -58,6 +58,7 @@ class WritableStore:
         "_revisions_cursor",
         "_running_sum",
         "_sampled_ms",
+        "change_record",
         "floor",
         "has_checksums",
         "revision",
@@ -78,6 +79,7 @@ class WritableStore:
         self._running_sum = running_sum(trees, KEYS, self._digest)
         self._last_search = _NO_SEARCH  # A conditional put searches for its key twice.
         self.has_checksums = False  # The session sets it for each command, from the cluster version.
+        self.change_record = b""  # The session sets it for each command. It is stored with every new version.
 
     @property
     def leases(self) -> LeaseTable:
@@ -172,6 +174,7 @@ class WritableStore:
         keyword arguments slowly.
         """
         tree_key = escaped + position.translate(INVERSE)
+        meta += self.change_record
         if self.has_checksums and len(record) <= PAGE_CONTENT_BYTES:
             meta, record = WHOLE + meta, WHOLE + record  # This is `add_checksum`, without its function calls.
             meta += crc32c(tree_key + meta).to_bytes(4, "little")
@@ -230,9 +233,8 @@ class RevisionWriter:
             return
         store = self._store
         positions, inverted = pack_revisions(*self._allocate_positions(len(keys)), len(keys))
-        tombstones = [
-            (escaped + position, TOMBSTONE_META) for (escaped, _), position in zip(keys, inverted, strict=True)
-        ]
+        tombstone = TOMBSTONE_META + store.change_record
+        tombstones = [(escaped + position, tombstone) for (escaped, _), position in zip(keys, inverted, strict=True)]
         records = pack_tombstones([unescape(escaped) for escaped, _ in keys])
         changes = list(zip(positions, records, strict=True))
         if store.has_checksums:
