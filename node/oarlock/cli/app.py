@@ -19,6 +19,7 @@ COMMANDS = {  # Maps each command or command group to a module, and to the name 
     "put": ("kv", "put"),
     "delete": ("kv", "delete"),
     "list": ("kv", "list_keys"),
+    "history": ("history", "history"),
     "watch": ("coordination", "watch"),
     "txn": ("coordination", "txn"),
     "lock": ("lock", "lock"),
