@@ -46,7 +46,7 @@ def test_a_binary_key_shows_its_writes_its_deletion_and_its_expiry(shell: Shell)
     shell.output("put", key, b"\xff")
     shell.output("delete", key)
     shell.output("put", key, "x" * 200, "--ttl", "1")
-    wait_until(lambda: shell.run("get", key).returncode == FAILED, lambda: "the lease did not expire")
+    wait_until(lambda: shell.run("get", key).returncode == FAILED, "the lease did not expire")
     rows, _ = history(shell.having(TZ="JST-9"), key)
     assert [row[2:] for row in rows] == [
         ["(lease expiry)", "delete", "-"],
@@ -107,7 +107,7 @@ def test_changes_are_unknown_until_the_upgrade_is_final(tmp_path: Path) -> None:
 
         def restart(python: list[str], *options: str) -> None:
             member.stop()
-            member.python, member.options = python, options
+            member.python, member.options = python, list(options)
             member.start()
             support.wait_for_startup(member)
 
@@ -123,5 +123,5 @@ def test_changes_are_unknown_until_the_upgrade_is_final(tmp_path: Path) -> None:
         restart(releases.python(releases.V0_3_0, tmp_path / "release"))
         put_and_check(["(unknown)"] * 2, "runs Oarlock 0.3.0")
         restart([sys.executable])
-        wait_until(lambda: b'"recording":true' in shell.run("history", "k", "--json").stdout, lambda: "no upgrade")
+        wait_until(lambda: b'"recording":true' in shell.run("history", "k", "--json").stdout, "no upgrade")
         put_and_check(["(anonymous)", "(unknown)", "(unknown)"], "before an upgrade")
