@@ -1,4 +1,4 @@
-"""Defines the dashboard rows about etcd's API and about live queries."""
+"""Defines the dashboard rows about etcd's API, overload and live queries."""
 
 from __future__ import annotations
 
@@ -54,6 +54,36 @@ def etcd_api() -> list[Panel]:
             Query(rise(m("oarlock_grpc_calls_rejected_total"), "reason"), "calls: {{reason}}"),
             Query(rise(m("oarlock_watchers_rejected_total")), "{{pod}} watches rejected"),
             Query(gauge("oarlock_watchers_stalled"), "{{pod}} watches stalled"),
+        ),
+    ]
+
+
+def overload() -> list[Panel]:
+    return [
+        graph(
+            "Event loop delay, p99",
+            "The series 'lag' is the delay of a periodic timer. The series 'iteration' is the duration of the event "
+            "loop's iterations, and has values only while long work is waiting. Normal: a few milliseconds. Higher "
+            "values delay every request, and mean that the member is overloaded or that its CPU is throttled.",
+            "s",
+            Query(quantile(0.99, m("oarlock_event_loop_lag_seconds_bucket")), "{{pod}} lag"),
+            Query(quantile(0.99, m("oarlock_event_loop_iteration_seconds_bucket")), "{{pod}} iteration"),
+        ),
+        graph(
+            "Slow requests",
+            "Requests that took longer than 500 ms, excluding streams, long polls and waiting locks. Normal: 0, except "
+            "for large lists and during elections. `oarlock top --callers` shows the callers and the causes.",
+            "none",
+            Query(rise(m("oarlock_slow_requests_total")), "{{pod}}"),
+        ),
+        graph(
+            "Request memory",
+            "Memory for the requests and responses of clients, and its budget. Normal: far below the budget. As the "
+            "memory runs out, the requests of the heaviest caller wait or are rejected. `oarlock top --callers` names "
+            "that caller.",
+            "bytes",
+            Query(gauge("oarlock_request_memory_bytes"), "{{pod}} used"),
+            Query(gauge("oarlock_request_memory_limit_bytes"), "{{pod}} budget"),
         ),
     ]
 

@@ -44,6 +44,7 @@ ROWS = {
     "Snapshots": service.snapshots,
     "HTTP": service.http,
     "etcd API": clients.etcd_api,
+    "Overload": clients.overload,
     "Commands and timers": machines.commands_and_timers,
     "Live queries": clients.live_queries,
     "Peer connections": service.peers,

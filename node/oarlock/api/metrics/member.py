@@ -428,6 +428,18 @@ MEMBER_METRICS: Mapping[Section, Sequence[Metric[Scrape]]] = {
             labels=("method", "code"),
             read=lambda scrape: {(path, Code(code).name): count for (path, code), count in scrape.counts.rpcs.items()},
         ),
+        Metric(
+            "oarlock_request_memory_bytes",
+            "gauge",
+            "Memory that is used or reserved for the requests and responses of clients.",
+            read=lambda scrape: scrape.node.memory.used_bytes,
+        ),
+        Metric(
+            "oarlock_request_memory_limit_bytes",
+            "gauge",
+            "Memory budget for the requests and responses of clients.",
+            read=lambda scrape: scrape.node.memory.limit_bytes,
+        ),
     ),
     Section.PEERS: (
         Metric(
