@@ -29,6 +29,7 @@ from oarlock.api.http.json_body import check_duplicate_keys
 from oarlock.api.http.limits import Limits
 from oarlock.api.http.request_headers import RequestHeaders
 from oarlock.api.http.request_values import MAX_PARAMETERS, freshness_of
+from oarlock.api.load import routes as load
 from oarlock.api.query_stream import QueryStream, stream_type
 from oarlock.api.routing.base_app import RawApp
 from oarlock.api.routing.dispatch import Endpoint, Request, bind_routes, index_endpoints, method_not_allowed
@@ -80,7 +81,9 @@ class MachineApp(RawApp):
         self._calls = MachineCalls(self.consensus, machine)
         self._live = LiveQueryHub(self._calls)
         self._endpoints = index_endpoints(
-            *bind_routes(machine_state.ROUTES, machine_state.StateRoutes(self._calls)), *bind_routes(permissions.ROUTES)
+            *bind_routes(machine_state.ROUTES, machine_state.StateRoutes(self._calls)),
+            *bind_routes(permissions.ROUTES),
+            *bind_routes(load.ROUTES, load.LoadRoutes(node)),
         )
 
     def find(self, scope: Scope) -> tuple[Endpoint, bytes]:
@@ -316,7 +319,7 @@ POST_QUERY: Final = replace(
     operation_id="post_{name}",
     description=f"{GET_QUERY.description} With POST, the arguments are sent as JSON in the body.",
 )
-ROUTES: Final = (COMMAND, GET_QUERY, POST_QUERY, *machine_state.ROUTES, *permissions.ROUTES)
+ROUTES: Final = (COMMAND, GET_QUERY, POST_QUERY, *machine_state.ROUTES, *permissions.ROUTES, *load.ROUTES)
 
 _LIVE_QUERY: Final = replace(GET_QUERY, handler=MachineApp.run_live_query, streams=True)
 _QUERY_ROUTES: Final = {route.method: route for route in (GET_QUERY, POST_QUERY)}

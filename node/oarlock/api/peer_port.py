@@ -1,7 +1,7 @@
 """Serves the peer port (2380), which carries the Raft streams between members and the admin API.
 
 * Every request, including those for `/raft/*`, must carry the cluster token. Otherwise it gets 401 and has no effect.
-* `GET /admin/status` and `GET /admin/events` are polled, so they are served without FastAPI.
+* `GET /admin/status`, `GET /admin/events` and `GET /admin/load` are polled, so they are served without FastAPI.
 """
 
 from __future__ import annotations
@@ -10,6 +10,7 @@ import sys
 from collections.abc import Callable
 from typing import Final
 
+import msgspec
 from pydantic import BaseModel
 
 from oarlock.api.admin.backup_upload import BACKUPS, ReceiveBackup
@@ -23,6 +24,7 @@ from oarlock.api.http.errors import ApiError
 from oarlock.api.http.limits import Limits
 from oarlock.api.http.request_values import parse_query
 from oarlock.api.http.response_writer import WRITER_KEY
+from oarlock.api.load.report import REPORT_PATH, own_report, parse_seconds
 from oarlock.event_logging import log
 from oarlock.peers.handshake import HEADER_NAME, BadHandshake, decode_handshake, split_url
 from oarlock.peers.outgoing import DIRECT_KEY
@@ -63,7 +65,7 @@ class PeerApp:
 
 
 class _StatusApp:
-    """Serves the member's full status and its recent events. Both are available in every state."""
+    """Serves the member's full status, its recent events and its load. They are available in every state."""
 
     def __init__(self, node: Node) -> None:
         self._node = node
@@ -73,8 +75,13 @@ class _StatusApp:
         scope["route"] = RouteName(path)
         if scope["method"] != "GET":
             raise ApiError("method_not_allowed", "Method Not Allowed", headers=[(b"allow", b"GET")])
-        parse_query(scope["query_string"], frozenset())
-        await respond(send, 200, [JSON], POLLED[path](self._node).model_dump_json().encode())
+        if path == REPORT_PATH:
+            seconds = parse_seconds(parse_query(scope["query_string"], frozenset({"seconds"})))
+            body = msgspec.json.encode(await own_report(self._node, seconds))
+        else:
+            parse_query(scope["query_string"], frozenset())
+            body = POLLED[path](self._node).model_dump_json().encode()
+        await respond(send, 200, [JSON], body)
 
 
 class RequireCertificate:
@@ -113,7 +120,7 @@ class _Router:
             await self._raft(scope, receive, send)
         elif scope["path"].startswith(BACKUPS) and scope["method"] == "PUT":
             await self._backups(scope, receive, send)
-        elif scope["path"].rstrip("/") in POLLED:
+        elif scope["path"].rstrip("/") in (*POLLED, REPORT_PATH):
             await self._status(scope, receive, send)
         else:
             await self._admin(scope, receive, send)

@@ -54,6 +54,10 @@ class PeerDisconnected(PeerUnreachable):
     """The peer accepted the connection, and closed it without a response."""
 
 
+class PeerLacksRoute(PeerUnreachable):
+    """The peer responded with status 404, as an older release does for a newer route."""
+
+
 class HandshakeRejected(Exception):
     """The peer responded with an error.
 
@@ -210,7 +214,8 @@ class PeerClient:
                 if response.status_code == 401:
                     raise PeerUnreachable("it rejects the cluster token")
                 if response.status_code != 200:
-                    raise PeerUnreachable(f"it responds with status {response.status_code}")
+                    kind = PeerLacksRoute if response.status_code == 404 else PeerUnreachable
+                    raise kind(f"it responds with status {response.status_code}")
                 async for chunk in response.aiter_raw():
                     body += chunk
                     if len(body) > max_bytes:

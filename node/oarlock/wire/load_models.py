@@ -17,7 +17,7 @@ MAX_SECONDS: Final = 60
 
 
 class LoadRates(Struct, gc=False):
-    """Amounts per second. `keys` counts the keys that were read or named, and `response_bytes` includes watch events."""
+    """Amounts per second. `keys` counts the keys read or named, and `response_bytes` includes watch events."""
 
     requests: float
     errors: float
@@ -80,8 +80,8 @@ class MemberLoad(Struct):
 
 
 class LoadResponse(Struct):
-    """The load of all members during about the last `seconds`. Callers and prefixes are ordered with the heaviest first,
-    and slow requests with the newest first. `seen_by` is the ID of the responding member."""
+    """The load of all members during about the last `seconds`. Callers and prefixes start with the heaviest,
+    and slow requests with the newest. `seen_by` is the ID of the responding member."""
 
     time_ms: int
     seen_by: str

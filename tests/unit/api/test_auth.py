@@ -90,6 +90,7 @@ CALLS = [
     Call("GET", "/v1/status", ANY),
     Call("GET", "/v1/cluster", ANY),
     Call("GET", "/v1/overview", ANY),
+    Call("GET", "/v1/load", ROOT),
     Call("GET", "/v1/snapshot", ROOT),
     Call("GET", "/v1/tokens", ROOT),
     Call("POST", "/v1/tokens", ROOT, {"name": "x", "sha256": "0" * 64}),

@@ -154,6 +154,7 @@ async def use_status_and_tokens(client: ValidatingClient, member: RunningMember)
         await send(f"GET /v1/{path}")
         await send(f"HEAD /v1/{path}")
     await send("GET /v1/overview")
+    await send("GET /v1/load?seconds=60")
     await send("GET /v1/tokens", fails=True)
     root = (await member.peer.post("/admin/access", json={"enabled": True})).json()["token"]
     client.http.headers["authorization"] = f"Bearer {root}"

@@ -19,6 +19,7 @@ from oarlock.api.http.request_headers import RequestHeaders
 from oarlock.api.http.request_values import decode_base64, parse_query, unescape
 from oarlock.api.kv import browsing, elections, keys, leases, listing, locks, txn, usage, watch
 from oarlock.api.kv.keys import PREFIX
+from oarlock.api.load import routes as load
 from oarlock.api.routing.base_app import RawApp
 from oarlock.api.routing.dispatch import Endpoint, bind_routes, index_endpoints, method_not_allowed
 from oarlock.api.routing.route import Route
@@ -27,7 +28,7 @@ from oarlock.service.store import Store
 
 ROUTES: Final[tuple[Route, ...]] = tuple(
     route
-    for module in (keys, listing, browsing, usage, txn, watch, leases, locks, elections, permissions)
+    for module in (keys, listing, browsing, usage, txn, watch, leases, locks, elections, permissions, load)
     for route in module.ROUTES
 )
 RESOURCES: Final = frozenset(route.path.split("/")[2].encode() for route in ROUTES)
@@ -63,6 +64,7 @@ class KvApp(RawApp):
             *bind_routes(locks.ROUTES, lock_routes),
             *bind_routes(elections.ROUTES, elections.ElectionRoutes(self, store, lock_routes)),
             *bind_routes(permissions.ROUTES),
+            *bind_routes(load.ROUTES, load.LoadRoutes(node)),
         )
 
     def find(self, scope: Scope) -> tuple[Endpoint, bytes]:

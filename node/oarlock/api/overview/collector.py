@@ -15,7 +15,7 @@ from typing import Final
 
 from oarlock.api.admin.status import events_response, member_status
 from oarlock.api.overview.observation import MemberReport, Observation
-from oarlock.api.overview.peer_poller import TIMEOUT_SECONDS, PeerPoller
+from oarlock.api.overview.peer_poller import TIMEOUT_SECONDS, PeerPoller, peers_of
 from oarlock.api.overview.response import overview_response
 from oarlock.api.overview.samples import Samples
 from oarlock.api.overview.timeline import Timeline
@@ -93,19 +93,9 @@ class OverviewCollector:
         if node.cluster_id != self._cluster_id:  # Terms and revisions of different clusters cannot be compared.
             self._cluster_id, self._pollers = node.cluster_id, {}
             self._timeline, self._samples, self._last_event = Timeline(), Samples(), ""
-        status = node.status()
-        members: dict[str, Member] = {}
-        # A copy never contacts the original's members. See safety rule 38 (copy isolation).
-        if status.placed is not None and status.copied_from is None:
-            configuration = status.placed.configuration
-            members = {
-                member.id: member
-                for member in (*configuration.outgoing, *configuration.learners, *configuration.voters)
-                if member.id != node.node_id
-            }
         self._pollers = {
             member: self._pollers.get(member) or PeerPoller(node, member, self._merge_events)
-            for member in members.values()
+            for member in peers_of(node)
         }
         return list(self._pollers.values())
 

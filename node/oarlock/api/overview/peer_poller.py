@@ -58,46 +58,67 @@ class PeerPoller:
         )
 
     async def _poll(self) -> None:
-        failure = "its peer URL is invalid"
-        for address in self._node.transport.addresses_for(self.member):
-            try:
-                status = StatusResponse.model_validate_json(await self._get(address, "/admin/status"))
-                self._check_identity(status)
-            except PeerUnreachable as error:
-                failure = str(error)
-            except ValidationError:
-                failure = "this version of Oarlock cannot parse the member's status response"
-            else:
-                self._finished_at, self._failure = self._node.host.monotonic(), None
-                self._status = self._finished_at, status
-                await self._fetch_events(address, status)
-                return
-        self._finished_at, self._failure = self._node.host.monotonic(), failure
-
-    def _check_identity(self, status: StatusResponse) -> None:
-        """Raises PeerUnreachable if the status has an unexpected node ID, cluster ID or scope (see `cluster_scope`)."""
-        settings = self._node.settings
-        if status.node_id != self.member.id:
-            responder = "a member with an empty data directory" if status.state is State.IDLE else status.node_id
-            raise PeerUnreachable(f"its address now leads to {responder}")
-        if scopes_differ(settings.effective_scope, settings.peer_url, status.scope or "", status.peer_url):
-            raise PeerUnreachable("its address now leads to a member of a different installation (the scope differs)")
-        if status.cluster_id not in (None, self._node.cluster_id):
-            raise PeerUnreachable(f"it belongs to the cluster {status.cluster_id}")
+        try:
+            address, status = await fetch_status(self._node, self.member)
+        except PeerUnreachable as error:
+            self._finished_at, self._failure = self._node.host.monotonic(), str(error)
+        else:
+            self._finished_at, self._failure = self._node.host.monotonic(), None
+            self._status = self._finished_at, status
+            await self._fetch_events(address, status)
 
     async def _fetch_events(self, address: DialAddress, status: StatusResponse) -> None:
         if status.activity is None or status.activity.last_event == self._last_event:
             return
         try:
-            events = EventsResponse.model_validate_json(await self._get(address, "/admin/events")).events
+            events = EventsResponse.model_validate_json(await _get(self._node, address, "/admin/events")).events
         except (PeerUnreachable, ValidationError):
             return  # The next poll tries again.
         self._last_event = status.activity.last_event
         self._on_events(self.member.id, events)
 
-    async def _get(self, address: DialAddress, path: str) -> bytes:
+
+def peers_of(node: Node) -> list[Member]:
+    """Returns the other members. A copy has none, because of safety rule 38 (copy isolation)."""
+    status = node.status()
+    if status.placed is None or status.copied_from is not None:
+        return []
+    configuration = status.placed.configuration
+    members = (*configuration.outgoing, *configuration.learners, *configuration.voters)
+    return list({member.id: member for member in members if member.id != node.node_id}.values())
+
+
+async def fetch_status(node: Node, member: Member) -> tuple[DialAddress, StatusResponse]:
+    """Returns the first address that leads to the member, and the member's status. Raises PeerUnreachable."""
+    failure = "its peer URL is invalid"
+    for address in node.transport.addresses_for(member):
         try:
-            async with asyncio.timeout(TIMEOUT_SECONDS):
-                return await self._node.transport.client.get(address, path, MAX_RESPONSE_BYTES)
-        except TimeoutError:
-            raise PeerUnreachable(_TIMED_OUT) from None
+            status = StatusResponse.model_validate_json(await _get(node, address, "/admin/status"))
+            _check_identity(node, member, status)
+        except PeerUnreachable as error:
+            failure = str(error)
+        except ValidationError:
+            failure = "this version of Oarlock cannot parse the member's status response"
+        else:
+            return address, status
+    raise PeerUnreachable(failure)
+
+
+def _check_identity(node: Node, member: Member, status: StatusResponse) -> None:
+    """Raises PeerUnreachable if the status has an unexpected node ID, cluster ID or scope (see `cluster_scope`)."""
+    settings = node.settings
+    if status.node_id != member.id:
+        responder = "a member with an empty data directory" if status.state is State.IDLE else status.node_id
+        raise PeerUnreachable(f"its address now leads to {responder}")
+    if scopes_differ(settings.effective_scope, settings.peer_url, status.scope or "", status.peer_url):
+        raise PeerUnreachable("its address now leads to a member of a different installation (the scope differs)")
+    if status.cluster_id not in (None, node.cluster_id):
+        raise PeerUnreachable(f"it belongs to the cluster {status.cluster_id}")
+
+
+async def _get(node: Node, address: DialAddress, path: str) -> bytes:
+    try:
+        async with asyncio.timeout(TIMEOUT_SECONDS):
+            return await node.transport.client.get(address, path, MAX_RESPONSE_BYTES)
+    except TimeoutError:
+        raise PeerUnreachable(_TIMED_OUT) from None

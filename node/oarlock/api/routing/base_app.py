@@ -99,7 +99,7 @@ class RawApp:
         if route.streams:
             return Kind.STREAM
         is_stale = not route.writes and b"consistency=stale" in scope["query_string"].split(b"&")
-        return Kind.STALE_READ if is_stale or scope["path"] == "/v1/permissions" else Kind.CALL
+        return Kind.STALE_READ if is_stale or scope["path"] in ("/v1/permissions", "/v1/load") else Kind.CALL
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         usage = usage_of(scope)

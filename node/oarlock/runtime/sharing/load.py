@@ -22,8 +22,8 @@ from oarlock.event_logging import log
 from oarlock.runtime.metrics import Counters
 from oarlock.runtime.sharing.usage import RequestUsage
 
-PERIOD_SECONDS: Final = 10.0
-PERIODS: Final = 6
+PERIOD_SECONDS: Final = 2.0  # A short period lets a report show a new flood at its true rate.
+PERIODS: Final = 30
 MAX_ROWS: Final = 1000  # per period; as many callers again can have a row for their other prefixes
 SLOW_SECONDS: Final = 0.5
 SLOW_LOG_SECONDS: Final = 1.0  # the shortest interval between two reports of slow requests
