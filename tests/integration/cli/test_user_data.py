@@ -120,6 +120,7 @@ PLACES = [
     *("cluster bootstrap --cluster-id {}", "cluster bootstrap --request-id {}", "cluster bootstrap --from {}"),
     *("cluster recover --gone {}", "snapshot save {}/absent/file", "snapshot inspect {}"),
     *("snapshot export {} -", "snapshot export - {}/absent/file", "top -e {}", "top --token {}"),
+    *("top --callers -e {}", "top --callers --seconds {}"),
     *("snapshot salvage {} /absent/file", "member defragment {}"),
 ]
 ARGUMENTS = [b"", b"caf\xe9[/b]\x1b[2J\r", b"nan", b"inf", b"1" + b"0" * 30, b".", b"x" * 70_000]

@@ -10,6 +10,8 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final, NamedTuple
 
+from rich.cells import cell_len
+
 from oarlock.cli.safe_text import table
 from oarlock.stdio import printable
 from oarlock.wire.overview_models import OverviewMember, OverviewResponse, OverviewSample
@@ -47,7 +49,7 @@ def _lines(overview: OverviewResponse, *, charts: bool, width: int) -> Iterator[
     names = {member.id: member.name for member in overview.members}
     yield Line(overview.verdict.text, overview.verdict.level)
     seen_by = names.get(overview.seen_by, overview.seen_by)
-    yield Line(f"Cluster {overview.cluster_id or '-'}, as seen by {seen_by} at {_format_time(overview.time_ms)}")
+    yield Line(f"Cluster {overview.cluster_id or '-'}, as seen by {seen_by} at {format_time(overview.time_ms)}")
     yield Line("")
     heading, *rows = _member_table(overview, width)
     yield Line(heading, "heading")
@@ -70,16 +72,21 @@ def _lines(overview: OverviewResponse, *, charts: bool, width: int) -> Iterator[
         yield from (Line(""), Line("EVENTS", "heading"))
     for event in overview.events[:EVENTS_SHOWN]:
         yield Line(
-            f"{_format_time(event.time_ms, with_date=overview.time_ms - event.time_ms > 43_200_000)}  {event.text}"
+            f"{format_time(event.time_ms, with_date=overview.time_ms - event.time_ms > 43_200_000)}  {event.text}"
         )
 
 
 def _member_table(overview: OverviewResponse, width: int) -> list[str]:
     rows: list[Sequence[object]] = [_COLUMNS, *(_row(member, overview.time_ms) for member in overview.members)]
-    for count in range(len(_OPTIONAL_COLUMNS) + 1):
-        visible = [index for index, title in enumerate(_COLUMNS) if title not in _OPTIONAL_COLUMNS[:count]]
+    return fitted_table(rows, _OPTIONAL_COLUMNS, width)
+
+
+def fitted_table(rows: Sequence[Sequence[object]], optional: Sequence[str], width: int) -> list[str]:
+    """Formats a table whose first row has the titles. Omits the `optional` columns in order until the table fits."""
+    for count in range(len(optional) + 1):
+        visible = [index for index, title in enumerate(rows[0]) if title not in optional[:count]]
         lines = table([row[index] for index in visible] for row in rows).split("\n")
-        if max(map(len, lines)) <= width:
+        if max(map(cell_len, lines)) <= width:
             break
     return lines
 
@@ -121,5 +128,5 @@ def _format_size(size: int) -> str:
     return f"{size / (1 << 30):.1f} GiB" if size >= 1 << 30 else f"{size >> 20} MiB"
 
 
-def _format_time(time_ms: int, *, with_date: bool = False) -> str:
+def format_time(time_ms: int, *, with_date: bool = False) -> str:
     return time.strftime("%Y-%m-%d %H:%M:%S" if with_date else "%H:%M:%S", time.localtime(time_ms / 1000))

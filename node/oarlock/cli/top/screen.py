@@ -47,8 +47,12 @@ def width() -> int:
     return shutil.get_terminal_size().columns - 1
 
 
+def height() -> int:
+    return shutil.get_terminal_size().lines
+
+
 def draw(lines: Sequence[Line]) -> None:
-    text = f"{_CLEAR_LINE}\n".join(map(apply_style, fit_to_screen(lines, width(), shutil.get_terminal_size().lines)))
+    text = f"{_CLEAR_LINE}\n".join(map(apply_style, fit_to_screen(lines, width(), height())))
     print_result(f"{_HOME}{text}{_CLEAR_REST}".encode(sys.stdout.encoding, "replace"))
 
 
