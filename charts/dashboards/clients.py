@@ -59,15 +59,17 @@ def etcd_api() -> list[Panel]:
 
 
 def overload() -> list[Panel]:
+    iteration = quantile(0.99, m("oarlock_event_loop_iteration_seconds_bucket"))
+    iterations = rate(m("oarlock_event_loop_iteration_seconds_count"))
     return [
         graph(
             "Event loop delay, p99",
             "The series 'lag' is the delay of a periodic timer. The series 'iteration' is the duration of the event "
-            "loop's iterations, and has values only while long work is waiting. Normal: a few milliseconds. Higher "
+            "loop's iterations while long work is waiting, and otherwise 0. Normal: a few milliseconds. Higher "
             "values delay every request, and mean that the member is overloaded or that its CPU is throttled.",
             "s",
             Query(quantile(0.99, m("oarlock_event_loop_lag_seconds_bucket")), "{{pod}} lag"),
-            Query(quantile(0.99, m("oarlock_event_loop_iteration_seconds_bucket")), "{{pod}} iteration"),
+            Query(f"{iteration} >= 0 or 0 * {iterations}", "{{pod}} iteration"),
         ),
         graph(
             "Slow requests",
