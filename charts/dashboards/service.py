@@ -46,6 +46,22 @@ def disk() -> list[Panel]:
             Query(rate(m("oarlock_wal_read_failures_total")), "{{pod}} failed"),
         ),
         graph(
+            "Store size",
+            "Space that the data and its history use in each member's state file, and the free space within that "
+            "file. Normal: about equal on all members, and falling after each compaction. If the size keeps growing, "
+            "run 'oarlock usage' to find the prefix.",
+            "bytes",
+            Query(gauge("oarlock_store_used_bytes"), "{{pod}}"),
+            Query(gauge("oarlock_store_reusable_bytes"), "{{pod}} reusable"),
+        ),
+        graph(
+            "Keys",
+            "Number of keys in each member's key-value store. Normal: equal on all members. If the number keeps "
+            "growing, run 'oarlock usage' to find the prefix.",
+            "none",
+            Query(gauge("oarlock_store_keys"), "{{pod}}"),
+        ),
+        graph(
             "Log size",
             "Size of each member's Raft log on disk. Normal: up to 256 MiB, plus the log that retained snapshots "
             "need. If the log grows for hours, checkpoints or snapshots are failing (see 'Snapshots'), or a snapshot "

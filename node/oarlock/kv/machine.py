@@ -6,7 +6,7 @@ from collections.abc import Callable
 from functools import cached_property
 
 from oarlock.cluster_versions import LATEST_VERSION
-from oarlock.kv import checks, compaction, query, restore, retention
+from oarlock.kv import checks, compaction, key_count, query, restore, retention
 from oarlock.kv.apply.session import KvSession
 from oarlock.kv.commands import encode_compact, pack_number
 from oarlock.kv.encoding import (
@@ -57,10 +57,12 @@ class KvMachine(WithoutVersions):
         return None if floor is None else encode_compact(floor)
 
     def maintenance_due(self, trees: Trees, limits: MaintenanceLimits) -> bool:
-        return compaction.sweep_due(trees, limits)
+        return compaction.sweep_due(trees, limits) or key_count.is_due(trees)
 
     def maintain(self, trees: Trees, enough: Callable[[], bool], limits: MaintenanceLimits) -> None:
         compaction.sweep(trees, enough, limits)
+        if key_count.is_due(trees) and not compaction.sweep_due(trees, limits):
+            key_count.count_keys(trees, enough)
 
     def verify_content(self, trees: Trees, prefix: bytes) -> ContentSummary:
         return checks.verify_content(trees, prefix)

@@ -8,7 +8,7 @@ from msgspec import Struct
 
 from oarlock.kv.encoding import DIGEST_BYTES
 from oarlock.machine import Trees
-from oarlock.machine.records import PAGES, RecordTree
+from oarlock.machine.records import PAGES, RecordTree, has_checksums
 
 KEYS = "keys"
 REVISIONS = "revisions"
@@ -19,6 +19,10 @@ KV_RECORDS = RecordTree(KV)
 
 _METADATA = b"head"
 _STRUCT = struct.Struct(f">QQqq{DIGEST_BYTES}s")
+_COUNTED = struct.Struct(_STRUCT.format + "q")  # From cluster version 5 on. `counted_to` follows it.
+
+ALL_COUNTED = b"\xff" * 9
+"""This value of `counted_to` sorts after every escaped key."""
 
 
 class StoreMetadata(Struct, frozen=True):
@@ -30,6 +34,9 @@ class StoreMetadata(Struct, frozen=True):
     verified by scanning the store (see `machine.scan_digest`). It does not depend on the order of the keys, or on
     whether compacted versions have been deleted yet (safety rule 24, non-blocking apply). A hash chain over the log
     would be cheaper. However, it would show only that two members read the same log, not that they hold the same keys.
+
+    `key_count` is the number of existing keys whose escaped form sorts before `counted_to` (see key_count.py). These
+    two fields can differ between members, are not part of the state hash, and are stored from cluster version 5 on.
     """
 
     revision: int
@@ -37,19 +44,28 @@ class StoreMetadata(Struct, frozen=True):
     changed_ms: int  # when the revision last advanced
     sampled_ms: int  # when the last sample was added to the `trail` tree
     digest: bytes
+    key_count: int = 0
+    counted_to: bytes = b""
 
 
-EMPTY = StoreMetadata(0, 0, 0, 0, bytes(DIGEST_BYTES))
+EMPTY = StoreMetadata(0, 0, 0, 0, bytes(DIGEST_BYTES), 0, ALL_COUNTED)
 
 
 def read_metadata(trees: Trees) -> StoreMetadata:
     data = KV_RECORDS.get(trees, _METADATA)
-    return EMPTY if data is None else StoreMetadata(*_STRUCT.unpack(data))
+    if data is None:
+        return EMPTY
+    if counted_to := data[_COUNTED.size :]:
+        revision, floor, changed_ms, sampled_ms, digest, key_count = _COUNTED.unpack_from(data)
+    else:
+        revision, floor, changed_ms, sampled_ms, digest = _STRUCT.unpack(data)
+        key_count, counted_to = 0, ALL_COUNTED if digest == EMPTY.digest else b""
+    return StoreMetadata(revision, floor, changed_ms, sampled_ms, digest, key_count, counted_to)
 
 
 def write_metadata(trees: Trees, metadata: StoreMetadata) -> None:
-    KV_RECORDS.put(
-        trees,
-        _METADATA,
-        _STRUCT.pack(metadata.revision, metadata.floor, metadata.changed_ms, metadata.sampled_ms, metadata.digest),
-    )
+    fields = metadata.revision, metadata.floor, metadata.changed_ms, metadata.sampled_ms, metadata.digest
+    if metadata.counted_to and has_checksums(trees):
+        KV_RECORDS.put(trees, _METADATA, _COUNTED.pack(*fields, metadata.key_count) + metadata.counted_to)
+    else:
+        KV_RECORDS.put(trees, _METADATA, _STRUCT.pack(*fields))

@@ -83,4 +83,4 @@ def _keep_only_prefix(trees: Trees, leases: LeaseTable, prefix: bytes) -> None:
         if not keys_of(trees, lease, 1):
             leases.delete(lease)
     stored = (digest % DIGEST_MODULUS).to_bytes(DIGEST_BYTES, "big")
-    write_metadata(trees, replace(read_metadata(trees), digest=stored))
+    write_metadata(trees, replace(read_metadata(trees), digest=stored, key_count=0, counted_to=b""))

@@ -11,6 +11,7 @@ from oarlock import stdio
 from oarlock.api.metrics.scrape import NO_SERIES, Scrape
 from oarlock.api.rpc import Code
 from oarlock.kv import KvMachine
+from oarlock.kv.key_count import stored_key_count
 from oarlock.kv.leases import read_lease_metadata
 from oarlock.metric_declarations import FLAG, Metric, Section
 from oarlock.raft.errors import REMOTE_ERRORS
@@ -46,6 +47,14 @@ def _count_leases(scrape: Scrape) -> int:
     with scrape.running.environment.reader() as trees:
         metadata = read_lease_metadata(trees)
     return metadata.leases if metadata else 0
+
+
+def _count_keys(scrape: Scrape) -> int | Mapping[str, float]:
+    if scrape.running is None or not isinstance(scrape.node.machine, KvMachine):
+        return NO_SERIES
+    with scrape.running.environment.reader() as trees:
+        count = stored_key_count(trees)
+    return NO_SERIES if count is None else count
 
 
 MEMBER_METRICS: Mapping[Section, Sequence[Metric[Scrape]]] = {
@@ -338,6 +347,26 @@ MEMBER_METRICS: Mapping[Section, Sequence[Metric[Scrape]]] = {
             "gauge",
             "Disk space used by quarantined data.",
             read=lambda scrape: sum(quarantine.size_bytes for quarantine in scrape.status.storage.quarantines),
+        ),
+        Metric(
+            "oarlock_store_keys",
+            "gauge",
+            "Keys in the key-value store. After an upgrade from 0.3.0 or an import, the series is absent until cluster "
+            "version 5 is active and the member has counted its keys once.",
+            unit="keys",
+            read=_count_keys,
+        ),
+        Metric(
+            "oarlock_store_used_bytes",
+            "gauge",
+            "Space that the data, its history and its indexes use in the state file.",
+            read=lambda scrape: scrape.running.environment.page_usage().copy if scrape.running else NO_SERIES,
+        ),
+        Metric(
+            "oarlock_store_reusable_bytes",
+            "gauge",
+            "Free space within the state file. New writes use it first, and a defragmentation returns it.",
+            read=lambda scrape: scrape.running.environment.page_usage().spare if scrape.running else NO_SERIES,
         ),
         Metric(
             "oarlock_wal_bytes",

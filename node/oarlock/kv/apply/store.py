@@ -38,7 +38,8 @@ from oarlock.machine.tree_check import running_sum
 
 CHUNK_KEYS: Final = 64  # the number of keys between two yields; in the worst case, each of them causes a page fault
 
-_ABSENT = 0, 0, 0, bytes(DIGEST_BYTES), 0
+_NO_DIGEST = bytes(DIGEST_BYTES)
+_ABSENT = 0, 0, 0, _NO_DIGEST, 0
 _NO_SEARCH = b"", (b"", b"")
 _number = int.from_bytes  # big-endian
 
@@ -51,7 +52,9 @@ class WritableStore:
 
     __slots__ = (
         "_changed_ms",
+        "_counted_to",
         "_digest",
+        "_key_count",
         "_keys_cursor",
         "_last_search",
         "_leases",
@@ -75,6 +78,7 @@ class WritableStore:
         self._changed_ms = metadata.changed_ms
         self._sampled_ms = metadata.sampled_ms
         self._digest = _number(metadata.digest)  # `finish` reduces it modulo DIGEST_MODULUS.
+        self._key_count, self._counted_to = metadata.key_count, metadata.counted_to
         self._leases: LeaseTable | None = None  # created on first use
         self._running_sum = running_sum(trees, KEYS, self._digest)
         self._last_search = _NO_SEARCH  # A conditional put searches for its key twice.
@@ -91,7 +95,10 @@ class WritableStore:
         if self._leases is not None:
             self._leases.finish()
         digest = (self._digest % DIGEST_MODULUS).to_bytes(DIGEST_BYTES, "big")
-        write_metadata(self.trees, StoreMetadata(self.revision, self.floor, self._changed_ms, self._sampled_ms, digest))
+        metadata = StoreMetadata(
+            self.revision, self.floor, self._changed_ms, self._sampled_ms, digest, self._key_count, self._counted_to
+        )
+        write_metadata(self.trees, metadata)
 
     def result(self, status: Status, body: bytes = b"") -> Result:
         return Result(int(status), self.revision, body)
@@ -186,6 +193,8 @@ class WritableStore:
         if not self._revisions_cursor.put(position, record, True, True, True):
             raise damaged(REVISIONS, position, "cannot be appended, because a later revision exists")
         self._digest += _number(new) - _number(old)
+        if escaped < self._counted_to:
+            self._key_count += (old == _NO_DIGEST) if new else -1
         if self._running_sum is not None:
             self._running_sum.add(escaped, _number(new) - _number(old), not any(old))
 
@@ -247,6 +256,7 @@ class RevisionWriter:
         if store._running_sum is not None:
             for escaped, digest in keys:
                 store._running_sum.add(escaped, -_number(digest), False)
+        store._key_count -= sum([escaped < store._counted_to for escaped, _ in keys])
         store._digest -= sum([int.from_bytes(digest, "big") for _, digest in keys])
 
     def _allocate_positions(self, count: int = 1) -> tuple[int, int]:
