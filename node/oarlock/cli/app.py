@@ -27,6 +27,7 @@ COMMANDS = {  # Maps each command or command group to a module, and to the name 
     "lease": ("coordination", "lease"),
     "auth": ("auth", "auth"),
     "token": ("auth", "token"),
+    "usage": ("usage", "usage"),
     "top": ("top", "top"),
     "cluster": ("cluster", "app"),
     "member": ("member", "app"),

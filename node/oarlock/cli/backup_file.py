@@ -50,9 +50,9 @@ def open_backup(name: str, prefix: str = "") -> Iterator[BackupFile]:
     The yielded path is valid until the block exits.
     """
     try:
-        with _as_file(name) as source, _as_backup(name, source, prefix) as (path, etcd):
+        with as_file(name) as source, _as_backup(name, source, prefix) as (path, etcd):
             # Inspect before hashing, because the first page is enough to reject a file that is not a backup.
-            report = _inspect(name, path, prefix)
+            report = verify_backup(name, path, prefix)
             with path.open("rb") as file:
                 digest = hashlib.file_digest(file, "sha256").hexdigest()
                 size = file.tell()
@@ -78,7 +78,8 @@ def _as_backup(name: str, path: Path, prefix: str) -> Iterator[tuple[Path, EtcdS
         yield backup, source
 
 
-def _inspect(name: str, path: Path, prefix: str) -> StateReport:
+def verify_backup(name: str, path: Path, prefix: str) -> StateReport:
+    """Verifies the backup at `path`, which messages call `name`. Raises CommandError or OSError."""
     from oarlock.machine.errors import CannotApply, CannotRestore, StateOutOfSpace, WrongState
     from oarlock.machine.verify import FOREIGN
 
@@ -91,7 +92,8 @@ def _inspect(name: str, path: Path, prefix: str) -> StateReport:
 
 
 @contextlib.contextmanager
-def _as_file(name: str) -> Iterator[Path]:
+def as_file(name: str) -> Iterator[Path]:
+    """Yields a regular file with the content of `name` (`-` for stdin). Raises CommandError or OSError."""
     if name == "-":
         if stdin_is_terminal():
             raise CommandError("cannot read a backup from a terminal: name a file, or redirect stdin", USAGE)
@@ -108,8 +110,8 @@ def _as_file(name: str) -> Iterator[Path]:
 def _copy_to_temporary_file(source: BinaryIO) -> Iterator[Path]:
     """Copies a stream to a temporary file.
 
-    If the first bytes show that the stream is neither a backup nor an etcd snapshot, the rest is not copied. `_inspect`
-    needs only those bytes to reject the file.
+    If the first bytes show that the stream is neither a backup nor an etcd snapshot, the rest is not copied.
+    `verify_backup` needs only those bytes to reject the file.
     """
     with exit_on_signals(), tempfile.NamedTemporaryFile(prefix="oarlock-") as file:
         head = read_up_to(source, HEAD_BYTES)

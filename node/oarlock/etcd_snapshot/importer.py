@@ -69,9 +69,7 @@ def import_snapshot(
     `begin_step` is called with a description of each step. Raises UnusableSnapshot, StateOutOfSpace or OSError. After
     any of these errors, the caller must delete `target`.
     """
-    sha256 = reader.verify_checksum(begin_step("verifying the snapshot's checksum"))
-    if not (reader.has_bucket(layout.KEY_BUCKET) and reader.has_bucket(layout.META_BUCKET)):
-        raise UnusableSnapshot("the file is a bbolt database, but not etcd's; create one with `etcdctl snapshot save`")
+    sha256 = verify_snapshot(reader, begin_step)
     version = (reader.get(layout.CLUSTER_BUCKET, layout.CLUSTER_VERSION) or b"")[:32].decode("ascii", "replace")
     floor, violations = stored_compact_revision(reader), _Violations()
     if version.startswith(_VERSIONS_THAT_DISCARD_DELETIONS) and _lacks_changes(reader, floor):
@@ -79,7 +77,7 @@ def import_snapshot(
     leases = _read_leases(reader, violations)
     revision, versions = max(1, floor), 0
     with ImportedStore(target) as store:
-        for change in _read_changes(reader, begin_step("converting the snapshot")):
+        for change in read_changes(reader, begin_step("converting the snapshot")):
             revision = max(revision, change.revision)
             is_wanted = change.key and change.key.startswith(prefix)
             if is_wanted and _check_limits(change, floor, violations) and not violations.count:
@@ -95,6 +93,14 @@ def import_snapshot(
             on_progress=begin_step("indexing the keys"),
         )
     return ImportSummary(reader.size, sha256, version, floor, versions, len(leases), orphaned)
+
+
+def verify_snapshot(reader: SnapshotReader, begin_step: Callable[[str], Progress]) -> str:
+    """Returns the SHA-256 of the file. Raises UnusableSnapshot unless the file is an intact snapshot of etcd."""
+    sha256 = reader.verify_checksum(begin_step("verifying the snapshot's checksum"))
+    if not (reader.has_bucket(layout.KEY_BUCKET) and reader.has_bucket(layout.META_BUCKET)):
+        raise UnusableSnapshot("the file is a bbolt database, but not etcd's; create one with `etcdctl snapshot save`")
+    return sha256
 
 
 def stored_compact_revision(reader: SnapshotReader) -> int:
@@ -145,7 +151,7 @@ def _read_leases(reader: SnapshotReader, violations: _Violations) -> dict[int, i
     return leases
 
 
-def _read_changes(reader: SnapshotReader, on_progress: Progress) -> Iterator[Change]:
+def read_changes(reader: SnapshotReader, on_progress: Progress) -> Iterator[Change]:
     """Yields all changes in revision order.
 
     Progress is measured against the size of the file, so it stays below 100% if the file has unused space.

@@ -1,0 +1,1 @@
+"""Contains the sources and the text output of `oarlock usage`."""
