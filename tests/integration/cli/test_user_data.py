@@ -112,6 +112,7 @@ PLACES = [
     *("get {}", "get k --revision {}", "get k --token {}", "get k -e {}", "delete {}", "list {}", "list --limit {}"),
     *("put k v --lease {}", "put k v --ttl {}", "put k v --idempotency-key {}", "put k --file {}", "txn {}"),
     *("history {}", "history k --before {}", "history k --limit {}"),
+    *("usage {}", "usage --depth {}", "usage --from {}", "usage -e {}"),
     *("lease grant {}", "lease keepalive {}", "lease revoke {}", "lease list --token {}"),
     *("token create {} --admin", "token create t --call {}", "token create t --admin --ttl {}", "token revoke {}"),
     *("token list -o {}", "watch k --from 1 -e {}", "auth enable --name {}", "auth disable --token-file {}"),

@@ -62,6 +62,7 @@ CALLS = {
     "list": Call("client", "GET", "/v1/kv", DECLARED["GET /v1/kv"]),
     "stream": Call("client", "GET", "/v1/kv", DECLARED["GET /v1/kv"], headers=((b"accept", listing.NDJSON),)),
     "list's head": Call("client", "HEAD", "/v1/kv", DECLARED["GET /v1/kv"]),
+    "usage": Call("client", "GET", "/v1/usage", DECLARED["GET /v1/usage"]),
     "browse": Call("client", "GET", "/v1/browse", DECLARED["GET /v1/browse"]),
     "history": Call("client", "GET", "/v1/history", DECLARED["GET /v1/history"] - {"key"}, b"key=a&"),
     "locks": Call("client", "GET", "/v1/locks", DECLARED["GET /v1/locks"] | {"name_b64"}),

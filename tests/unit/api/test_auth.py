@@ -73,6 +73,8 @@ CALLS = [
     Call("POST", "/v1/leases/77/keepalive", ANY),
     Call("GET", "/v1/watch?key=a/x", READS),
     Call("GET", "/v1/watch?prefix=a", ROOT),
+    Call("GET", "/v1/usage?prefix=a/", READS),
+    Call("GET", "/v1/usage?prefix=a", ROOT),
     Call("GET", "/v1/browse?prefix=a/", READS),
     Call("GET", "/v1/browse?prefix=a&start=a/", ROOT),
     Call("GET", "/v1/history?key=a/x", READS),

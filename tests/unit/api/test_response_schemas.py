@@ -123,6 +123,8 @@ async def use_keys_and_leases(client: ValidatingClient) -> None:
     await send("POST /v1/batch", {"operations": writes}, oarlock_fence="free;1")
     for path in ("kv?count_only", "kv?keys_only", "browse", "browse?limit=1", "leases?after=1", f"leases/{lease}"):
         await send(f"GET /v1/{path}")
+    await send("GET /v1/usage")
+    await send("GET /v1/usage?limit=1", accept="application/x-ndjson")
     await send(f"POST /v1/leases/{lease}/keepalive")
     for path in ("kv/a", "kv?prefix=dir/", f"leases/{lease}"):
         await send(f"DELETE /v1/{path}")

@@ -129,6 +129,7 @@ READS = {
     "count": lambda client: client.call("Range", **ALL, count_only=True),
     "sorted-list": lambda client: client.call("Range", **ALL, sort_order="DESCEND"),
     "transaction": lambda client: client.call("Txn", success=[etcd_kv.get(key) for key in KEYS]),
+    "usage": lambda client: http_get(client, "/v1/usage"),
     "browsing": lambda client: http_get(client, "/v1/browse"),
     "key-history": lambda client: http_get(client, "/v1/history?key=large"),
     "hash": lambda client: Store(Consensus(client.node, 20)).history.hash(RequestContext(), 3, stays_connected),
