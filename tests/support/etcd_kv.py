@@ -85,9 +85,11 @@ class KvCaller:
         self.member, self.node = member, member.node
         self._methods = ClientApp(member.node, member.limits, member.counts).etcd.methods
 
-    def start(self, method: str, *, slow: bool = False, token: bytes = b"", **fields: Any) -> UnaryCall:
+    def start(
+        self, method: str, *, slow: bool = False, token: bytes = b"", account=NO_CONNECTION, **fields: Any
+    ) -> UnaryCall:
         call = UnaryCall(method, slow=slow)
-        call.metadata[b"token"] = token
+        call.metadata[b"token"], call.account = token, account
         request = GetMessageClass(KV.methods_by_name[method].input_type)(**fields)
         self._methods[f"/{KV.full_name}/{method}"].start(call, request.SerializeToString())
         return call

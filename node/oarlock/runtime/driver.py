@@ -62,10 +62,10 @@ from oarlock.runtime.log_tail import LogTail
 from oarlock.runtime.metrics import Counters
 from oarlock.runtime.replica.forwarding import ForwardSlot, PendingWrite, leader_requests_of
 from oarlock.runtime.replica.replica import Replica
-from oarlock.runtime.replica.types import IterationWork, ReadWaiter, ReplicaLimits, ResultWaiter
+from oarlock.runtime.replica.types import IterationWork, ReadWaiter, ReplicaLimits, ResultWaiter, Waiter
 from oarlock.runtime.settings import NodeSettings
 from oarlock.runtime.sharing.confirmed_reads import serve_reads
-from oarlock.runtime.sharing.scheduler import Scheduler
+from oarlock.runtime.sharing.scheduler import CHECKING, Scheduler
 from oarlock.runtime.sharing.usage import RequestUsage
 from oarlock.runtime.sharing.write_admission import SECONDS_PER_BYTE, SECONDS_PER_STEP, WriteAdmission
 from oarlock.runtime.snapshots.fetcher import Pace
@@ -486,17 +486,21 @@ class Driver:
         for waiter, result in work.results:
             if waiter is not None and not waiter.done():
                 waiter.set_result(result)
-        for waiter, error in work.rejections:
-            if error.outcome == "not_applied":
-                self.metrics.commands_refused += 1
-            if waiter is not None and not waiter.done():
-                waiter.set_exception(error)
+        if work.rejections:
+            self.scheduler.for_each(CHECKING, work.rejections, self._deliver_rejection)
         if self._admission.sample is not None:
             self._admission.finish_sample(self.now())
         if self._admission.waiting and (work.results or work.rejections):
             self.wake()
         if work.readable and (leader_requests := serve_reads(work.readable, self.environment, self.scheduler)):
             self._leader_requests.serve(leader_requests)
+
+    def _deliver_rejection(self, rejection: tuple[Waiter, RequestError]) -> None:
+        waiter, error = rejection
+        if error.outcome == "not_applied":
+            self.metrics.commands_refused += 1
+        if waiter is not None and not waiter.done():
+            waiter.set_exception(error)
 
     def _deadline(self) -> float:
         return self.replica.deadline

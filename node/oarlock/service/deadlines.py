@@ -13,6 +13,7 @@ from typing import Protocol, TypeVar
 T = TypeVar("T")
 
 TICK_SECONDS = 0.1  # the longest delay before an expired deadline is detected
+MAX_EXPIRED = 256  # in one event loop iteration
 
 _EXPIRED = object()
 
@@ -70,12 +71,13 @@ class Deadlines:
 
     def _tick(self, loop: asyncio.AbstractEventLoop) -> None:
         now = loop.time()
-        overdue = []
+        overdue: list[Cancellable] = []
         for waiter, deadline in self._waiting.items():
-            if deadline > now:
+            if deadline > now or len(overdue) == MAX_EXPIRED:
                 break
             overdue.append(waiter)
         for waiter in overdue:
             del self._waiting[waiter]
             waiter.cancel(msg=_EXPIRED)
-        self._timer = loop.call_later(TICK_SECONDS, self._tick, loop) if self._waiting else None
+        delay = 0.001 if len(overdue) == MAX_EXPIRED else TICK_SECONDS
+        self._timer = loop.call_later(delay, self._tick, loop) if self._waiting else None

@@ -35,6 +35,7 @@ ATTACKERS = 120  # with a value each: more than the bound
 REFUSED = ATTACKERS - IN_FLIGHT_BYTES // MIB  # at least, while no write can be committed
 PATIENCE_SECONDS = 30.0
 READING_BYTES = 64 * MIB  # of requests that are not whole yet
+BUDGET = ["--request-memory-mib", "192"]  # A request counts three times.
 ELECTION_MS = 8000  # so that a leader without its followers leads on for longer than that
 MAX_CONNECTIONS = 200
 FLOOD_SECONDS = 3.0
@@ -58,7 +59,7 @@ async def flood(url: str, answers: dict[str, httpx.Response], refused: asyncio.E
 @pytest.mark.slow
 @pytest.mark.parametrize("through", ["leader", "follower"])
 async def test_write_flood_is_rejected_with_429_and_causes_no_election(tmp_path: pathlib.Path, through: str) -> None:
-    options = ["--election-timeout-ms", str(ELECTION_MS), "--heartbeat-ms", "100"]
+    options = ["--election-timeout-ms", str(ELECTION_MS), "--heartbeat-ms", "100", *BUDGET]
     async with cluster(tmp_path, "a", "b", "c", options=options) as made:
         leader = await made.leader()
         term = (await made.status(leader))["term"]
@@ -137,7 +138,7 @@ async def test_a_flood_of_small_writes_costs_no_election(tmp_path: pathlib.Path)
 @pytest.mark.parametrize("through", ["leader", "follower"])
 async def test_a_flood_of_large_writes_costs_no_election(tmp_path: pathlib.Path, through: str) -> None:
     """At the default time-outs, with everybody well: more than the bound is on its way at once, and 429 says so."""
-    async with cluster(tmp_path, "a", "b", "c") as made:
+    async with cluster(tmp_path, "a", "b", "c", options=BUDGET) as made:
         leader = await made.leader()
         at = leader if through == "leader" else next(name for name in made.members if name != leader)
         small = {name: member.most_resident_bytes() for name, member in made.members.items()}
@@ -152,7 +153,7 @@ async def test_a_flood_of_large_writes_costs_no_election(tmp_path: pathlib.Path,
 
 async def test_unfinished_request_bodies_share_one_memory_limit(tmp_path: pathlib.Path) -> None:
     """Each connection may send 1.5 MiB within 30 s: 4096 of them would hold 6 GiB."""
-    async with cluster(tmp_path, "a") as made:
+    async with cluster(tmp_path, "a", options=BUDGET) as made:
         url = httpx.URL(made.members["a"].client_url)
         small = made.members["a"].most_resident_bytes()
         head = b"PUT /v1/kv/slow/%d HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n"
@@ -179,6 +180,8 @@ async def test_unfinished_request_bodies_share_one_memory_limit(tmp_path: pathli
             assert made.members["a"].most_resident_bytes() - small < 4 * READING_BYTES
             assert (await made.http.put(f"{url}/v1/kv/small", content=b"1")).status_code == 201
             assert (await made.http.put(f"{url}/v1/kv/large", content=VALUE)).status_code == 429
+            async with httpx.AsyncClient(transport=httpx.AsyncHTTPTransport(local_address="127.0.0.2")) as other:
+                assert (await other.put(f"{url}/v1/kv/other", content=VALUE)).status_code == 201
         finally:
             for task in attacks:
                 task.cancel()

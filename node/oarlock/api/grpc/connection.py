@@ -12,7 +12,9 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Callable
+from functools import partial
 from itertools import chain
+from operator import methodcaller
 from typing import Any, Final, cast
 
 from oarlock.api.grpc.call import PROGRESS_BYTES, GrpcCall
@@ -26,6 +28,7 @@ from oarlock.api.grpc.url_authority import without_url_authority
 from oarlock.api.http.connection import SHUTDOWN_GRACE_SECONDS, Evictable, allowed_stall_seconds
 from oarlock.api.rpc import Code, Method
 from oarlock.runtime.sharing.memory import Account
+from oarlock.runtime.sharing.scheduler import CHECKING
 from oarlock.tls import certificate_name
 
 MAX_WRITE_BYTES: Final = 256 << 10  # A connection writes at most this much in one event loop iteration.
@@ -189,6 +192,8 @@ class GrpcConnection(asyncio.Protocol):
         if call is not None:
             self.port.counts.streams -= 1
             call.close()
+            if self._closed_at is not None:  # The call may have queued output since the connection closed.
+                self.session.release()
 
     def on_session_closed(self, reason: str | None) -> None:
         """Closes the sending side of the socket when the HTTP/2 session ends.
@@ -223,8 +228,9 @@ class GrpcConnection(asyncio.Protocol):
     def on_shutdown_acknowledged(self) -> None:
         self.session.go_away()
         if self._shutting_down:
-            for call in list(self._calls.values()):
-                call.end_for_shutdown()
+            self.port.scheduler.for_each(
+                self.account.flow, list(self._calls.values()), methodcaller("end_for_shutdown")
+            )
         self.port.call_soon(self.flush)
 
     def shutdown(self) -> None:
@@ -263,9 +269,12 @@ class GrpcConnection(asyncio.Protocol):
             self.is_reading = self._accepted_bytes - accepted_before >= PROGRESS_BYTES
             if self.after_flush:  # Other connections may have released the memory for which these calls are waiting.
                 self.port.call_soon(self.flush)
-            for call in [call for call in self._calls.values() if call.needs_sweep]:
-                if self._closed_at is None:
-                    call.sweep(now, check_output=self.stalled_since is None)
+            streams = [stream for stream, call in self._calls.items() if call.needs_sweep]
+            self.port.scheduler.for_each(CHECKING, streams, partial(self._sweep_call, now))
+
+    def _sweep_call(self, now: float, stream: int) -> None:
+        if self._closed_at is None and (call := self._calls.get(stream)) is not None:
+            call.sweep(now, check_output=self.stalled_since is None)
 
     def _incomplete_seconds(self, now: float) -> float:
         """Returns how long the current frame or header block has been incomplete, as observed by `sweep`."""
@@ -291,6 +300,6 @@ class GrpcConnection(asyncio.Protocol):
         if self._input is not None:
             self._input.take(len(self._input.data))
             self._input = None  # The queue refers to this connection.
-        for stream in list(self._calls):
-            self.on_stream_closed(stream)
+            self._update_reading()
+        self.port.scheduler.for_each(self.account.flow, list(self._calls), self.on_stream_closed)
         self.after_flush.clear()

@@ -40,6 +40,7 @@ from oarlock.runtime.sharing.usage import NO_CONNECTION
 from oarlock.tls import certificate_name
 
 SWEEP_SECONDS = 1.0
+SWEEP_CONNECTIONS = 128  # The number of connections that are checked in one event loop iteration.
 MIN_IDLE_SECONDS = 1.0  # A connection must be idle this long before it is evicted, because a request may be in transit.
 SHUTDOWN_GRACE_SECONDS = 0.25  # At shutdown, a request is still served if it arrives within this time.
 MAX_NAME_LENGTH = 128
@@ -533,7 +534,11 @@ async def sweep_connections(state: ServerState) -> None:
     while True:
         await asyncio.sleep(SWEEP_SECONDS)
         now = loop.time()
-        for connection in list(state.connections):
+        for position, connection in enumerate(list(state.connections), 1):
+            if not position % SWEEP_CONNECTIONS:
+                await asyncio.sleep(0)
+            if connection not in state.connections:
+                continue
             try:
                 connection.sweep(now)  # type: ignore[union-attr]  # The connections of both protocols have this method.
             except Exception:  # A failure on one connection must not stop the checks of the others.

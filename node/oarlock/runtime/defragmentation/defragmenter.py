@@ -32,6 +32,7 @@ from oarlock.runtime.pins import Pins
 from oarlock.runtime.replica.defragmentation_turns import Stage
 from oarlock.runtime.replica.replica import Replica
 from oarlock.runtime.settings import NodeSettings
+from oarlock.runtime.sharing.scheduler import SWEEPING
 from oarlock.runtime.snapshots.snapshotter import Snapshotter
 from oarlock.runtime.startup.crash_recovery import next_state
 from oarlock.storage.directory import DataDirectory
@@ -216,7 +217,7 @@ class Defragmenter:
                 is_due = owner.machine.maintenance_due(trees, MaintenanceLimits(pins.lowest))
             if not is_due and source.applied.index >= committed:
                 return
-            await asyncio.sleep(0 if owner.maintain(pins.lowest) else POLL_SECONDS)
+            await (owner.scheduler.turn(SWEEPING) if owner.maintain(pins.lowest) else asyncio.sleep(POLL_SECONDS))
 
     async def _approach(self, source: Environment, copy: Environment) -> None:
         """Catches up and syncs the copy while applying continues, until little is left to do during the pause."""

@@ -32,7 +32,7 @@ SCARCE: Final = 8  # Senders wait, and clients that do not read are disconnected
 NEEDED: Final = 32  # Requests are refused. A lone caller then has at least 94% of the budget.
 
 REQUEST_COPIES: Final = 3  # A request is in memory as it was received, in parsed form, and as a command.
-LIGHT_BYTES: Final = 64 << 10  # A connection with less than this is refused only if no memory is free.
+LIGHT_BYTES: Final = 64 << 10  # A connection with less than this has only a quarter of its caller's weight.
 MIN_GRANTS: Final = 2  # This many requests of each caller never wait, because only their end may free any memory.
 EVICTION_SECONDS: Final = 0.9  # the time limit for a heavy caller that does not read its responses
 POLL_SECONDS: Final = 0.005
@@ -109,7 +109,7 @@ class Account:
     def reserve(self, size_bytes: int, multiple: int = NEEDED) -> bool:
         """Adds to the account's memory. Returns False, and adds nothing, if the account may not grow that much."""
         budget, caller, held = self.budget, self.caller, self.used_bytes + size_bytes
-        weight = 0 if held <= LIGHT_BYTES else held + caller.used_bytes + size_bytes
+        weight = caller.used_bytes // 4 if held <= LIGHT_BYTES else held + caller.used_bytes + size_bytes
         if weight > multiple * (budget.limit_bytes - budget.used_bytes - size_bytes):
             return False
         self.used_bytes = held

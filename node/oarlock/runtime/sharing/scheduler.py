@@ -12,14 +12,19 @@ Invariants:
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections import deque
+from collections.abc import Callable, Sequence
 from contextvars import Context, copy_context
+from functools import partial
 from math import inf
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 from oarlock.runtime.metrics import Counters
 from oarlock.runtime.sharing.fair_queue import FairQueue, Flow
 
+T = TypeVar("T")
+
+FEW_ITEMS: Final = 32
 STEP_SECONDS: Final = 0.001  # the intended duration of a step, and the smallest budget
 MAX_BUDGET_SECONDS: Final = 0.005
 MAX_DEBT_SECONDS: Final = 0.003
@@ -27,6 +32,7 @@ MAX_DEBT_SECONDS: Final = 0.003
 APPLYING: Final[Flow] = ("applying",)
 SWEEPING: Final[Flow] = ("maintenance", "sweep")
 SCRUBBING: Final[Flow] = ("maintenance", "scrub")
+CHECKING: Final[Flow] = ("maintenance", "time limits")
 REBUILDING: Final[Flow] = ("rebuilding",)  # A copy of the state must catch up, so it needs the share of applying.
 REQUESTS: Final = "requests"  # The flows of these two kinds continue with a caller and a connection.
 WATCHES: Final = "watches"
@@ -51,6 +57,23 @@ class Scheduler:
         turn = _Turn(loop=self._loop)
         self.submit(flow, turn.resume_task)
         return turn
+
+    def for_each(self, flow: Flow, items: Sequence[T], work: Callable[[T], object]) -> None:
+        """Does a short piece of work for each item, in order. Few items are handled now, and many in steps."""
+        if len(items) <= FEW_ITEMS:
+            for item in items:
+                work(item)
+        else:
+            self.submit(flow, partial(self._continue_items, flow, deque(items), work))
+
+    def _continue_items(self, flow: Flow, items: deque[T], work: Callable[[T], object]) -> None:
+        try:
+            work(items.popleft())
+            while items and self.has_time():
+                work(items.popleft())
+        finally:
+            if items:
+                self.submit(flow, partial(self._continue_items, flow, items, work))
 
     def has_time(self) -> bool:
         """Returns True if a step is running and may continue."""

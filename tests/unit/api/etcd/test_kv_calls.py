@@ -153,9 +153,9 @@ async def test_responses_are_complete_without_memory_to_keep_them(
 async def test_only_a_transaction_with_a_put_needs_free_space(kv: KvCaller, monkeypatch: pytest.MonkeyPatch) -> None:
     submit, growing = kv.node.submit, []
 
-    def record(command: object, waiter: object, *, grows: bool) -> None:
+    def record(command: object, waiter: object, *, grows: bool, usage: object) -> None:
         growing.append(grows)
-        submit(command, waiter, grows=grows)
+        submit(command, waiter, grows=grows, usage=usage)
 
     monkeypatch.setattr(kv.node, "submit", record)
     await kv.call("DeleteRange", key=b"a")
