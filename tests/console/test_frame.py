@@ -38,8 +38,9 @@ async def show_watch(page: Page, prefix: str) -> Any:
 async def test_the_navigation_lists_only_the_views_that_apply(console: Console, store: Served) -> None:
     page = await console.open(store.url, "machine")
     await expect(page.get_by_role("heading", name="Page not found")).to_be_visible()
-    await expect(page.get_by_role("navigation").get_by_role("link")).to_have_text(["Overview", "Keys", "Locks"])
-    await expect(page.locator("link[href^='views/']")).to_have_count(3)  # The views are loaded in advance.
+    titles = ["Overview", "Keys", "Locks", "Usage", "Load"]
+    await expect(page.get_by_role("navigation").get_by_role("link")).to_have_text(titles)
+    await expect(page.locator("link[href^='views/']")).to_have_count(len(titles))  # The views are loaded in advance.
     await console.check_accessibility()
 
 

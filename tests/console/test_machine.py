@@ -126,3 +126,13 @@ async def test_forms_send_exactly_the_values_that_they_show(console: Console, ma
     await button(queries, "Watch").click()
     await expect(queries.get_by_role("alert")).to_contain_text("no_such_seat")
     await expect(queries.get_by_text("Stopped")).to_be_visible()
+
+
+async def test_the_load_of_a_state_machine_has_callers_but_no_prefixes(console: Console, machine: Served) -> None:
+    headers = {"authorization": f"Bearer {await machine.create_token('box-office', call=['add'])}"}
+    (await machine.http.post("/v1/commands/add", json={"seats": []}, headers=headers)).raise_for_status()
+    page = await console.open(machine.url, "load", token=machine.admin_token)
+    await button(page, "60 s").click()
+    await expect(column(page, "Callers", 1)).to_contain_text(["box-office"])
+    await expect(page.get_by_role("heading", level=2)).to_have_text(["Callers", "Slow requests", "Members"])
+    await expect(page.get_by_role("navigation").get_by_role("link")).to_have_text(["Overview", "State machine", "Load"])

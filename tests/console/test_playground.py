@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 from playwright.async_api import Page, expect
 from tests.console.browser import Console
+from tests.console.data_support import column
 from tests.support.dev_cluster import DevCluster, dev_cluster
 
 
@@ -55,4 +56,15 @@ async def test_one_click_shows_a_failover_and_the_page_survives_every_failure(
     await console.sign_in(dev.enable_authentication())
     await click(page, "Kill m1")
     await expect(controls.get_by_role("group", name="m1")).to_contain_text("Stopped")
+    await page.goto("about:blank")
+
+
+async def test_usage_history_and_load_are_forwarded(dev: DevCluster, console: Console) -> None:
+    dev.http.put("/v1/kv/greeting", content="hello").raise_for_status()
+    page = await console.open(dev.url, "usage")
+    await click(page, "Scan")
+    await page.get_by_role("link", name="greeting").click()
+    await expect(column(page, "History", 4)).to_have_text(["(anonymous)"])
+    await page.get_by_role("link", name="Load", exact=True).click()
+    await expect(column(page, "Members", 1)).to_have_text(["m1", "m2", "m3"])
     await page.goto("about:blank")

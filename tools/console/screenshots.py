@@ -1,16 +1,21 @@
-"""Takes the screenshots in docs/images from real `oarlock dev` clusters (`make screenshots`)."""
+"""Takes the screenshots in docs/images from real `oarlock dev` clusters (`make screenshots`).
+
+To take only some of them, name their scenes, as in `python -m tools.console.screenshots usage`.
+"""
 
 from __future__ import annotations
 
 import asyncio
 import json
 import pathlib
+import sys
 import tempfile
 
 from playwright.async_api import Page, expect
 from tests.console.browser import Console, chromium, console_tab
 from tests.console.network import isolate_if_permitted
 from tests.support.dev_cluster import DevCluster, dev_cluster
+from tools.console import kubernetes_keys
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 IMAGES = ROOT / "docs/images"
@@ -27,13 +32,14 @@ KEYS = {
 }
 
 
-async def save(page: Page, name: str) -> None:
-    """Saves the page without the empty space below it. The font is fixed, because the system font varies by host."""
+async def save(page: Page, name: str, last: str = "body") -> None:
+    """Saves the page down to the element `last`. The font is fixed, because the system font varies by host."""
     await page.evaluate("document.documentElement.style.setProperty('--font', 'Inter, system-ui')")
     await page.mouse.move(0, 0)
-    await page.screenshot(
-        path=IMAGES / f"console-{name}.png", full_page=True, clip=await page.locator("body").bounding_box()
+    clip = await page.locator(last).evaluate(
+        "(last) => ({x: 0, y: 0, width: innerWidth, height: scrollY + last.getBoundingClientRect().bottom})"
     )
+    await page.screenshot(path=IMAGES / f"console-{name}.png", full_page=True, clip=clip)
     print(f"docs/images/console-{name}.png")
 
 
@@ -77,11 +83,25 @@ async def state_machine(console: Console, dev: DevCluster) -> None:
     await save(page, "machine")
 
 
-async def main() -> None:
+async def usage(console: Console, dev: DevCluster) -> None:
+    kubernetes_keys.fill(dev.http)
+    page = await console.open(dev.url, "usage?prefix=/registry/")
+    await click(page, "Scan")
+    await expect(page.get_by_role("img", name="Treemap")).to_contain_text("secrets/")
+    await save(page, "usage", last="[aria-label=Sizes]")
+
+
+async def main(names: list[str]) -> None:
     IMAGES.mkdir(exist_ok=True)
-    clusters = [((), [keys, failover]), (("--machine", f"{ROOT}/examples/seats.py:Seats"), [state_machine])]
+    clusters = [
+        ((), [keys, failover]),
+        (("--machine", f"{ROOT}/examples/seats.py:Seats"), [state_machine]),
+        ((), [usage]),
+    ]
     async with chromium("--disable-lcd-text") as browser:
-        for options, scenes in clusters:
+        for options, all_scenes in clusters:
+            if not (scenes := [scene for scene in all_scenes if not names or scene.__name__ in names]):
+                continue
             with tempfile.TemporaryDirectory() as directory, dev_cluster(pathlib.Path(directory), *options) as dev:
                 for scene in scenes:
                     async with console_tab(browser, viewport={"width": 1200, "height": 800}) as console:
@@ -91,4 +111,4 @@ async def main() -> None:
 
 if __name__ == "__main__":
     isolate_if_permitted()
-    asyncio.run(main())
+    asyncio.run(main(sys.argv[1:]))

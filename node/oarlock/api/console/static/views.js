@@ -34,4 +34,6 @@ export const VIEWS = [
   { name: "keys", title: "Keys", applies: (settings) => settings.machine === null },
   { name: "locks", title: "Locks", applies: (settings) => settings.machine === null },
   { name: "machine", title: "State machine", applies: (settings) => settings.machine !== null },
+  { name: "usage", title: "Usage", applies: (settings) => settings.machine === null },
+  { name: "load", title: "Load", applies: () => true },
 ];

@@ -282,6 +282,31 @@ async function readStream(path, { query, body, onOpen, onMessage }, signal) {
   const options = { query: query?.(), body, headers, signal, readsOnly: true };
   const response = await request(method, path, options);
   onOpen?.(response);
+  for await (const { message, line } of linesOf(response, options)) onMessage(message, line);
+  throw unreachable(method, options);
+}
+
+/**
+ * Returns the result of a long read, whose response has JSON lines of progress before the result.
+ * @param {string} path
+ * @param {RequestOptions & {isResult: (message: any) => boolean, onProgress: (message: any) => void}} options
+ * @returns {Promise<any>}
+ */
+export async function getWithProgress(path, options) {
+  const response = await request("GET", path, { ...options, headers: { accept: "application/x-ndjson" } });
+  for await (const { message } of linesOf(response, options)) {
+    if (options.isResult(message)) return message;
+    options.onProgress(message);
+  }
+  throw unreachable("GET", options);
+}
+
+/**
+ * Yields the complete JSON lines of a response, until it ends or fails. Throws if a line reports an error.
+ * @param {Response} response
+ * @param {RequestOptions} options
+ */
+async function* linesOf(response, options) {
   let rest = "";
   for await (const chunk of chunksOf(response, options)) {
     if (chunk === null) break;
@@ -289,11 +314,10 @@ async function readStream(path, { query, body, onOpen, onMessage }, signal) {
     lines[0] = rest + lines[0];
     rest = lines.pop() ?? "";
     for (const line of lines.filter((one) => one.trim())) {
-      signal.throwIfAborted();
+      options.signal?.throwIfAborted();
       const message = JSON.parse(line);
       if (typeof message.code === "string" && typeof message.status === "number") throw new ApiError(message);
-      onMessage(message, line);
+      yield { message, line };
     }
   }
-  throw unreachable(method, options);
 }

@@ -22,6 +22,15 @@ export function formatCount(count, singular, plural = `${singular}s`) {
 }
 
 /**
+ * Returns a percentage such as "61%", "2.5%" or "<0.1%".
+ * @param {number} share A number from 0 to 1.
+ */
+export function formatShare(share) {
+  if (share > 0 && share < 0.001) return "<0.1%";
+  return `${formatNumber(100 * share, share < 0.1 ? 1 : 0)}%`;
+}
+
+/**
  * Returns a size such as "512 B" or "1.5 MiB".
  * @param {number} bytes
  */

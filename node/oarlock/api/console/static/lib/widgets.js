@@ -2,7 +2,7 @@
 
 import { ApiError } from "./api.js";
 import { h } from "./dom.js";
-import { messageOf } from "./format.js";
+import { formatDateTime, messageOf } from "./format.js";
 import { href } from "./routes.js";
 
 /** @import { Child } from "./dom.js" */
@@ -40,6 +40,15 @@ export function errorNotice(error, summary = "", tone = "bad") {
   const lacksLeader = error instanceof ApiError && error.code === "no_leader";
   const link = lacksLeader && [" ", h("a", { href: href("overview") }, "Open the overview"), " to find the cause."];
   return notice(tone, summary && h("strong", {}, summary, " "), message.replace(/\.?$/, "."), link);
+}
+
+/**
+ * Shows a local date and time. Its tooltip has the exact time in UTC, for comparison with logs.
+ * @param {number} milliseconds The time since the Unix epoch.
+ */
+export function timestamp(milliseconds) {
+  const utc = new Date(milliseconds).toJSON();
+  return h("time", { class: "number", datetime: utc, title: utc }, formatDateTime(milliseconds));
 }
 
 /**

@@ -1,11 +1,12 @@
-/** Lists the changes of a key, and shows the value of an earlier version. */
+/** Lists the changes of a key with their times and callers, and shows the value of an earlier version. */
 
+import { showInvisible } from "../../data/bytes.js";
 import { pagedTable } from "../../data/live.js";
 import { preview, valueViewer } from "../../data/values.js";
 import { getJson } from "../../lib/api.js";
 import { h, replace } from "../../lib/dom.js";
 import { formatBytes } from "../../lib/format.js";
-import { badge, errorNotice, notice } from "../../lib/widgets.js";
+import { badge, errorNotice, notice, timestamp } from "../../lib/widgets.js";
 import { readKey } from "./store.js";
 
 /** @import { Bytes } from "../../data/bytes.js" */
@@ -13,7 +14,14 @@ import { readKey } from "./store.js";
 /** @import { Page } from "../../data/pages.js" */
 
 const PAGE_SIZE = 10;
-const COLUMNS = ["Revision", "Change", "Value", { title: "Size", class: "number" }, { title: "Show", class: "number" }];
+const COLUMNS = ["Revision", "Change", "Local time", "Caller", "Value", { title: "Size", class: "number" }, { title: "Show", class: "number" }];
+/** @type {Record<string, string>} The text for each `caller_type`, if the response does not name the caller. */
+const UNNAMED_CALLERS = {
+  token: "(another token)",
+  anonymous: "(anonymous)",
+  lease_expiry: "(lease expiry)",
+  cluster: "(cluster)",
+};
 
 /**
  * @param {Page} page
@@ -58,7 +66,7 @@ export function historyCard({ signal }, key, edit) {
   function row(change) {
     const revision = change.mod_revision;
     const id = `${revision} ${change.version}`;
-    if (change.type === "delete") return { id, cells: [revision, badge("bad", "Deleted")] };
+    if (change.type === "delete") return { id, cells: [revision, badge("bad", "Deleted"), ...timeAndCaller(change)] };
     const kind = change.version === 1 ? badge("good", "Created") : badge("neutral", "Modified");
     const label = `Show revision ${revision}`;
     const show = h(
@@ -66,7 +74,8 @@ export function historyCard({ signal }, key, edit) {
       { type: "button", class: "small", "aria-label": label, onclick: () => select(revision) },
       "Show",
     );
-    return { id, cells: [revision, kind, preview(change), "size" in change && formatBytes(change.size), show] };
+    const size = "size" in change && formatBytes(change.size);
+    return { id, cells: [revision, kind, ...timeAndCaller(change), preview(change), size, show] };
   }
 
   /**
@@ -77,11 +86,24 @@ export function historyCard({ signal }, key, edit) {
   async function read(before, running) {
     const found = await getJson("v1/history", { query: { key, before, limit: PAGE_SIZE }, signal: running });
     compactRevision = found.compact_revision;
-    const summary = compactRevision > 0 ? `The history before revision ${compactRevision} has been compacted.` : "";
+    const notes = [
+      compactRevision > 0 && `The history before revision ${compactRevision} has been compacted.`,
+      !found.recording && "Times and callers are not recorded until cluster version 5 is active.",
+    ];
+    const summary = notes.filter(Boolean).join(" ");
     return { rows: found.changes.map(row), next: found.more ? found.changes.at(-1).mod_revision : null, summary };
   }
 
   const list = pagedTable({ label: "History", columns: COLUMNS, empty: "No changes are recorded.", signal }, read);
   const element = h("section", { class: "card stack" }, h("h2", {}, "History"), list.element, selected);
   return { element, refresh: list.refresh };
+}
+
+/** @param {{time_ms?: number, caller_type?: string, caller?: string}} change */
+function timeAndCaller({ time_ms, caller_type = "", caller }) {
+  const unnamed = UNNAMED_CALLERS[caller_type] ?? "(unknown)";
+  return [
+    time_ms === undefined ? h("span", { class: "muted" }, "(unknown)") : timestamp(time_ms),
+    caller ? h("span", { class: "data-name" }, showInvisible(caller)) : h("span", { class: "muted" }, unnamed),
+  ];
 }

@@ -3,6 +3,7 @@
 import { showKey } from "../../data/bytes.js";
 import { keepUpdated } from "../../data/live.js";
 import { leaseLink } from "../../data/names.js";
+import { pathLinks } from "../../data/path.js";
 import { valueViewer } from "../../data/values.js";
 import { writeError } from "../../data/writes.js";
 import { getJson } from "../../lib/api.js";
@@ -11,7 +12,6 @@ import { confirmDialog, notice } from "../../lib/widgets.js";
 import { keyEditor } from "./editor.js";
 import { historyCard } from "./history.js";
 import { describeExpiry, readLease } from "./lease_pages.js";
-import { pathLinks } from "./path.js";
 import { deleteKey, readKey } from "./store.js";
 
 /** @import { Bytes } from "../../data/bytes.js" */

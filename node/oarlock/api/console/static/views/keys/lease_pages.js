@@ -3,10 +3,10 @@
 import { listIn, showKey } from "../../data/bytes.js";
 import { keepUpdated, liveTable, PAGE_SIZE, pagedTable } from "../../data/live.js";
 import { leaseLink, nameLink } from "../../data/names.js";
+import { pathLinks } from "../../data/path.js";
 import { ApiError, getJson } from "../../lib/api.js";
 import { h, update } from "../../lib/dom.js";
 import { formatCount, formatDuration } from "../../lib/format.js";
-import { pathLinks } from "./path.js";
 
 /** @import { TablePage } from "../../data/live.js" */
 /** @import { Page } from "../../data/pages.js" */

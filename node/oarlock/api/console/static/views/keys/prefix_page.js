@@ -3,6 +3,7 @@
 import { bytesIn, showKey, startsWith } from "../../data/bytes.js";
 import { PAGE_SIZE, pagedTable } from "../../data/live.js";
 import { leaseLink, nameLink, prefixForm } from "../../data/names.js";
+import { pathLinks, readablePrefixes, SLASH } from "../../data/path.js";
 import { preview } from "../../data/values.js";
 import { writeError } from "../../data/writes.js";
 import { getJson } from "../../lib/api.js";
@@ -11,7 +12,6 @@ import { formatBytes, formatCount, formatDuration } from "../../lib/format.js";
 import { href } from "../../lib/routes.js";
 import { confirmDialog, notice } from "../../lib/widgets.js";
 import { keyEditor } from "./editor.js";
-import { pathLinks, SLASH } from "./path.js";
 import { countKeys, deleteCountedKeys } from "./store.js";
 
 /** @import { Bytes } from "../../data/bytes.js" */
@@ -69,6 +69,7 @@ export function prefixPage(page, prefix) {
   const actions = h(
     "div",
     { class: "row" },
+    list && h("a", { href: href("usage", { prefix: showKey(prefix) }) }, "Show usage"),
     permissions.admin && prefix.length === 0 && h("a", { href: href("keys", { leases: "" }) }, "Leases"),
     list && prefix.length > 0 && permissions.mayWrite(prefix) && deleteButton,
     (permissions.mayWrite(prefix) || writable !== undefined) && createButton,
@@ -133,19 +134,6 @@ async function readEntries(prefix, start, signal) {
     if (next === null || entries.length === PAGE_SIZE) return { entries, examined, next, revision: part.revision };
     start = next;
   }
-}
-
-/**
- * Offers the prefixes that the token may read, instead of a list that it may not read.
- * @param {Page} page
- * @param {Bytes} prefix
- */
-function readablePrefixes({ permissions }, prefix) {
-  if (permissions.read.length === 0) return h("p", { class: "empty" }, "Your token may not read any keys.");
-  const below = permissions.read.filter((one) => startsWith(one, prefix));
-  const links = (below.length > 0 ? below : permissions.read).map((one) => nameLink("keys", "prefix", one));
-  const items = links.map((link) => h("li", {}, link));
-  return h("div", {}, h("p", {}, "Your token may read only the keys with these prefixes:"), h("ul", {}, items));
 }
 
 /**
