@@ -183,7 +183,7 @@ async def test_leader_with_a_slow_disk_stays_leader_and_bounds_memory_in_a_write
     """The others commit in no time what the leader has still to write. It leads on, since its disk answers, and takes
     no more than it may hold (rules 6 and 33)."""
     with disks(tmp_path, *THREE, mebibytes=1024) as on:
-        async with trial(tmp_path, *THREE, disks=on.values()) as t:
+        async with trial(tmp_path, *THREE, disks=on.values(), options=["--request-memory-mib=192"]) as t:
             leader = await t.leader()
             before = await t.cluster.status(leader)
             url = httpx.URL(t.member(leader).client_url)

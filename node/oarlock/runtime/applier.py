@@ -88,6 +88,7 @@ class Applier:
         self._durable_markers = 0  # how many queued swaps, from the front, have a durable marker; see `add_swap`
         self._next_run: asyncio.Handle | None = None  # the timer that calls `_run`
         self._is_submitted = False  # whether the next slice is waiting in the scheduler
+        self._is_deferred = False  # whether that slice only gave way to other work, so an urgent call may run it
         self._is_delayed = False  # whether `_next_run` is a delayed call, which `run` may bring forward
         self._slice_seconds = SLICE_SECONDS
         self._closed = self._is_paused = False
@@ -153,8 +154,9 @@ class Applier:
         if self._next_run is not None and self._is_delayed:
             self._next_run.cancel()
             self._next_run, self._is_delayed = None, False
-        if self._next_run is None and not self._is_submitted:
+        if self._next_run is None and (not self._is_submitted or (is_urgent and self._is_deferred)):
             if self._scheduler.is_busy and not is_urgent and not self._has_small_backlog():
+                self._is_deferred = True
                 self._submit()
             else:
                 self._run()
@@ -189,7 +191,7 @@ class Applier:
 
     def _run(self) -> None:
         self._next_run = None
-        self._is_delayed = False
+        self._is_delayed = self._is_deferred = False
         if self._closed or self._must_wait:
             return
         try:

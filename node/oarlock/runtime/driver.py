@@ -200,7 +200,7 @@ class Driver:
         self, command: Command, waiter: ResultWaiter | None, *, grows: bool, usage: RequestUsage | None = None
     ) -> None:
         """Queues a write. A client's write, which has `usage`, needs admission (safety rule 53, fair sharing)."""
-        writes, admission, now, seconds = self.replica.writes, self._admission, self.now(), 0.0
+        writes, admission, now, seconds = self.replica.writes, self.admission, self.now(), 0.0
         if usage is not None and waiter is not None:
             seconds = usage.write_steps * SECONDS_PER_STEP + usage.request_bytes * SECONDS_PER_BYTE
             if not admission.waiting:
@@ -403,7 +403,7 @@ class Driver:
         if self.execution is not None:
             self.execution.stop()
         self.replica.stop()
-        self._admission.reject(stopping(), self.now())
+        self.admission.reject(stopping(), self.now())
         self._deliver(self.replica.outputs.take())
         self._leader_requests.stop(stopping())
         self._timer.cancel()
@@ -437,8 +437,8 @@ class Driver:
     def _run_iteration(self) -> None:
         """Handles all input since the last iteration as one batch. See safety rule 32 (entry batching)."""
         replica = self.replica
-        if self._admission.waiting:
-            self._admission.admit(self.now())
+        if self.admission.waiting:
+            self.admission.admit(self.now())
         if self.execution is not None:
             self.execution.step()
         now = self.now()
@@ -464,8 +464,9 @@ class Driver:
                 if ready.committed:
                     self._observe_commits(ready.committed, now)
                 self._applier.run()
-            elif changes_access(ready.committed) or replica.core.delivered_index < replica.core.commit_index:
-                # A permission change takes effect only when it is applied, and a backlog needs no time to grow.
+            elif changes_access(ready.committed):  # A permission change takes effect only when it is applied.
+                self._applier.run(is_urgent=True)
+            elif replica.core.delivered_index < replica.core.commit_index:  # A backlog needs no time to grow.
                 self._applier.run()
             else:
                 self._applier.run_later(watched=bool(self._callbacks.applied))
@@ -487,10 +488,11 @@ class Driver:
             if waiter is not None and not waiter.done():
                 waiter.set_result(result)
         if work.rejections:
+            self.admission.sample = None
             self.scheduler.for_each(CHECKING, work.rejections, self._deliver_rejection)
-        if self._admission.sample is not None:
-            self._admission.finish_sample(self.now())
-        if self._admission.waiting and (work.results or work.rejections):
+        if self.admission.sample is not None:
+            self.admission.finish_sample(self.now())
+        if self.admission.waiting and (work.results or work.rejections):
             self.wake()
         if work.readable and (leader_requests := serve_reads(work.readable, self.environment, self.scheduler)):
             self._leader_requests.serve(leader_requests)
@@ -516,7 +518,7 @@ class Driver:
         except Exception as e:
             self._halt_on_error(e)
             return
-        if self.replica.has_work() or self._admission.waiting:
+        if self.replica.has_work() or self.admission.waiting:
             self.wake()
         else:
             self._changes.check_for_changes(self.core)
@@ -535,6 +537,7 @@ class Driver:
     def _on_durable(self, durable: Durable) -> None:
         self.metrics.wal_fsync.observe(durable.seconds)
         self.metrics.wal_bytes_written += durable.wal_bytes
+        self.admission.synced(durable.seconds)
         if self.halted:
             self.checkpoints.logged([entry for submission in durable.submissions for entry in submission.frame.entries])
             return
@@ -704,7 +707,7 @@ class Driver:
         limits = ReplicaLimits().for_execution() if self.machine.executes_since else ReplicaLimits()
         # Request numbers start at a random value. A late response to an earlier process then matches no new request.
         replica = Replica(core, self.now(), limits, first_number=self.host.rng.getrandbits(56))
-        self._admission: WriteAdmission = WriteAdmission(replica, self.settings.admission_seconds)
+        self.admission: WriteAdmission = WriteAdmission(replica, self._applier, self.settings.admission_seconds)
         replica.supported_version, replica.class_version = self.machine.version, self.machine.class_version
         replica.holds_version = self.settings.hold_cluster_version
         replica.executes_since = self.machine.executes_since

@@ -46,8 +46,10 @@ async def transfer_leadership(driver: Driver, timeout_seconds: float) -> None:
 async def finish_writes(driver: Driver, timeout_seconds: float) -> None:
     """Rejects new writes, and waits for the writes in flight."""
     writes = driver.replica.writes
+    deadline = driver.now() + timeout_seconds
+    await _wait(driver, lambda: not driver.admission.waiting, timeout_seconds / 2)
     writes.draining = True
-    await _wait(driver, lambda: not writes.in_flight_bytes, timeout_seconds)
+    await _wait(driver, lambda: not writes.in_flight_bytes, deadline - driver.now())
 
 
 async def _wait(driver: Driver, is_done: Callable[[], bool], timeout_seconds: float) -> None:

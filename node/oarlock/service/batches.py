@@ -10,7 +10,7 @@ from typing import Final
 from oarlock.kv import encode_delete, encode_put
 from oarlock.kv.commands import DeleteRange, RangePut
 from oarlock.kv.key_ranges import ONE_KEY
-from oarlock.machine import Status
+from oarlock.machine import Result, Status
 from oarlock.machine.idempotency import uuid7_ms
 from oarlock.runtime.errors import RequestError
 from oarlock.runtime.sharing.memory import out_of_memory
@@ -21,7 +21,7 @@ from oarlock.service.context import RequestContext
 from oarlock.service.deadlines import DeadlineExceeded
 from oarlock.service.errors import check_ok, invalid_argument
 from oarlock.service.keys import put_result
-from oarlock.service.long_operations import complete
+from oarlock.service.long_operations import complete, share_loop
 from oarlock.service.txn.plans import TxnRequest, TxnStep, check_permissions
 from oarlock.service.types import DeleteResult, PutResult
 
@@ -44,21 +44,35 @@ class Batches:
             raise out_of_memory()
         for position, write in enumerate(writes):
             if position % STEP_WRITES == STEP_WRITES - 1:
-                await self._consensus.node.scheduler.turn(usage.flow)
-            tasks.append(asyncio.create_task(self._write(context, position, write)))
+                await share_loop(self._consensus.node.scheduler, usage)
+            tasks.append(asyncio.create_task(self._result(usage, write, *self._submit(context, position, write))))
         return await asyncio.gather(*tasks)
 
-    async def _write(
+    def _submit(
         self, batch: RequestContext, position: int, write: RangePut | DeleteRange
-    ) -> PutResult | DeleteResult | RequestError | DeadlineExceeded:
+    ) -> tuple[RequestContext, asyncio.Future[Result] | RequestError]:
         key = batch.idempotency_key and _key_within_batch(batch.idempotency_key, position)
-        context, propose = RequestContext(batch.caller, key, batch.fence), self._consensus.propose
-        usage = batch.usage
-        context.usage = RequestUsage(usage.account, usage.flow, request_bytes=usage.request_bytes // usage.keys)
+        context = RequestContext(batch.caller, key, batch.fence)
+        payload = encode_put(write.key, write.value) if isinstance(write, RangePut) else encode_delete(write.key)
+        context.usage = RequestUsage(batch.usage.account, batch.usage.flow, len(payload))
         try:
+            return context, self._consensus.submit(context, payload, grows=isinstance(write, RangePut))
+        except RequestError as error:
+            return context, error.with_traceback(None)
+
+    async def _result(
+        self,
+        usage: RequestUsage,
+        write: RangePut | DeleteRange,
+        context: RequestContext,
+        proposed: asyncio.Future[Result] | RequestError,
+    ) -> PutResult | DeleteResult | RequestError | DeadlineExceeded:
+        if isinstance(proposed, RequestError):
+            return proposed
+        try:
+            result = await self._consensus.result_of(context, proposed)
             if isinstance(write, RangePut):
-                return put_result(write.key, await propose(context, encode_put(write.key, write.value), grows=True))
-            result = await propose(context, encode_delete(write.key), grows=False)
+                return put_result(write.key, result)
             if result.status == Status.NOT_FOUND:
                 return DeleteResult(0, result.revision)
             return DeleteResult(1, check_ok(result).revision)

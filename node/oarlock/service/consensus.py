@@ -116,11 +116,19 @@ class Consensus:
         If the command succeeds, this method sets `context.took_effect`. The calling code must reset that flag if the
         command changed nothing or has been undone.
         """
+        return await self.result_of(context, self.submit(context, payload, grows=grows, identity=identity))
+
+    def submit(
+        self, context: RequestContext, payload: bytes, *, grows: bool, identity: bytes | None = None
+    ) -> asyncio.Future[Result]:
+        """Does the first half of `propose`. Pass the future to `result_of`."""
         if context.fence is not None:
             check_version(self.node)
         payload = fenced(context, payload)
         key, digest = idempotency_of(context, payload if identity is None else fenced(context, identity))
-        proposed = self.node.propose(payload, key, digest, grows=grows, by=context.caller.number, usage=context.usage)
+        return self.node.propose(payload, key, digest, grows=grows, by=context.caller.number, usage=context.usage)
+
+    async def result_of(self, context: RequestContext, proposed: asyncio.Future[Result]) -> Result:
         result = await self._wait(context.usage, proposed)
         if result.status in (Status.OK, Status.CREATED):
             context.took_effect = True

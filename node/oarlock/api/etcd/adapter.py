@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from functools import partial
-from typing import Any, Final
+from typing import Any
 
 from oarlock.api.etcd.callers import Callers
 from oarlock.api.etcd.errors import etcd_error
@@ -24,13 +24,12 @@ from oarlock.etcd_messages import POOL
 from oarlock.runtime.client_lifecycle import Kind, Phase
 from oarlock.runtime.errors import no_leader
 from oarlock.runtime.sharing.memory import REQUEST_COPIES, out_of_memory
+from oarlock.runtime.sharing.usage import CALL_BYTES
 from oarlock.service.auth import check_certificate
 from oarlock.service.consensus import Consensus
 from oarlock.service.first_revision import FirstRevision
 from oarlock.service.long_operations import Disconnected
 from oarlock.service.store import Store
-
-CALL_BYTES: Final = 4096  # the memory of a call without its request
 
 
 class EtcdAdapter:
@@ -132,5 +131,6 @@ async def _finish(rpc: Rpc, remainder: Remainder) -> None:
         rpc.respond(await remainder(rpc))
     except Exception as error:
         rpc.set_exception(error)
+        error.__traceback__ = None  # A reference cycle through a future would keep the request in memory.
     finally:
         rpc.usage.release()

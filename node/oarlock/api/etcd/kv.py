@@ -33,6 +33,7 @@ from oarlock.kv.commands import DeleteRange
 from oarlock.kv.lease_ids import unsigned
 from oarlock.runtime.client_lifecycle import Kind
 from oarlock.runtime.cold_reads import ColdRead
+from oarlock.runtime.sharing.memory import out_of_memory
 from oarlock.runtime.sharing.usage import LARGE_BYTES
 from oarlock.service.context import RequestContext
 from oarlock.service.errors import ServiceError
@@ -49,6 +50,7 @@ from oarlock.service.types import PreparedRead, PreparedWrite
 SMALL_TXN_BYTES: Final = 1 << 10
 OPERATION_BYTES: Final = 400  # the memory of one planned operation, without its key and value
 NESTED_EXPANSION: Final = 40  # An operation can have only ten bytes in a request, and nesting allows any number.
+PARSED_EXPANSION: Final = 12  # the part of that memory which protobuf has already allocated
 
 
 class KvService:
@@ -161,6 +163,8 @@ class KvService:
         with LongOperation(scheduler, usage, rpc.disconnected) as operation:
             is_complex = usage.request_bytes > LARGE_BYTES and _is_nested(request)
             if is_complex and not operation.request_memory(WORKING_BYTES + NESTED_EXPANSION * usage.request_bytes):
+                if not usage.reserve(PARSED_EXPANSION * usage.request_bytes):
+                    raise out_of_memory()
                 await operation.wait_for_memory()
             await operation.share_loop()
             plan = await run_steps(scheduler, usage, _plan(request, rpc.context))
@@ -199,8 +203,9 @@ class KvService:
 
 def _plan(request: pb.TxnRequest, context: RequestContext) -> Steps[TxnPlan]:
     plan = yield from plan_transaction((yield from transaction_of(request)), context, RANGE_FORMAT)
-    if plan.steps > 2:  # The memory of a compare-and-put is part of that of every call.
-        context.usage.hold(plan.steps * OPERATION_BYTES)
+    usage = context.usage  # The memory of a compare-and-put is part of that of every call.
+    if plan.steps > 2 and not usage.has_grant and not usage.reserve(plan.steps * OPERATION_BYTES):
+        raise out_of_memory()
     return plan
 
 

@@ -69,6 +69,8 @@ class Output:
         """
         size = sum(map(len, pieces))
         if size <= PART_BYTES and (message := join_pieces(pieces)) is not None:
+            if not self._rpc.context.took_effect:
+                self._rpc.usage.check_response(size)
             return message
         _check_size(size)
         await self._rpc.wait_until_writable()

@@ -22,7 +22,7 @@ from oarlock.runtime.cold_reads import ColdRead
 from oarlock.runtime.errors import RequestError
 from oarlock.runtime.node import Node
 from oarlock.runtime.pins import Pin
-from oarlock.runtime.sharing.usage import LARGE_BYTES
+from oarlock.runtime.sharing.usage import CALL_BYTES
 from oarlock.service.auth import ANONYMOUS, check_still_valid
 from oarlock.service.context import RequestContext
 from oarlock.service.deadlines import DeadlineExceeded, Deadlines
@@ -244,7 +244,7 @@ class Rpc:
             ):
                 check_still_valid(node, caller)
             message = response if type(response) is bytes else cast(Message, response).SerializeToString()
-            if (size := len(message)) > LARGE_BYTES and not self.procedure.writes:
+            if (size := len(message)) > CALL_BYTES and not self.procedure.writes:
                 self.usage.check_response(size)
             self.usage.response_bytes = size
             self.call.reply(message)
@@ -296,6 +296,7 @@ class Rpc:
         usage, now = self.usage, perf_counter()
         if not self.has_task:
             usage.account.add(-usage.reserved_bytes)
+            usage.reserved_bytes = 0
         failed = code is not Code.OK and not (code is Code.CANCELED and usage.waits_on_purpose)
         self._owner.count(self.procedure.path, code, now - self._started_at)
         self._owner.node.load.record(usage, self.procedure.path, failed, self._started_at, now)

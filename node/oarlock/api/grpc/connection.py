@@ -229,7 +229,7 @@ class GrpcConnection(asyncio.Protocol):
         self.session.go_away()
         if self._shutting_down:
             self.port.scheduler.for_each(
-                self.account.flow, list(self._calls.values()), methodcaller("end_for_shutdown")
+                self.account.input_flow, list(self._calls.values()), methodcaller("end_for_shutdown")
             )
         self.port.call_soon(self.flush)
 
@@ -301,5 +301,5 @@ class GrpcConnection(asyncio.Protocol):
             self._input.take(len(self._input.data))
             self._input = None  # The queue refers to this connection.
             self._update_reading()
-        self.port.scheduler.for_each(self.account.flow, list(self._calls), self.on_stream_closed)
+        self.port.scheduler.for_each(self.account.input_flow, list(self._calls), self.on_stream_closed)
         self.after_flush.clear()

@@ -30,13 +30,15 @@ class InputQueue:
         return len(self.data) >= FULL_BYTES
 
     def add(self, data: bytes) -> None:
-        """Queues input. Without memory for it, parses everything now, which quickly refuses the calls in it."""
-        if not self._account.reserve(len(data)):
+        """Queues input. If the budget is exhausted, parses everything now, which refuses the calls in it."""
+        budget = self._account.budget
+        if budget.used_bytes >= budget.limit_bytes:
             self._parse(self.take(len(self.data)) + data)
         else:
             if not self.data:
-                self._scheduler.submit(self._account.flow, self._step)
+                self._scheduler.submit(self._account.input_flow, self._step)
             self.data += data
+            self._account.add(len(data))
         self._on_change()
 
     def take(self, size: int) -> bytes:
@@ -49,6 +51,6 @@ class InputQueue:
         while self.data:
             self._parse(self.take(PIECE_BYTES))
             if self.data and not self._scheduler.has_time():
-                self._scheduler.submit(self._account.flow, self._step)
+                self._scheduler.submit(self._account.input_flow, self._step)
                 break
         self._on_change()

@@ -34,6 +34,7 @@ from oarlock.api.http.http10 import unchunked
 from oarlock.api.http.limits import Limits
 from oarlock.api.http.request_head import head_error, malformed
 from oarlock.api.http.response_writer import WRITER_KEY, ResponseBatch, ResponseWriter, WriteResponse
+from oarlock.api.http.tls_writes import PiecewiseTransport
 from oarlock.event_logging import log
 from oarlock.runtime.sharing.memory import EVICTION_SECONDS, Account, MemoryBudget
 from oarlock.runtime.sharing.usage import NO_CONNECTION
@@ -152,6 +153,8 @@ class BoundedProtocol(HttpToolsProtocol):
         if self.memory is not None:
             address = self.client[0].removeprefix("::ffff:") if self.client else "unknown"
             self.account = self.memory.account(str(self.certificate_name or address)[:MAX_NAME_LENGTH])
+            if self.scheme == "https":
+                self.transport = cast(asyncio.Transport, PiecewiseTransport(transport, self._charge_unsent))
         if len(self.connections) > self.limits.max_connections and not self._evict_longest_idle():
             detail = (
                 f"this member has reached its limit of {self.limits.max_connections} connections per port;"
@@ -164,7 +167,7 @@ class BoundedProtocol(HttpToolsProtocol):
 
     def connection_lost(self, exc: Exception | None) -> None:
         self.head_since = self.body_since = self.stalled_since = None
-        self._charge_unsent(0)
+        self._charge_unsent()
         self._mark_busy()
         self._abandon_requests()
         super().connection_lost(exc)
@@ -390,16 +393,17 @@ class BoundedProtocol(HttpToolsProtocol):
 
     def pause_writing(self) -> None:
         self.stalled_since = self.loop.time()
-        self._charge_unsent(self.transport.get_write_buffer_size())
+        self._charge_unsent()
         super().pause_writing()
 
-    def _charge_unsent(self, size: int) -> None:
+    def _charge_unsent(self) -> None:
+        size = 0 if self.stalled_since is None else self.transport.get_write_buffer_size()
         self.account.add(size - self.unsent_bytes)
         self.unsent_bytes = size
 
     def resume_writing(self) -> None:
         self.stalled_since = None
-        self._charge_unsent(0)
+        self._charge_unsent()
         super().resume_writing()
         if self.on_drained is not None:
             self.on_drained()

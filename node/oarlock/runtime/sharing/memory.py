@@ -33,7 +33,10 @@ NEEDED: Final = 32  # Requests are refused. A lone caller then has at least 94% 
 
 REQUEST_COPIES: Final = 3  # A request is in memory as it was received, in parsed form, and as a command.
 LIGHT_BYTES: Final = 64 << 10  # A connection with less than this has only a quarter of its caller's weight.
-MIN_GRANTS: Final = 2  # This many requests of each caller never wait, because only their end may free any memory.
+# A request does not wait while its caller and the member have fewer grants than this, because waiting requests may
+# hold all the memory.
+MIN_GRANTS: Final = 2
+MIN_FORCED_GRANTS: Final = 8
 EVICTION_SECONDS: Final = 0.9  # the time limit for a heavy caller that does not read its responses
 POLL_SECONDS: Final = 0.005
 
@@ -55,7 +58,7 @@ class CallerMemory:
 class MemoryBudget:
     def __init__(self, limit_bytes: int) -> None:
         self.limit_bytes = limit_bytes
-        self.used_bytes = 0
+        self.used_bytes = self.forced_grants = 0
         self.callers: WeakValueDictionary[str, CallerMemory] = WeakValueDictionary()
         self.waiting: dict[Account, deque[Grant]] = {}
         self._numbers = count()
@@ -110,7 +113,12 @@ class Account:
         """Adds to the account's memory. Returns False, and adds nothing, if the account may not grow that much."""
         budget, caller, held = self.budget, self.caller, self.used_bytes + size_bytes
         weight = caller.used_bytes // 4 if held <= LIGHT_BYTES else held + caller.used_bytes + size_bytes
-        if weight > multiple * (budget.limit_bytes - budget.used_bytes - size_bytes):
+        free_bytes = budget.limit_bytes - budget.used_bytes - size_bytes
+        if multiple < SCARCE:  # Many equal callers must not fill the budget with work that could wait.
+            free_bytes -= budget.limit_bytes // 8
+        elif caller.used_bytes + size_bytes <= LIGHT_BYTES:  # `add` may have exceeded the budget.
+            free_bytes += budget.limit_bytes // 8
+        if weight > multiple * free_bytes:
             return False
         self.used_bytes = held
         caller.used_bytes += size_bytes
@@ -130,6 +138,11 @@ class Account:
         return is_allowed
 
     @property
+    def input_flow(self) -> Flow:
+        """Input includes keepalives and cancellations, so it does not wait behind the connection's calls."""
+        return (REQUESTS, self.caller.name, ~self._number)
+
+    @property
     def is_heavy(self) -> bool:
         """True if the caller holds so much of the budget that its requests are about to be refused."""
         return not self.allows(0, SCARCE)
@@ -138,11 +151,12 @@ class Account:
 class Grant:
     """Memory that a request can wait for. It is reserved when `ready` completes, and must always be released."""
 
-    __slots__ = ("_caller", "_size_bytes", "account", "ready")
+    __slots__ = ("_caller", "_is_forced", "_size_bytes", "account", "ready")
 
     def __init__(self, account: Account, size_bytes: int) -> None:
         self.account, self._size_bytes = account, size_bytes
         self._caller: CallerMemory | None = None
+        self._is_forced = False
         self.ready: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         if account in account.budget.waiting or not self.take():
             account.budget.enqueue(self)
@@ -150,8 +164,10 @@ class Grant:
     def take(self) -> bool:
         account, budget = self.account, self.account.budget
         if not account.reserve(self._size_bytes, FIRST if account.used_bytes <= LIGHT_BYTES else WAITING):
-            if account.caller.grants >= MIN_GRANTS:
+            if account.caller.grants >= MIN_GRANTS or budget.forced_grants >= MIN_FORCED_GRANTS:
                 return False
+            self._is_forced = True
+            budget.forced_grants += 1
             # An estimate beyond the free memory would make the member refuse everybody.
             self._size_bytes = min(self._size_bytes, max(0, budget.limit_bytes - budget.used_bytes) // 4)
             account.add(self._size_bytes)
@@ -164,6 +180,7 @@ class Grant:
         self.ready.cancel()
         if self._caller is not None:
             self._caller.grants -= 1
+            self.account.budget.forced_grants -= self._is_forced
             self._caller = None
             self.account.add(-self._size_bytes)
 

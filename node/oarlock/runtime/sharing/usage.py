@@ -9,6 +9,7 @@ from msgspec import Struct
 from oarlock.runtime.sharing.fair_queue import Flow
 from oarlock.runtime.sharing.memory import Account, out_of_memory, unlimited_account
 
+CALL_BYTES: Final = 4096  # the memory of a call without its request, or with a small response
 LARGE_BYTES: Final = 16 << 10
 NO_CONNECTION: Final = unlimited_account()
 
@@ -51,7 +52,7 @@ class RequestUsage(Struct, gc=False):
 
     def check_response(self, size_bytes: int) -> None:
         """Raises RequestError if the member cannot afford a large response that the client may read slowly."""
-        if size_bytes > LARGE_BYTES and not self.account.allows(size_bytes):
+        if size_bytes > CALL_BYTES and not self.account.allows(size_bytes):
             raise out_of_memory()
 
     def release(self) -> None:

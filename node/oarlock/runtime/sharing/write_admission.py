@@ -17,6 +17,7 @@ from math import inf
 from typing import Final, NamedTuple
 
 from oarlock.machine.command import Command
+from oarlock.runtime.applier import Applier
 from oarlock.runtime.errors import RequestError, no_leader, overloaded
 from oarlock.runtime.replica.replica import Replica
 from oarlock.runtime.replica.types import ResultWaiter
@@ -29,7 +30,7 @@ RANGE_STEPS: Final = 32  # the estimate for deleting or comparing a range, whose
 WINDOW_SECONDS: Final = 0.004  # The window also includes a round trip, so that a slow disk or network stays busy.
 MAX_ROUND_TRIP_SECONDS: Final = 0.1
 LARGEST_SHARE: Final = 0.6  # A write counts as at most this share of the window, so small writes fit beside it.
-STUCK_SECONDS: Final = 1.0  # An older write no longer counts, because its outcome may never arrive.
+STUCK_SECONDS: Final = 1.0  # While nothing is being applied, an older write does not count, because it may be lost.
 SAMPLE_SECONDS: Final = 0.25
 SAMPLES: Final = 8
 
@@ -46,8 +47,10 @@ class _Write(NamedTuple):
 class WriteAdmission:
     """The driver submits a write directly while its estimate is at most `free_seconds`, and otherwise calls `add`."""
 
-    def __init__(self, replica: Replica, wait_seconds: float) -> None:
-        self._replica, self._wait_seconds = replica, wait_seconds
+    def __init__(self, replica: Replica, applier: Applier, wait_seconds: float) -> None:
+        self._replica, self._applier, self._wait_seconds = replica, applier, wait_seconds
+        self._round_trip_seconds = 0.0
+        self._sync_seconds = 0.0  # the log's recent sync time, which shows a disk that becomes slow during a flood
         self._window_seconds = WINDOW_SECONDS
         self.free_seconds = 0.0  # This is a lower bound, because only `admit` notices that writes have finished.
         self.waiting: OrderedDict[int, _Write] = OrderedDict()  # oldest first
@@ -67,7 +70,10 @@ class WriteAdmission:
 
     def update(self, now: float) -> None:
         """Computes `free_seconds` exactly."""
-        self.free_seconds = self._window_seconds - self._replica.writes.admitted_seconds(now - STUCK_SECONDS)
+        delay_seconds = max(self._round_trip_seconds, self._sync_seconds)
+        self._window_seconds = WINDOW_SECONDS + min(delay_seconds, MAX_ROUND_TRIP_SECONDS)
+        since = -inf if self._applier.is_working else now - STUCK_SECONDS
+        self.free_seconds = self._window_seconds - self._replica.writes.admitted_seconds(since)
 
     def admit(self, now: float) -> None:
         """Submits the waiting writes that fit into the window, and rejects those that have waited for too long."""
@@ -117,6 +123,11 @@ class WriteAdmission:
         write.usage.queue_seconds += now - write.at
         return write
 
+    def synced(self, seconds: float) -> None:
+        """Follows a faster disk immediately, and a slower disk gradually."""
+        change = seconds - self._sync_seconds
+        self._sync_seconds += change if change < 0 else change / SAMPLES
+
     def start_sample(self, waiter: ResultWaiter, seconds: float, now: float) -> None:
         """Measures the round trip of a write that has no other write before it."""
         self.sample, self.next_sample_at = (waiter, now + 2 * seconds), now + SAMPLE_SECONDS
@@ -124,5 +135,5 @@ class WriteAdmission:
     def finish_sample(self, now: float) -> None:
         if self.sample is not None and self.sample[0].done():
             self._round_trips.append(max(0.0, now - self.sample[1]))
-            self._window_seconds = WINDOW_SECONDS + min(*self._round_trips, MAX_ROUND_TRIP_SECONDS)
+            self._round_trip_seconds = min(self._round_trips)
             self.sample = None

@@ -55,6 +55,7 @@ class PinnedReader(LongOperation):
         self._pin, self._outlasts_pin = pin, outlasts_pin
         self.cold_reads = node.cold_reads
         self.sorted_bytes = self._read_bytes = 0
+        self._has_read = False
 
     def __exit__(self, *_: object) -> None:
         self._pin.release()
@@ -67,12 +68,13 @@ class PinnedReader(LongOperation):
     @property
     def is_short(self) -> bool:
         """True if the request may read a single key without waiting for its turn."""
-        return not self._read_bytes and not self._scheduler.is_busy
+        return not self._has_read and not self._scheduler.is_busy
 
     def may_keep(self, items: Sequence[KeyValue]) -> bool:
         """Counts items that have been read. If the result is False, drop them, and call `wait_for_memory`."""
+        self._has_read = True
         if self._read_bytes <= SMALL_READ_BYTES:
-            self._read_bytes += ITEM_BYTES + size_of(items)
+            self._read_bytes += size_of(items)
         if self._read_bytes <= SMALL_READ_BYTES:
             return True
         self._scheduler.occupy()
@@ -115,7 +117,7 @@ class View(NamedTuple):
                 page = await reader.cold_reads.run(kv.range_page, reader.trees, *arguments)
             except kv.RevisionUnavailable as error:
                 raise revision_error(error) from None
-            if count_only or reader.may_keep(page.items):
+            if reader.may_keep(page.items):
                 reader.usage.keys += page.count
                 return page
             del page

@@ -37,6 +37,15 @@ def test_thousands_of_light_connections_leave_memory_for_another_caller():
     assert budget.used_bytes <= budget.limit_bytes
 
 
+async def test_many_equal_callers_and_an_overdraft_leave_memory_for_a_small_request():
+    budget = MemoryBudget(64 * MIB)
+    grants = [Grant(budget.account(f"pod-{number}"), 4 * MIB) for number in range(500)]
+    assert sum(grant.ready.done() for grant in grants) < 25
+    budget.account("noisy").add(4 * MIB)
+    assert budget.used_bytes > budget.limit_bytes
+    assert budget.account("quiet").reserve(5000)
+
+
 def test_the_memory_of_a_connection_follows_its_token():
     budget = MemoryBudget(MIB)
     account = budget.account("10.0.0.1")

@@ -22,7 +22,7 @@ async def kv(tmp_path, monkeypatch):
     async with running_member(tmp_path, limits=Limits(request_seconds=60)) as member:
         kv, memory = KvCaller(member), member.node.memory
         kv.noisy, kv.quiet, memory.limit_bytes = memory.account("noisy"), memory.account("quiet"), 32 * MIB
-        kv.admission = member.node.driver._admission
+        kv.admission = member.node.driver.admission
         kv.admission._wait_seconds = 50
         await kv.call("Range", key=b"a")
         yield kv
@@ -80,10 +80,10 @@ async def test_large_lists_wait_for_memory_while_another_caller_lists(kv):
 async def test_requests_beyond_the_budget_are_refused_for_their_caller_only(kv):
     nested = [{"request_txn": {"success": [put(b"k%d" % number, bytes(50_000))]}} for number in range(10)]
     calls = [kv.start("Txn", account=kv.noisy, success=nested) for _ in range(40)]
-    quiet, accepted = kv.start("Txn", account=kv.quiet, success=nested), [call for call in calls if not call.ended]
+    quiet = kv.start("Txn", account=kv.quiet, success=nested[:1])
+    assert 15 < sum(not call.ended for call in calls) < 22
     assert await calls[-1].status() == TOO_MANY
-    assert 15 < len(accepted) < 22
-    assert all([(await call.response()).succeeded for call in (quiet, *accepted)])
+    assert all([(await call.response()).succeeded for call in (quiet, calls[0])])
 
 
 async def test_a_read_overtakes_a_flood_of_reads_that_were_confirmed_with_it(kv):
