@@ -1,19 +1,20 @@
-"""The way back to a former release, where the data does not permit it."""
+"""Returning to an earlier release works while the cluster version is held, and is rolled back otherwise."""
 
 from __future__ import annotations
 
 import asyncio
 import sys
+from functools import partial
 from pathlib import Path
 
 import httpx
 import pytest
-from tests.e2e.cluster import ROOT, Kubernetes, until
+from tests.e2e.cluster import IMAGES, ROOT, Kubernetes, until
 from tests.e2e.load_trial import trial
 from tests.e2e.logs import LogKeeper
 from tests.e2e.raftcluster import Found, RaftCluster
-from tests.e2e.scenarios.rolling_update import ROLL_SECONDS, images
-from tests.support.releases import RELEASED, extract
+from tests.e2e.scenarios.rolling_update import ROLL_SECONDS, images, rolled
+from tests.support.releases import RELEASED, V0_3_0, extract
 
 
 def load(kube: Kubernetes, commit: str, place: Path, *targets: str) -> str:
@@ -49,3 +50,28 @@ async def test_downgrade_that_the_data_does_not_permit_is_rolled_back(
 
     async with trial(cluster, logs, cluster.name) as tried, tried.disturbance(f"back to {RELEASED[0]}", taken_back):
         await asyncio.to_thread(cluster.change, image=f"oarlock/node:{tag}")
+
+
+@pytest.mark.timeout(900)
+async def test_held_upgrade_can_be_reverted_and_then_made_final(
+    installed: Kubernetes, found: Found, logs: LogKeeper, tmp_path: Path
+) -> None:
+    released = f"oarlock/node:{await asyncio.to_thread(load, installed, V0_3_0, tmp_path, 'node')}"
+    current = f"oarlock/node:{IMAGES['node'].rpartition(':')[2]}"
+    cluster = await asyncio.to_thread(found, "held", image=released)
+    members = {member["nodeID"] for member in cluster.get()["status"]["members"]}
+
+    def versions() -> tuple[int | None, int | None]:
+        status = cluster.get()["status"]
+        return status.get("clusterVersion"), status.get("heldClusterVersion")
+
+    async with trial(cluster, logs, cluster.name) as tried:
+        for name, image, hold, expected in (
+            ("held upgrade", current, True, (4, 5)),
+            ("return to 0.3.0", released, True, (4, None)),
+            ("final upgrade", current, None, (5, None)),
+        ):
+            async with tried.disturbance(name, partial(rolled, cluster, image)):
+                await asyncio.to_thread(cluster.change, image=image, holdClusterVersion=hold)
+            await asyncio.to_thread(until, f"versions {expected}", lambda goal=expected: versions() == goal, 90)
+    assert {member["nodeID"] for member in cluster.get()["status"]["members"]} == members
