@@ -20,6 +20,7 @@ for that lease.
 from __future__ import annotations
 
 import heapq
+from itertools import islice
 from typing import Final, NamedTuple, TypeAlias
 
 import msgspec
@@ -32,7 +33,9 @@ from oarlock.machine import Result, Status, Trees
 from oarlock.machine.permissions import Permissions
 
 MAX_LOADED: Final = 5_000  # the maximum number of new leases that one call to `due_commands` loads
-MAX_REVOKED: Final = 2_000
+MAX_EXAMINED: Final = 6_000  # the deadlines that one call examines, including those of renewed and revoked leases
+MAX_CLEARED: Final = 2_000  # the checkpoints that one call clears
+MAX_REVOKED: Final = 2_000  # the revocations in flight, for which every later write has to wait
 RECHECK_SECONDS: Final = 1.0  # the delay before checking whether a proposed revocation has taken effect
 CHECKPOINT_ABOVE_MS: Final = 60_000  # Only leases with a longer TTL than this are checkpointed.
 CHECKPOINT_SECONDS: Final = 60.0  # the interval between checkpoints
@@ -88,6 +91,7 @@ class Lessor:
         # A heap of (deadline, lease ID). A deadline in the heap may be too early, so `_expiries` is authoritative.
         self._deadlines: list[tuple[float, int]] = []
         self._in_flight: dict[int, bytes] = {}  # the command in flight for each lease
+        self._revoking: set[int] = set()  # the leases whose command in flight is a revocation
         self._backlog = LeaseBacklog()
         self._checkpoints_to_clear: dict[
             int, int
@@ -100,10 +104,9 @@ class Lessor:
         if not self._expiries:
             return []
         commands = self._revoke_expired(trees, time)
-        remaining = [
-            (lease, order, 0) for lease, order in self._checkpoints_to_clear.items() if lease not in self._in_flight
-        ]
-        self._checkpoints_to_clear.clear()
+        renewed = (item for item in self._checkpoints_to_clear.items() if item[0] not in self._in_flight)
+        remaining = [(lease, order, 0) for lease, order in islice(renewed, MAX_CLEARED)]
+        self._checkpoints_to_clear.clear()  # The other leases are added again when their keepalives are retried.
         remaining += self._collect_checkpoints(trees, time, now)
         if remaining:
             commands.append(
@@ -176,6 +179,7 @@ class Lessor:
             # Compare by identity, because a later command for the lease can have the same bytes.
             if self._in_flight.get(lease) is payload:
                 del self._in_flight[lease]
+                self._revoking.discard(lease)
 
     def _lease_time(self, now: float) -> float:
         """Returns the time on the lease clock, which does not advance while this process is paused."""
@@ -222,7 +226,9 @@ class Lessor:
 
     def _revoke_expired(self, trees: Trees, time: float) -> list[bytes]:
         commands: list[bytes] = []
-        while self._deadlines and self._deadlines[0][0] <= time and len(commands) < MAX_REVOKED:
+        for _ in range(MAX_EXAMINED):
+            if not self._deadlines or self._deadlines[0][0] > time or len(self._revoking) >= MAX_REVOKED:
+                break
             _, lease = heapq.heappop(self._deadlines)
             expiry = self._expiries.get(lease)
             if expiry is None:
@@ -235,6 +241,7 @@ class Lessor:
                 continue
             heapq.heappush(self._deadlines, (time + RECHECK_SECONDS, lease))
             if lease not in self._in_flight:
+                self._revoking.add(lease)
                 commands.append(self._propose(RevokeLease(lease, self._term, expiry.order), [lease]))
         return commands
 

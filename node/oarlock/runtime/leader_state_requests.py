@@ -10,11 +10,13 @@ Invariants:
 * A request does not wait until all committed entries are applied, because that can take longer than a lease's TTL.
   Instead, the `LeaderState` previews the unapplied entries, and decides whether the request depends on them.
 * If a request cannot be served yet, it is retried at every tick and whenever more entries have been applied.
+* A burst of requests is served and retried in steps (safety rule 53, fair sharing).
 """
 
 from __future__ import annotations
 
 import asyncio
+from collections import deque
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Final, Protocol
@@ -34,10 +36,15 @@ from oarlock.runtime.errors import DamagedState, RequestError, leader_changed
 from oarlock.runtime.injected_dependencies import Host
 from oarlock.runtime.replica.forwarding import ForwardSlot, PendingWrite, leader_requests_of
 from oarlock.runtime.replica.types import ResultWaiter
+from oarlock.runtime.sharing.fair_queue import Flow
+from oarlock.runtime.sharing.scheduler import Scheduler
 
 # the total size of the entries that the `LeaderState` previews in one event loop iteration
 PREVIEW_BYTES: Final = 64 << 10
 ENTRY_BYTES: Final = 64  # the overhead that is counted for each entry, in addition to its data
+MAX_SERVED: Final = 1024  # Further requests of the same read round are deferred.
+STEP_REQUESTS: Final = 128  # the deferred requests that are retried in one step
+FLOW: Final[Flow] = ("leader requests",)
 
 
 class LeaderRequestsOwner(Protocol):
@@ -46,6 +53,7 @@ class LeaderRequestsOwner(Protocol):
     now: Callable[[], float]
     host: Host
     loop: asyncio.AbstractEventLoop
+    scheduler: Scheduler
 
     @property
     def core(self) -> Core: ...
@@ -86,7 +94,9 @@ class LeaderRequests:
         self._barrier_index = 0
         self._retry_due = False
         # The requests that cannot be served yet, each with the commit index at the end of its read round.
-        self.deferred: list[tuple[int, PendingWrite]] = []
+        self.deferred: deque[tuple[int, PendingWrite]] = deque()
+        self._unvisited = 0  # the number of requests at the front of `deferred` that still have to be retried
+        self._has_next_step = False
 
     def tick(self, now: float) -> None:
         leader_state, driver = self._leader_state, self._driver
@@ -136,8 +146,15 @@ class LeaderRequests:
                 driver.reject(request, _leader_damaged())
             return
         self._preview(leader_state)
+        served = 0
         with driver.environment.reader() as trees:
             for request in requests:
+                if served >= MAX_SERVED:
+                    rest = (request,) if isinstance(request, PendingWrite) else leader_requests_of(request)
+                    self.deferred.extend([(index, pending) for pending in rest])
+                    self._unvisited = len(self.deferred)
+                    continue
+                served += 1 if isinstance(request, PendingWrite) else len(request.commands)
                 if isinstance(request, PendingWrite):
                     self._respond_or_defer(
                         request, index, self._evaluate(leader_state, request.command, index, trees, now)
@@ -152,9 +169,21 @@ class LeaderRequests:
                     continue
                 for pending, result in zip(leader_requests_of(request), results, strict=True):
                     self._respond_or_defer(pending, index, result)
+        self._submit_next_step()
 
     def retry(self) -> None:
-        """Retries the requests that could not be served yet."""
+        """Retries the requests that could not be served yet. If there are many, it continues in later steps."""
+        self._unvisited = len(self.deferred)
+        if not self._has_next_step:
+            self._retry_step()
+
+    def _submit_next_step(self) -> None:
+        if self._unvisited and not self._has_next_step:
+            self._has_next_step = True
+            self._driver.scheduler.submit(FLOW, self._retry_step)
+
+    def _retry_step(self) -> None:
+        self._has_next_step = False
         leader_state, driver = self._leader_state, self._driver
         now = driver.now()
         if leader_state is None or not self.deferred or not self._check_leadership(leader_state, now):
@@ -163,7 +192,9 @@ class LeaderRequests:
             self.stop(_leader_damaged())
             return
         self._preview(leader_state)
-        deferred, self.deferred = self.deferred, []
+        deferred = [self.deferred.popleft() for _ in range(min(self._unvisited, STEP_REQUESTS))]
+        self._unvisited -= len(deferred)
+        self._submit_next_step()
         with driver.environment.reader() as trees:
             for index, pending in deferred:
                 if isinstance(pending.waiter, ForwardSlot) or not pending.waiter.done():
@@ -231,9 +262,8 @@ class LeaderRequests:
             self._driver.respond(pending, result)
 
     def stop(self, error: RequestError) -> None:
-        deferred, self.deferred = self.deferred, []
-        for _, pending in deferred:
-            self._driver.respond(pending, error)
+        deferred, self.deferred, self._unvisited = self.deferred, deque(), 0
+        self._driver.scheduler.for_each(FLOW, deferred, lambda item: self._driver.respond(item[1], error))
 
 
 def _leader_damaged() -> DamagedState:

@@ -59,6 +59,11 @@ class Leaders:
             self._proposed = [(self._lessor, payload) for payload in self._lessor.due_commands(trees, self.now)]
         return [decode_operation(payload) for _, payload in self._proposed]
 
+    def due_again(self) -> list[bytes]:
+        """Returns the commands that are due while the last tick's proposals are still in flight."""
+        with self.driver.environment.reader() as trees:
+            return self._lessor.due_commands(trees, self.now)
+
     def run(self, seconds: float) -> None:
         for _ in range(round(seconds / STEP)):
             self.tick()
@@ -240,3 +245,27 @@ def test_leases_still_expire_after_many_others_were_revoked(leaders: Leaders) ->
     assert list(leaders.stored()) == [1]
     leaders.run(2)
     assert not leaders.stored()
+
+
+def test_further_revocations_wait_for_those_in_flight(leaders: Leaders) -> None:
+    leaders.apply(*(GrantLease(lease, 1000) for lease in range(1, lessor.MAX_REVOKED + 2)))
+    leaders.run(1)
+    assert (len(leaders.tick()), leaders.due_again(), len(leaders.tick())) == (lessor.MAX_REVOKED, [], 1)
+
+
+def test_the_deadlines_of_many_renewed_leases_take_several_ticks(leaders: Leaders) -> None:
+    *renewed, last = range(1, lessor.MAX_EXAMINED + 2)
+    leaders.apply(*(GrantLease(lease, 1000) for lease in (*renewed, last)))
+    for seconds in (0, 0, 0.5):
+        leaders.tick(seconds)
+    assert all(leaders.ask(Renew(lease)) is not None for lease in renewed)
+    assert (leaders.tick(0.5), [revoke.lease for revoke in leaders.tick()]) == ([], [last])
+
+
+def test_many_checkpoints_are_cleared_in_several_commands(leaders: Leaders) -> None:
+    leases = range(1, lessor.MAX_CLEARED + 2)
+    leaders.apply(*(GrantLease(lease, 600_000) for lease in leases))
+    leaders.run(MINUTE + 102 * STEP)
+    for waiting in (len(leases), 1, 0):
+        assert [leaders.ask(Renew(lease)) for lease in leases].count(None) == waiting
+        leaders.run(2 * STEP)

@@ -20,7 +20,7 @@ from oarlock.machine.permissions import Permissions
 from oarlock.raft.roles import become_follower
 from oarlock.raft.types import NOBODY
 from oarlock.runtime.errors import RequestError
-from oarlock.runtime.leader_state_requests import PREVIEW_BYTES
+from oarlock.runtime.leader_state_requests import MAX_SERVED, PREVIEW_BYTES
 
 HEAVY = encode_put(b"heavy", b"")
 
@@ -138,6 +138,14 @@ async def test_waiting_reads_and_writes_do_not_crowd_out_keepalives(member: Runn
         with pytest.raises(RequestError, match="retry at a lower rate"):
             await rejected
     assert (await node.ask_leader(encode_lease_request(Renew(lease)))).status == Status.OK
+
+
+async def test_a_burst_of_keepalives_is_served_in_steps(member: RunningMember) -> None:
+    keepalive = encode_lease_request(Renew(await grant(member)))
+    asked = [member.node.ask_leader(keepalive) for _ in range(10 * MAX_SERVED)]
+    await asked[0]
+    assert not asked[-1].done()
+    assert {result.status for result in await asyncio.gather(*asked)} == {Status.OK}
 
 
 class OlderRenew(msgspec.Struct, array_like=True, tag=1):
