@@ -109,7 +109,8 @@ class ImportedStore:
             write_position(trees.txn, own.state, _POSITION)
             if permissions:
                 enable = Command(encode_change(SwitchAuth(on=True)), by=MEMBER)
-                AuthSession(trees.txn, own.state, AuthState()).apply(enable, _POSITION.index, 0)
+                for _ in AuthSession(trees.txn, own.state, AuthState()).apply(enable, _POSITION.index, 0):
+                    pass
         return self._orphaned
 
     def _flush(self) -> None:

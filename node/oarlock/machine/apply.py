@@ -296,7 +296,7 @@ class ApplyJob:
     def _reject_token(self, by: int) -> Result:
         return Result(int(self._access.state.rejection(by)), 0)
 
-    def _change_access(self, command: Command, context: ApplyContext) -> Result:
+    def _change_access(self, command: Command, context: ApplyContext) -> Result | Generator[None, None, Result]:
         if context.cluster_version < AUTH_SINCE:
             return Result(Status.INVALID, 0)
         return self._access.apply(command, context.index, context.wall_ms)

@@ -14,7 +14,7 @@ Invariants (safety rule 36, replicated permissions):
 from __future__ import annotations
 
 import hmac
-from collections.abc import Mapping
+from collections.abc import Generator, Mapping
 from dataclasses import dataclass, field, replace
 from hashlib import blake2b, sha256
 from typing import TYPE_CHECKING, Final, TypeAlias
@@ -35,6 +35,7 @@ if TYPE_CHECKING:
 MAX_TOKENS: Final = 10_000
 MAX_NAME_BYTES: Final = 128
 MAX_FORMER: Final = 8
+STEP_TOKENS: Final = 256  # the expired tokens that are deleted in one step
 NO_SECRET: Final = b""
 """The stored digest of a certificate token, which has no secret.
 
@@ -190,8 +191,8 @@ class AuthSession:
     def __init__(self, txn: lmdb.Transaction[bytes], tree: Tree, before: AuthState) -> None:
         self._txn, self._tree, self.state = txn, tree, before
 
-    def apply(self, command: Command, index: int, wall_ms: int) -> Result:
-        """Applies an `AuthChange`. An invalid payload returns INVALID instead of raising an exception."""
+    def apply(self, command: Command, index: int, wall_ms: int) -> Generator[None, None, Result]:
+        """Applies an `AuthChange` in steps. An invalid payload returns INVALID instead of raising an exception."""
         try:
             change = _change_decoder.decode(command.payload)
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
@@ -203,14 +204,14 @@ class AuthSession:
         if command.by != MEMBER and not (state.on and state.numbers[command.by].rights.admin):
             return Result(Status.FORBIDDEN, 0)
         if isinstance(change, IssueToken):
-            return self._issue(change, wall_ms)
+            return (yield from self._issue(change, wall_ms))
         if isinstance(change, RevokeToken):
             if change.name not in state.tokens:
                 return Result(Status.NOT_FOUND, 0)
             self._revoke(change.name)
             return Result(Status.OK, 0)
         if change.issue is not None:
-            issued = self._issue(msgspec.structs.replace(change.issue, replace=True), wall_ms)
+            issued = yield from self._issue(msgspec.structs.replace(change.issue, replace=True), wall_ms)
             if issued.status not in (Status.CREATED, Status.OK):
                 return issued
         if change.on != self.state.on:
@@ -218,9 +219,11 @@ class AuthSession:
             self._write_metadata()
         return Result(Status.OK, 0)
 
-    def _issue(self, issue: IssueToken, wall_ms: int) -> Result:
-        for token in [token for token in self.state.tokens.values() if _is_expired(token, wall_ms)]:
-            self._revoke(token.name)
+    def _issue(self, issue: IssueToken, wall_ms: int) -> Generator[None, None, Result]:
+        expired = [token.name for token in self.state.tokens.values() if _is_expired(token, wall_ms)]
+        for start in range(0, len(expired), STEP_TOKENS):
+            self._revoke(*expired[start : start + STEP_TOKENS])
+            yield
         existing, former = self.state.tokens.get(issue.name), tuple[int, ...]()
         if existing is not None:
             is_identical = existing.digest == issue.digest and existing.rights == issue.rights
@@ -242,16 +245,18 @@ class AuthSession:
         self._write_metadata()
         return _token_result(Status.CREATED, number)
 
-    def _revoke(self, name: str) -> None:
-        state, key = self.state, _TOKENS + name.encode()
-        data = state_records.read(self._txn, self._tree, key)
-        if data is None:
-            raise damaged(state_records.STATE, key, "is missing")
-        self._txn.delete(key, db=self._tree)
-        tokens, numbers = dict(state.tokens), dict(state.numbers)
-        revoked = tokens.pop(name)
-        del numbers[revoked.number]
-        digest, former = (state.digest - _digest(data)) % _MODULUS, state.former.difference(revoked.former)
+    def _revoke(self, *names: str) -> None:
+        state = self.state
+        tokens, numbers, digest = dict(state.tokens), dict(state.numbers), state.digest
+        for name in names:
+            key = _TOKENS + name.encode()
+            data = state_records.read(self._txn, self._tree, key)
+            if data is None:
+                raise damaged(state_records.STATE, key, "is missing")
+            self._txn.delete(key, db=self._tree)
+            del numbers[tokens.pop(name).number]
+            digest = (digest - _digest(data)) % _MODULUS
+        former = state.former.difference(number for name in names for number in state.tokens[name].former)
         self.state = replace(state, digest=digest, tokens=tokens, numbers=numbers, former=former)
 
     def _write_metadata(self) -> None:

@@ -15,6 +15,7 @@ from oarlock.api.admin.tokens import TokenAdmin
 from oarlock.api.http.limits import Limits
 from oarlock.machine import auth as access
 from oarlock.runtime.auth_gate import ALONE_SECONDS
+from oarlock.runtime.sharing.usage import RequestUsage
 from oarlock.service import auth
 from oarlock.service.auth import CLUSTER
 from oarlock.wire.auth_models import AuthRequest, TokenRequest
@@ -36,7 +37,7 @@ def cluster(request: pytest.FixtureRequest) -> Iterator[ScriptedCluster]:
 def issue(cluster: ScriptedCluster, name: str, **fields: Any) -> str:
     """Returns the Authorization header of a new token, once every member has applied it."""
     request = TokenRequest(name=name, **(ALL | fields))
-    made = cluster.on(cluster.leader, lambda node: TokenAdmin(node, Limits()).issue(request, CLUSTER))
+    made = cluster.on(cluster.leader, lambda node: TokenAdmin(node, Limits()).issue(request, CLUSTER, RequestUsage()))
     cluster.sleep(0.2)
     return f"Bearer {made.token}"
 

@@ -13,7 +13,7 @@ from oarlock.kv import KvMachine, encode_put
 from oarlock.kv.commands import Enter, GrantLease, PutKey, Txn, encode
 from oarlock.kv.commands import RevokeLease as RevokeLease
 from oarlock.machine import Batch, Command, Result, Status, encode_batch
-from oarlock.machine.auth import AuthChange, IssueToken, RevokeToken, SwitchAuth, digest_of, encode_change
+from oarlock.machine.auth import STEP_TOKENS, AuthChange, IssueToken, RevokeToken, SwitchAuth, digest_of, encode_change
 from oarlock.machine.command import ANYBODY, MEMBER
 from oarlock.machine.permissions import Permissions
 
@@ -136,6 +136,16 @@ def test_number_of_tokens_is_limited_and_expired_tokens_free_slots(kv: Driver, m
     assert change(kv, one_more).status == Status.TOO_MANY_TOKENS
     assert change(kv, one_more, wall_ms=WALL_MS + 1000).status == Status.CREATED
     assert set(kv.environment.access.tokens) == {"t0", "more"}
+
+
+def test_more_expired_tokens_than_one_step_deletes(kv: Driver) -> None:
+    expiring = [IssueToken(f"t{n}", bytes(32), Permissions(), 1000, replace=True) for n in range(STEP_TOKENS + 1)]
+    kv.commands(*[Command(encode_change(token), by=MEMBER, of_access=True) for token in expiring * 2])
+    assert len(kv.environment.access.former) == len(expiring)
+    change(kv, IssueToken("next", bytes(32), Permissions()), wall_ms=WALL_MS + 1000)
+    access = kv.environment.access
+    kv.reopen()
+    assert (set(access.tokens), access) == ({"next"}, kv.environment.access)
 
 
 def test_authentication_state_survives_reopening(kv: Driver) -> None:

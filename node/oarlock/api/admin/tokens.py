@@ -8,13 +8,14 @@ from __future__ import annotations
 
 import datetime
 from collections.abc import Callable
-from typing import TypeAlias
+from typing import Final, TypeAlias
 
 from fastapi import FastAPI
 from fastapi.responses import Response
 from starlette.requests import Request
 
 from oarlock.api.framework.app_factory import json_response, with_timeout
+from oarlock.api.http.asgi import CACHE_CONTROL, usage_of
 from oarlock.api.http.errors import ApiError
 from oarlock.api.http.limits import Limits
 from oarlock.api.routing.base_app import CALLER_KEY
@@ -32,9 +33,12 @@ from oarlock.machine.auth import (
 from oarlock.machine.command import Command
 from oarlock.machine.permissions import Permissions
 from oarlock.runtime.node import Node
+from oarlock.runtime.sharing.memory import out_of_memory
+from oarlock.runtime.sharing.usage import RequestUsage
 from oarlock.service.auth import ANONYMOUS, CLUSTER, Caller, audit
 from oarlock.service.consensus import check_version
 from oarlock.service.errors import error_for
+from oarlock.service.long_operations import share_loop
 from oarlock.wire.auth_models import (
     AuthRequest,
     AuthResponse,
@@ -48,6 +52,8 @@ from oarlock.wire.token import generate_client_token
 
 CommonHeaders: TypeAlias = Callable[[], dict[str, str]]
 
+TOKENS_PER_WRITE_STEP: Final = 200  # Applying a new token takes longer the more tokens exist.
+
 TOKEN_TAGS = {
     "Authentication": "Manage the tokens that clients authenticate with. On the client port, these operations require"
     " an administrator's token, and work only while authentication is enabled."
@@ -58,13 +64,14 @@ class TokenAdmin:
     def __init__(self, node: Node, limits: Limits) -> None:
         self._node, self._limits = node, limits
 
-    async def issue(self, request: TokenRequest, caller: Caller) -> TokenResponse:
+    async def issue(self, request: TokenRequest, caller: Caller, usage: RequestUsage) -> TokenResponse:
         ttl_ms = int(request.ttl_seconds * 1000) if request.ttl_seconds is not None else 0
         sha256 = NO_SECRET.hex() if request.certificate else request.sha256
         issue, secret = _build_issue_command(
             request.name, sha256, _parse_permissions(request), ttl_ms, replace=request.replace
         )
-        result = await self._commit_change(issue, caller)
+        usage.write_steps += len(self._node.auth.state.tokens) // TOKENS_PER_WRITE_STEP
+        result = await self._commit_change(issue, caller, usage)
         if result.status not in (Status.CREATED, Status.OK):
             raise error_for(result)
         kind = {"certificate": True} if request.certificate else {}
@@ -86,10 +93,20 @@ class TokenAdmin:
             raise error_for(result)
         audit(self._node, caller, "token_revoked", token=name)
 
-    async def listed(self) -> TokensResponse:
+    async def listed(self, usage: RequestUsage) -> bytes:
+        """Returns a `TokensResponse` as JSON, which is encoded in steps (safety rule 53, fair sharing)."""
         await with_timeout(self._node.read(), self._limits.request_seconds, "the read", changes=False)
-        tokens = self._node.environment.access.tokens
-        return TokensResponse(tokens=[_token_model(tokens[name]) for name in sorted(tokens)])
+        await share_loop(self._node.scheduler, usage)
+        tokens, parts = self._node.environment.access.tokens, []
+        try:
+            for name in sorted(tokens):
+                parts.append(_token_model(tokens[name]).model_dump_json().encode())
+                if not usage.reserve(2 * len(parts[-1])):  # Joining the parts copies them.
+                    raise out_of_memory()
+                await share_loop(self._node.scheduler, usage)
+            return b'{"tokens":[%s]}' % b",".join(parts)
+        finally:
+            usage.release()
 
     async def switch_auth(self, request: AuthRequest) -> AuthResponse:
         """Enables or disables authentication.
@@ -106,11 +123,12 @@ class TokenAdmin:
         audit(self._node, caller, action, **({"token": request.name} if issue else {}))
         return AuthResponse(enabled=request.enabled, token=secret)
 
-    async def _commit_change(self, change: AuthChange, caller: Caller) -> Result:
+    async def _commit_change(self, change: AuthChange, caller: Caller, usage: RequestUsage | None = None) -> Result:
+        """A change without `usage`, such as a revocation, does not wait for admission."""
         check_version(self._node)
         command = Command(encode_change(change), by=caller.number, of_access=True)
         seconds = self._limits.request_seconds
-        return await with_timeout(self._node.propose_command(command, grows=False), seconds, "the change")
+        return await with_timeout(self._node.propose_command(command, grows=False, usage=usage), seconds, "the change")
 
 
 _PERMISSION_FIELDS = set(PermissionsModel.model_fields)
@@ -131,7 +149,7 @@ def add_token_routes(
     async def issue(body: TokenRequest, request: Request) -> Response:
         """Creates a client token with the given permissions. The secret is returned only in this response, and cannot
         be retrieved later."""
-        token = await tokens.issue(body, caller_of(request))
+        token = await tokens.issue(body, caller_of(request), usage_of(request.scope))
         response = json_response(token, common())
         response.status_code = 201
         return response
@@ -140,7 +158,8 @@ def add_token_routes(
     async def listed(request: Request) -> Response:
         """Returns the name, permissions, expiration time and SHA-256 digest of every client token."""
         caller_of(request)
-        return json_response(await tokens.listed(), common())
+        body = await tokens.listed(usage_of(request.scope))
+        return Response(body, 200, {**common(), "cache-control": CACHE_CONTROL}, "application/json")
 
     @app.delete(f"{prefix}/tokens/{{name}}", tags=["Authentication"], summary="Revoke a token", status_code=204)
     async def revoke(name: str, request: Request) -> Response:
