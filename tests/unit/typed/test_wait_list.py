@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import asyncio
+
 import pytest
 
 from oarlock.machine.execution import ALL_TICKETS, NEVER_MS, Ticket
+from oarlock.runtime.execution.tickets import MAX_WOKEN, Tickets
 from oarlock.typed.execution import wait_list
 from oarlock.typed.execution.wait_list import CLOCK_MS, RETURN_MS, SWEEP_MS, Waiter, WaitList
 from oarlock.typed.rows.reads import RecordingRows
@@ -98,3 +101,24 @@ def test_number_of_waiters_is_limited(world, monkeypatch):
     monkeypatch.setattr(wait_list, "MAX_WAITERS", 3)
     world.wait(4, B)
     assert len(world.waits) == 3
+
+
+@pytest.mark.parametrize("by_change", [True, False])
+def test_many_waiters_are_woken_in_several_calls(by_change):
+    world, numbers = World(), list(range(1, wait_list.MAX_EXAMINED + 2))
+    for number in numbers:
+        world.wait(number, A + b"%d" % number)
+        if by_change:
+            world.write(A + b"%d" % number, b"1")
+    if not by_change:
+        world.waits.wake_all()
+    assert (world.woken(), world.waits.wake_ms(), world.woken()) == (numbers[:-1], 0, numbers[-1:])
+
+
+async def test_a_member_resubmits_many_commands_over_several_iterations():
+    tickets = Tickets(asyncio.get_running_loop(), 1, lambda number: None)
+    wakeups = [tickets.renew(tickets.open()) for _ in range(2 * MAX_WOKEN + 1)]
+    tickets.wake_all()
+    tickets.wake_all()
+    assert sum(wakeup.done() for wakeup in wakeups) == MAX_WOKEN
+    await asyncio.wait_for(asyncio.gather(*wakeups), 10)

@@ -11,10 +11,12 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterable
+from itertools import islice
 
 from oarlock.runtime.errors import overloaded
 
 MAX_WAITING = 10_000  # See safety rule 33 (bounded resources).
+MAX_WOKEN = 64  # in one event loop iteration, because each woken command is then submitted again
 
 
 class Tickets:
@@ -26,6 +28,7 @@ class Tickets:
     def __init__(self, loop: asyncio.AbstractEventLoop, first_number: int, on_canceled: Callable[[int], None]) -> None:
         self._loop, self._next, self._on_canceled = loop, first_number, on_canceled
         self._woken: dict[int, asyncio.Future[None]] = {}
+        self._due: dict[asyncio.Future[None], None] = {}  # the futures to complete in later iterations, in order
 
     def __len__(self) -> int:
         return len(self._woken)
@@ -55,10 +58,18 @@ class Tickets:
             self._on_canceled(number)
 
     def wake(self, numbers: Iterable[int]) -> None:
-        for number in numbers:
-            future = self._woken.get(number)
-            if future is not None and not future.done():
+        is_scheduled = bool(self._due)
+        self._due.update({self._woken[number]: None for number in numbers if number in self._woken})
+        if not is_scheduled:
+            self._wake_due()
+
+    def _wake_due(self) -> None:
+        for future in list(islice(self._due, MAX_WOKEN)):
+            del self._due[future]
+            if not future.done():
                 future.set_result(None)
+        if self._due:
+            self._loop.call_soon(self._wake_due)
 
     def wake_all(self) -> None:
         self.wake(self._woken)

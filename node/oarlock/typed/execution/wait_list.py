@@ -12,6 +12,7 @@ from __future__ import annotations
 from bisect import bisect_left, insort
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass, field
+from itertools import islice
 from typing import Final, NamedTuple
 
 from oarlock.machine.execution import ALL_TICKETS, NEVER_MS, Ticket
@@ -24,6 +25,7 @@ RETURN_MS: Final = 250  # If a woken command is not submitted again within this 
 CLOCK_MS: Final = 250  # the interval at which commands that have read the time are woken
 CLOCK_MS_PER_WAITER: Final = 5  # This lengthens the interval, so that many such commands do not saturate the leader.
 SWEEP_MS: Final = 5000
+MAX_EXAMINED: Final = 512  # the reads that one call to `wakes` repeats, and the waiters that it wakes unconditionally
 
 
 class Waiter(NamedTuple):
@@ -140,14 +142,18 @@ class WaitList:
     def wakes(self, source: RowSource, time_ms: int) -> list[Ticket]:
         """Returns the waiting commands that should run again, and removes them from the list.
 
-        `source` must include the changes of every command that has been executed so far.
+        `source` must include the changes of every command that has been executed so far. If more commands may have
+        to be woken, `wake_ms` returns 0 afterward.
         """
         self._expire(time_ms)
-        woken, self._due = [ticket for ticket in self._due if ticket in self._waiters], []
+        woken = [ticket for ticket in self._due[:MAX_EXAMINED] if ticket in self._waiters]
+        del self._due[:MAX_EXAMINED]
         for ticket in woken:
             self.remove(ticket)
-        changed = [group for group in self._suspect if group.queue and not group.busy and not group.read.holds(source)]
-        self._suspect = {}
+        examined = list(islice(self._suspect, MAX_EXAMINED))
+        changed = [group for group in examined if group.queue and not group.busy and not group.read.holds(source)]
+        for group in examined:
+            del self._suspect[group]
         is_changed = set(changed)
         for group in sorted(changed, key=lambda group: group.queue[0]):
             if group.busy or not group.queue:
