@@ -67,7 +67,7 @@ endif
 rotation: ## Print the simulation seeds and the Kubernetes scenario that CI runs for this commit, or for ROTATION=N
 	@$(PYTHON) -m tools.ci.rotation
 
-test-long: .venv/ready ## Run long tests and record their results in the manual: PART=e2e|chaos|alerts|etcd|kubernetes|large-store|mutants, or PART=soak HOURS=N
+test-long: .venv/ready ## Run long tests and record their results in the manual: PART=e2e|chaos|alerts|etcd|kubernetes|large-store|limits|mutants, or PART=soak HOURS=N
 	@$(BIN)/python -m tools.ci.long $(PART) $(HOURS) $(if $(FIXED),--fixed)
 
 SEEDS ?= 20

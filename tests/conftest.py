@@ -5,6 +5,8 @@
     ci      also `slow`, and one long chaos test   `pytest DIRECTORY` and `pytest FILE`
     long    all                                    `pytest FILE::TEST`
 
+The long tests in subdirectories of tests/chaos are not part of the rotation.
+
 Collecting tests must not install, build or start anything. Such work belongs in a fixture or in `tools/ci/tiers.py`.
 """
 
@@ -66,7 +68,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
             )
     markers = OMITTED_MARKERS[level(config)]
     omitted = {item for item in items if any(map(item.get_closest_marker, markers))}
-    if level(config) == "ci" and (rotating := [item for item in long if CHAOS in item.path.parents]):
+    if level(config) == "ci" and (rotating := [item for item in long if item.path.parent == CHAOS]):
         omitted.remove(rotating[rotation.number() % len(rotating)])
     config.hook.pytest_deselected(items=[item for item in items if item in omitted])
     items[:] = [item for item in items if item not in omitted]

@@ -34,6 +34,7 @@ Each result applies only to the commit that it names. `git log COMMIT..` lists w
   injection, a migration from etcd, and a load test of one hour.
 * **large-store** gives three voters 5 GB of data and 1 GiB of memory each. Under load, it kills the leader, replaces a
   member and takes a backup, which it restores after deleting the cluster.
+* **limits** takes real members to the documented limits, such as 100,000 leases, while another client is served.
 * **mutants** introduces known bugs into the sources, one at a time, and checks that the tests detect each of them.
 * **soak** runs complete clusters in the simulator, with new random faults in each run.
 

@@ -147,10 +147,12 @@ class Client:
 
 
 @contextlib.asynccontextmanager
-async def connect(port: int, window: int = MAX_WINDOW) -> AsyncIterator[Client]:
+async def connect(port: int, window: int = MAX_WINDOW, source: str = "") -> AsyncIterator[Client]:
     """Connects to a port on loopback, and completes the exchange of settings."""
     with socket.socket() as connection:
         connection.setblocking(False)
+        if source:
+            connection.bind((source, 0))
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         await asyncio.get_running_loop().sock_connect(connection, ("127.0.0.1", port))
         client = Client(connection, window)

@@ -55,7 +55,7 @@ KUBERNETES = {  # Each of these files tests a Kubernetes whose store is Oarlock.
 KUBERNETES_PACKAGES = tiers.ROOT / "tests/etcd/kubernetes/integration.toml"
 PERMISSIONS_CHECK = "rights"  # This step reads the audit logs of all e2e scenarios, and is not counted as one of them.
 IN_BACKGROUND = ("one hour",)  # These scenarios mostly wait, so they run while the others do.
-PARTS = ("e2e", "chaos", "alerts", "etcd", "kubernetes", "large-store", "mutants", "soak")
+PARTS = ("e2e", "chaos", "alerts", "etcd", "kubernetes", "large-store", "limits", "mutants", "soak")
 ETCD_WORKERS = str(2 * int(tiers.CORES))  # With more, the tests that have tight time limits lack processor time.
 
 
@@ -71,6 +71,9 @@ def scenarios(part: str, hours: float, earlier: Mapping[str, Result]) -> Scenari
         return {name: partial(pytest, part, name, file) for name, file in files.items()}
     if part == "large-store":
         return {"three voters": large_store}
+    if part == "limits":
+        paths = sorted((tiers.ROOT / "tests/chaos/limits").glob("test_*.py"))
+        return {path.stem.removeprefix("test_"): partial(limits, path) for path in paths}
     if part == "alerts":
         return {"every alert": alerts}
     if part == "etcd":
@@ -250,6 +253,11 @@ def large_store() -> Result:
     sizes = {"OARLOCK_TEST_STORE_GB": "5", "OARLOCK_TEST_MEMORY_MIB": "1024"}
     result = pytest("large-store", "three voters", "tests/chaos/large_store.py", **sizes)
     return {**result, "counts": {"GB of data": int(sizes["OARLOCK_TEST_STORE_GB"])}}
+
+
+def limits(path: pathlib.Path) -> Result:
+    result = pytest("limits", path.stem, str(path))
+    return {**result, "counts": {"tests passed": len(result["tests"])}}
 
 
 def etcd_scenarios() -> dict[str, tuple[str, ...]]:
