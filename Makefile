@@ -94,9 +94,9 @@ kube-plan:
 kube-clean: ## Remove everything that `make kube` left on this host
 	@$(PYTHON) -m tools.kube.footprint clean
 
-bench: .venv/ready ## Benchmark Oarlock and etcd, and update docs/concepts/performance.md (under an hour; requires an idle host)
+bench: .venv/ready ## Benchmark Oarlock and etcd, and update docs/concepts/performance.md (about an hour; requires root and an idle host)
 	@$(BIN)/python -m tools.ci.run --prepare bench
-	@status=0; $(BIN)/python -m benchmarks || status=1; for part in etcd_api coordination machines; do \
+	@status=0; $(BIN)/python -m benchmarks || status=1; for part in etcd_api coordination machines noisy_clients; do \
 	  $(BIN)/python -m benchmarks.$$part --write docs/concepts/performance.md || status=1; done; exit $$status
 
 GB ?= 3

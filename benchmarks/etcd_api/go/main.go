@@ -3,7 +3,8 @@
 //	load WORKLOAD [FLAG...]
 //
 // A measurement prints its rate per second and its p99 latency in milliseconds, which is 0 if it was not measured. If a
-// request fails or returns a wrong result, the program exits with status 1.
+// request fails or returns a wrong result, the program exits with status 1. The quiet and noisy clients instead
+// report their errors as JSON.
 package main
 
 import (
@@ -32,6 +33,8 @@ var (
 	pageSize    = flag.Int64("page-size", 500, "the number of values in a page of list")
 	caFile      = flag.String("cacert", "", "the CA certificate of kube-apiserver")
 	token       = flag.String("authorization", "", "the Authorization header for kube-apiserver")
+	source      = flag.String("source", "127.0.0.1", "the local IP address of a quiet or noisy client")
+	readRate    = flag.Int("read-rate", 0, "the bytes per second that a noisy client reads from a connection, or 0 for no limit")
 )
 
 var workloads = map[string]func(){
@@ -51,6 +54,13 @@ var workloads = map[string]func(){
 	"object-traffic":    objectTraffic,
 	"compact":           compact,
 	"defragment":        defragment,
+
+	"quiet":          quiet,
+	"noisy-lists":    noisyLists,
+	"noisy-puts":     noisyPuts,
+	"noisy-bulk":     noisyBulk,
+	"noisy-nested":   noisyNested,
+	"noisy-watchers": noisyWatchers,
 }
 
 func main() {

@@ -1,0 +1,93 @@
+"""Runs the three members of each system under memory limits.
+
+Each member of this checkout has 1 GiB. The members of the other systems share a limit that only protects the host.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import os
+import pathlib
+import shutil
+import subprocess
+from collections.abc import AsyncIterator, Mapping
+
+from benchmarks import programs
+from benchmarks.harness.clusters import DATA, NAMES, Etcd, Oarlock, System, compile_sources, python, running
+from benchmarks.large_store.systems import CHECKOUT, ETCD, LOOP_TIMER, TITLES
+from tests.chaos.memory_limits import MemoryLimit, memory_limit
+from tests.support import releases
+from tests.support.process_cluster import MemberProcess, ProcessCluster
+from tools.cache import made_once
+
+MEMBERS = NAMES[:3]
+MEMBER_BYTES = 1 << 30
+SHARE_OF_HOST = 0.65
+
+
+class LimitedEtcd(Etcd):
+    def __init__(self, limit: MemoryLimit, root: pathlib.Path, members: int) -> None:
+        super().__init__(programs.Program(TITLES[ETCD], programs.build()), root, members)
+        self._limit = limit
+
+    def start(self, name: str) -> None:
+        super().start(name)
+        (self._limit.group / "cgroup.procs").write_text(str(self.pid(name)))
+
+
+class _ClusterWithCommands(ProcessCluster):
+    """Starts each member with its own command for Python."""
+
+    commands: Mapping[str, list[str]]
+
+    def add(self, name: str) -> MemberProcess:
+        self.python = self.commands[name]
+        return super().add(name)
+
+
+class LimitedOarlock(Oarlock):
+    def __init__(self, commands: Mapping[str, list[str]], root: pathlib.Path, members: int) -> None:
+        super().__init__(root, members)
+        self.cluster = cluster = _ClusterWithCommands(root, self.cluster.options)
+        cluster.commands = commands
+
+
+def iterations_file(logs: pathlib.Path, member: str) -> pathlib.Path:
+    return logs / f"{member}.iterations"
+
+
+@contextlib.asynccontextmanager
+async def limited_cluster(name: str, logs: pathlib.Path) -> AsyncIterator[System]:
+    """Runs `CHECKOUT`, `ETCD` or the Oarlock of a commit. The members' logs and long iterations are kept in `logs`."""
+    async with contextlib.AsyncExitStack() as stack:
+        if name == CHECKOUT:
+            limits = {member: stack.enter_context(memory_limit(member, MEMBER_BYTES)) for member in MEMBERS}
+        else:
+            host_bytes = os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES")
+            limits = dict.fromkeys(MEMBERS, stack.enter_context(memory_limit("all", int(SHARE_OF_HOST * host_bytes))))
+        if name == ETCD:
+            system = await stack.enter_async_context(running(functools.partial(LimitedEtcd, limits[MEMBERS[0]])))
+        else:
+            commands = {
+                member: [*limit.wrapper, *_python(name), str(LOOP_TIMER), str(iterations_file(logs, member))]
+                for member, limit in limits.items()
+            }
+            system = await stack.enter_async_context(running(functools.partial(LimitedOarlock, commands)))
+        for member in MEMBERS:
+            stack.callback(shutil.copy, system.directory(member).with_suffix(".log"), logs)
+        yield system
+
+
+@functools.cache
+def _python(name: str) -> tuple[str, ...]:
+    if name == CHECKOUT:
+        compile_sources()
+        return python()
+    sources = DATA / f"release-{name}"
+    with made_once(sources) as partial:
+        if partial:
+            releases.extract(name, partial, "node")
+            subprocess.run([*python(), "-m", "compileall", "-q", partial], check=True)
+    *environment, interpreter = python()  # The command ends with `env VARIABLE... INTERPRETER`.
+    return (*environment, f"PYTHONPATH={sources}/node", interpreter)
