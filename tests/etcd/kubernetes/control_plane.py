@@ -12,7 +12,7 @@ import asyncio
 import contextlib
 import ssl
 from collections.abc import AsyncIterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
@@ -22,6 +22,7 @@ from tests.etcd import real_etcd
 from tests.support.client_certificates import new_ca
 from tests.support.process_cluster import ProcessCluster, cluster
 
+from oarlock.cli.commands.dev_ca import DevCa
 from oarlock.tls import TlsFiles
 
 MEMBERS = ("a", "b", "c")
@@ -35,7 +36,12 @@ class OarlockStore:
 
     cluster: ProcessCluster
     server_ca: Path
+    client_ca: DevCa
     client: TlsFiles
+
+    def as_client(self, name: str) -> OarlockStore:
+        """Returns this store with a new client certificate, whose common name is `name`."""
+        return replace(self, client=self.client_ca.issue(name, ["client.test"]))
 
     @property
     def flags(self) -> list[str]:
@@ -46,17 +52,23 @@ class OarlockStore:
 
 
 @contextlib.asynccontextmanager
-async def oarlock_store(root: Path, *options: str) -> AsyncIterator[OarlockStore]:
+async def oarlock_store(root: Path, *options: str, keeps_all_revisions: bool = True) -> AsyncIterator[OarlockStore]:
     """Runs an empty store as docs/guides/kubernetes-store.md describes it, with these further options of `serve`."""
     directory = root / "oarlock"
     directory.mkdir(parents=True)
     own = new_ca(directory / "members").issue("member", ["127.0.0.1"])
-    client = new_ca(directory / "clients").issue("kube-apiserver-etcd-client", ["client.test"])
+    client_ca = new_ca(directory / "clients")
+    client = client_ca.issue("kube-apiserver-etcd-client", ["client.test"])
     settings = ["--tls-cert", own.certificate, "--tls-key", own.key, "--tls-ca", own.authority]
-    settings += ["--tls-client-ca", client.authority, "--keep-revisions", "all", *options]
+    settings += [
+        "--tls-client-ca",
+        client.authority,
+        *(["--keep-revisions=all"] if keeps_all_revisions else []),
+        *options,
+    ]
     async with cluster(directory, *MEMBERS, options=map(str, settings), ca_file=own.authority) as running:
         await serving_etcd_api(running)
-        yield OarlockStore(running, own.authority, client)
+        yield OarlockStore(running, own.authority, client_ca, client)
 
 
 async def serving_etcd_api(running: ProcessCluster) -> None:
