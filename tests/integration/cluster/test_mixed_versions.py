@@ -13,7 +13,7 @@ import httpx
 import pytest
 from tests.support.etcd_client import EtcdClient
 from tests.support.load.generator import Load
-from tests.support.process_cluster import ProcessCluster, cluster
+from tests.support.process_cluster import OARLOCK, ProcessCluster, cluster
 from tests.support.releases import RELEASED, V0_2_0, V0_3_0, python
 from tests.support.waiting import async_wait_until
 
@@ -236,3 +236,26 @@ async def test_a_held_upgrade_can_be_undone_and_then_made_final(tmp_path: pathli
             await change(running, name, [sys.executable])
         await async_wait_until(lambda: versions_are(KvMachine.version, 0))
         await write_and_read_all("final")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("release", HIGHEST_CLUSTER_VERSION)
+async def test_a_backup_of_each_release_is_restored(tmp_path: pathlib.Path, release: str) -> None:
+    values, backup = {"small": b"1", "large": bytes(range(256)) * 1000}, tmp_path / "backup"
+    for name in ("old", "new"):
+        (tmp_path / name).mkdir()
+    async with cluster(tmp_path / "old", "a", python=python(release, tmp_path / "sources")) as running:
+        url = running.members["a"].client_url
+        for key, value in values.items():
+            (await running.http.put(f"{url}/v1/kv/{key}", content=value)).raise_for_status()
+        backup.write_bytes((await running.http.get(f"{url}/v1/snapshot")).raise_for_status().content)
+    running = ProcessCluster(tmp_path / "new")
+    try:
+        member = running.add("a")
+        await running.answering("a")
+        options = ["--peer", member.peer_url, "--token-file", running.token_file, "--min-voters", "1"]
+        restore = await asyncio.create_subprocess_exec(*OARLOCK, "cluster", "bootstrap", "--from", backup, *options)
+        assert await restore.wait() == 0
+        assert {key: (await running.http.get(f"{member.client_url}/v1/kv/{key}")).content for key in values} == values
+    finally:
+        await running.close()
