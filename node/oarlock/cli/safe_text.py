@@ -64,6 +64,13 @@ def number(value: float) -> str:
     return json.dumps(value).removesuffix(".0")
 
 
+def format_size(size_bytes: float) -> str:
+    for unit, shift in (("TiB", 40), ("GiB", 30), ("MiB", 20), ("KiB", 10)):
+        if size_bytes >= 1 << shift:
+            return f"{size_bytes / (1 << shift):.1f} {unit}"
+    return f"{size_bytes:.0f} B"
+
+
 def words(names: Iterable[str]) -> str:
     """Joins names with spaces. Adds shell quotes to a name that is empty or contains a space or a single quote."""
     return " ".join(shlex.quote(name) if not name or {" ", "'"} & set(name) else name for name in map(escaped, names))

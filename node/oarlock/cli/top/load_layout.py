@@ -11,6 +11,7 @@ from typing import Final
 
 from rich.cells import cell_len, set_cell_size
 
+from oarlock.cli.safe_text import format_size
 from oarlock.cli.top.layout import Line, fitted_table, format_time
 from oarlock.stdio import printable
 from oarlock.wire.load_models import LoadRates, LoadResponse, SlowRequestReport
@@ -41,7 +42,7 @@ def _summary(load: LoadResponse) -> Iterator[Line]:
         if member.per_second is None:
             yield Line(f"{member.name} is not included: {member.failure}", "warning")
         else:
-            memory = f"{_size(member.memory_bytes or 0)} of {_size(member.memory_limit_bytes or 0)}"
+            memory = f"{format_size(member.memory_bytes or 0)} of {format_size(member.memory_limit_bytes or 0)}"
             yield Line(f"{member.name}: {_rate(member.per_second.requests)} requests/s, request memory {memory}")
 
 
@@ -49,7 +50,7 @@ def _tables(load: LoadResponse, name_width: int) -> Iterator[list[Sequence[objec
     yield [
         ("CALLER", *_RATE_COLUMNS, "MEMORY"),
         *(
-            (_name(row.caller, name_width), *_rates(row.share, row.per_second), _size(row.memory_bytes))
+            (_name(row.caller, name_width), *_rates(row.share, row.per_second), format_size(row.memory_bytes))
             for row in load.callers
         ),
     ]
@@ -89,16 +90,9 @@ def _name(name: str | None, width: int) -> str:
 
 
 def _rates(share: float, rates: LoadRates) -> Sequence[str]:
-    sizes = _size(rates.request_bytes), _size(rates.response_bytes)
+    sizes = format_size(rates.request_bytes), format_size(rates.response_bytes)
     return f"{share:.0%}", _rate(rates.requests), _rate(rates.keys), *sizes, _rate(rates.errors), _rate(rates.slow)
 
 
 def _rate(rate: float) -> str:
     return f"{rate:,.0f}" if rate >= 10 else f"{rate:.2g}"
-
-
-def _size(size: float) -> str:
-    for unit, shift in (("GiB", 30), ("MiB", 20), ("KiB", 10)):
-        if size >= 1 << shift:
-            return f"{size / (1 << shift):.1f} {unit}"
-    return f"{size:.0f} B"

@@ -8,11 +8,10 @@ from typing import Final
 
 from msgspec import UNSET
 
-from oarlock.cli.safe_text import table, text_field
+from oarlock.cli.safe_text import format_size, table, text_field
 from oarlock.wire.usage_models import UsageEntry, UsageResponse, UsageTotals
 
 _COLUMNS: Final = ("SIZE", "SHARE", "KEYS", "LIVE", "HISTORY", "CHANGES")
-_UNITS: Final = ("B", "KiB", "MiB", "GiB", "TiB")
 
 
 def usage_text(usage: UsageResponse) -> str:
@@ -37,16 +36,11 @@ def _child_rows(parent: UsageResponse | UsageEntry, indent: str, total: int) -> 
 def _row(totals: UsageTotals, name: str, total: int) -> tuple[str, ...]:
     size = totals.live_bytes + totals.history_bytes
     share = f"{size / total:.0%}" if total else "-"
-    live, history = _format_size(totals.live_bytes), _format_size(totals.history_bytes)
-    return _format_size(size), share, f"{totals.keys:,}", live, history, f"{totals.changes:,}", name
+    live, history = format_size(totals.live_bytes), format_size(totals.history_bytes)
+    return format_size(size), share, f"{totals.keys:,}", live, history, f"{totals.changes:,}", name
 
 
 def _name_of(entry: UsageEntry) -> str:
     text = "".join(name for name in (entry.prefix, entry.key) if name is not UNSET)
     encoded = "".join(name for name in (entry.prefix_b64, entry.key_b64) if name is not UNSET)
     return text_field(text.encode() or base64.b64decode(encoded))
-
-
-def _format_size(size: int) -> str:
-    power = min((size.bit_length() - 1) // 10, len(_UNITS) - 1)
-    return f"{size / 1024**power:.1f} {_UNITS[power]}" if power > 0 else f"{size} B"
