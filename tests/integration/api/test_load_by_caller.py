@@ -116,6 +116,24 @@ async def test_requests_are_attributed_to_a_name_that_only_the_load_shows(tmp_pa
                 assert "secret/" not in text
 
 
+async def test_watch_events_count_as_response_bytes_of_the_watched_prefix(tmp_path: Path) -> None:
+    async with cluster(tmp_path, "a") as running, client_of(running.members["a"]) as http:
+        with EtcdClient(running.members["a"].client_url) as etcd:
+            watch = etcd.stream("Watch")
+            watch.send(create_request={"key": b"grpc/", "range_end": b"grpc0"})
+            assert watch.receive().created
+            async with http.stream("GET", "/v1/watch?prefix=http/") as stream:
+                for key in (b"grpc/k", b"http/k"):
+                    etcd.call("Put", key=key, value=LARGE)
+                assert watch.receive().events
+                async for line in stream.aiter_lines():
+                    if "http/k" in line:
+                        break
+                rates = rates_by_prefix(await load_of(http))
+    ratios = {prefix: row["response_bytes"] / row["request_bytes"] for prefix, row in rates.items()}
+    assert ratios == pytest.approx({"grpc/": 1, "http/": 1}, rel=0.05)
+
+
 async def test_slow_requests_are_logged_with_their_cause(tmp_path: Path) -> None:
     async def slow_body() -> AsyncIterator[bytes]:
         yield LARGE
