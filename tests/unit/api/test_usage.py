@@ -67,7 +67,7 @@ async def test_scan_ends_with_an_error_line_when_the_caller_loses_access(member,
 
     monkeypatch.setattr(store_usage.LongOperation, "share_loop", enable_authentication)
     first, last = map(json.loads, (await member.client.get("/v1/usage", headers=LINES)).text.splitlines())
-    assert (first, last["code"]) == ({"scanned": 0}, "unauthenticated")
+    assert (first, last["code"]) == ({"scanned": 0}, "rights_changed")
 
 
 async def test_scan_counts_each_key_once_despite_a_compaction_and_a_snapshot_installation(member, tmp_path):
