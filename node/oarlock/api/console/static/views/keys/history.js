@@ -14,7 +14,15 @@ import { readKey } from "./store.js";
 /** @import { Page } from "../../data/pages.js" */
 
 const PAGE_SIZE = 10;
-const COLUMNS = ["Revision", "Change", "Local time", "Caller", "Value", { title: "Size", class: "number" }, { title: "Show", class: "number" }];
+const COLUMNS = [
+  "Revision",
+  "Change",
+  "Local time",
+  "Caller",
+  "Value",
+  { title: "Size", class: "number" },
+  { title: "Show", class: "number" },
+];
 /** @type {Record<string, string>} The text for each `caller_type`, if the response does not name the caller. */
 const UNNAMED_CALLERS = {
   token: "(another token)",
