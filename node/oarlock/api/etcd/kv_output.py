@@ -81,10 +81,11 @@ class Output:
             if isinstance(piece, bytes):
                 await self._write(pending, piece)
             else:
-                keys = self._rpc.usage.keys
+                usage = self._rpc.usage
+                counts = usage.keys, usage.counted_keys
                 async for items in piece.selection.pages():
                     await self._write(pending, piece.encode(items))
-                self._rpc.usage.keys = keys  # They were counted when they were measured.
+                usage.keys, usage.counted_keys = counts  # The keys were counted when they were measured.
         self._rpc.call.send_part(bytes(pending))
         return None
 

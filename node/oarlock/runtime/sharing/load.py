@@ -83,10 +83,15 @@ class LoadTable:
         row.errors += failed
         row.request_bytes += usage.request_bytes
         row.response_bytes += usage.response_bytes
-        row.keys += usage.keys
+        row.keys += usage.keys - usage.counted_keys
         if now - started_at > SLOW_SECONDS and not usage.waits_on_purpose:
             row.slow += 1
             self._report_slow(usage, method, failed, now - started_at, now)
+
+    def record_progress(self, usage: RequestUsage) -> None:
+        """Counts the keys that a scan has read so far. In a flood of scans, none may end for many seconds."""
+        self.row_of(usage.flow[1], usage.key).keys += usage.keys - usage.counted_keys
+        usage.counted_keys = usage.keys
 
     def row_of(self, caller: object, key: bytes) -> Load:
         """Returns the current row, to which a stream adds its traffic. Do not keep the row."""

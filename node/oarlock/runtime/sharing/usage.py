@@ -23,6 +23,7 @@ class RequestUsage(Struct, gc=False):
     has_grant: bool = False  # True while the request holds or awaits a `memory.Grant`
     key: bytes = b""  # the first key or prefix that the request names
     keys: int = 0  # the keys that the request has read or named
+    counted_keys: int = 0  # the part of `keys` that is already in the load table
     write_steps: int = 1  # the estimated cost of applying the request's command, in puts
     waits_on_purpose: bool = False  # True for streams, long polls and waiting locks, which are never slow
     is_prepared: bool = False  # True if the request has no task, so that it waits only for admission and for Raft

@@ -54,6 +54,7 @@ class PinnedReader(LongOperation):
         super().__init__(node.scheduler, usage, disconnect)
         self._pin, self._outlasts_pin = pin, outlasts_pin
         self.cold_reads = node.cold_reads
+        self.load = node.load
         self.sorted_bytes = self._read_bytes = 0
         self._has_read = False
 
@@ -119,6 +120,8 @@ class View(NamedTuple):
                 raise revision_error(error) from None
             if reader.may_keep(page.items):
                 reader.usage.keys += page.count
+                if page.more:
+                    reader.load.record_progress(reader.usage)
                 return page
             del page
             await reader.wait_for_memory()

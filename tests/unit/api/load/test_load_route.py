@@ -7,6 +7,7 @@ from pathlib import Path
 from time import perf_counter
 
 import pytest
+from tests.support.etcd_kv import KvCaller
 from tests.support.in_process_member import running_member
 
 from oarlock.api.load.rows import MAX_CALLERS, MAX_PREFIXES
@@ -20,6 +21,7 @@ async def test_load_needs_an_administrator_and_recent_leader_contact(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Tests safety rule 36 (replicated permissions)."""
+    monkeypatch.setattr("oarlock.service.auth.CACHE_SECONDS", -1)
     async with running_member(tmp_path) as member:
         admin = (await member.peer.post("/admin/access", json={"enabled": True})).json()["token"]
         reader = (await member.peer.post("/admin/tokens", json={"name": "reader", "read": [""]})).json()["token"]
@@ -33,6 +35,25 @@ async def test_load_needs_an_administrator_and_recent_leader_contact(
         assert (await member.ops.get("/v1/load")).status_code == 404
         monkeypatch.setattr("oarlock.service.auth.contact_age", lambda *_: 31.0)
         assert await status(admin) == 503
+
+
+async def test_keys_of_a_list_are_counted_before_it_ends_and_only_once(tmp_path: Path) -> None:
+    async with running_member(tmp_path) as member:
+        for batch in range(30):
+            puts = [{"put": f"pods/{batch}/{number}", "value": ""} for number in range(100)]
+            (await member.client.post("/v1/txn", json={"then": puts})).raise_for_status()
+
+        def requests_and_keys() -> tuple[int, int]:
+            loads = [load for _, rows in member.node.load.periods for key, load in rows.items() if key[1] == b"pods/"]
+            return sum(load.requests for load in loads), sum(load.keys for load in loads)
+
+        listing, seen = asyncio.create_task(KvCaller(member).call("Range", key=b"pods/", range_end=b"pods0")), set()
+        while not listing.done():
+            seen.add(requests_and_keys())
+            await asyncio.sleep(0)
+        assert listing.result().count == 3000
+        assert any(keys and not requests for requests, keys in seen)
+        assert requests_and_keys() == (1, 3000)
 
 
 async def test_invalid_window_is_rejected(tmp_path: Path) -> None:
