@@ -11,7 +11,7 @@ from oarlock.kv.versions import CHANGES, VERSIONS
 from oarlock.machine import Trees, interruption
 from oarlock.machine.checksums import damaged
 
-STEP_VERSIONS: Final = 100
+STEP_VERSIONS: Final = 64
 _BYTES_PER_VERSION: Final = 16 << 10  # Copying this much of a record takes as long as handling a small version.
 _KEY_BYTES_PER_VERSION: Final = 512  # So does decoding this much of a key.
 

@@ -7,16 +7,16 @@ import json
 
 import pytest
 from examples.seats import Seats
-from tests.support.in_process_member import install, running_member
+from tests.support.in_process_member import install, running_member, until
 from tests.support.metrics import metric
 from tests.unit.service.support import stays_connected
 
+from oarlock.api.server import Listeners, Servers, bind
 from oarlock.kv import encode_compact, encode_delete, encode_put
 from oarlock.kv.version_sizes import STEP_VERSIONS
 from oarlock.service import store_usage
 from oarlock.service.consensus import Consensus
 from oarlock.service.context import RequestContext
-from oarlock.service.long_operations import Disconnected
 from oarlock.service.store_usage import StoreUsage, UsageQuery
 from oarlock.service.types import LINEARIZABLE
 from oarlock.typed import TypedMachine
@@ -37,9 +37,9 @@ async def write_keys(member):
     await asyncio.gather(*(member.node.propose(encode_put(key, b"1234")) for key in KEYS))
 
 
-async def measure(member, on_progress, disconnect=stays_connected):
+async def measure(member, on_progress):
     query = UsageQuery(b"", 2, 5, LINEARIZABLE)
-    return await StoreUsage(Consensus(member.node, 20)).measure(RequestContext(), query, disconnect, on_progress)
+    return await StoreUsage(Consensus(member.node, 20)).measure(RequestContext(), query, stays_connected, on_progress)
 
 
 async def test_deleted_prefix_is_listed_until_it_is_compacted(member):
@@ -83,12 +83,25 @@ async def test_scan_counts_each_key_once_despite_a_compaction_and_a_snapshot_ins
     assert (await measure(member, disturb)).root.totals[:2] == (len(KEYS) + 1, 10 * (len(KEYS) + 1))
 
 
-async def test_scan_stops_when_the_client_disconnects(member):
-    async def disconnects_immediately():
-        return
+async def test_scan_stops_when_the_client_closes_its_socket(member, monkeypatch):
+    is_scanning = asyncio.Event()
 
-    with pytest.raises(Disconnected):
-        await measure(member, lambda _: asyncio.sleep(0), disconnects_immediately)
+    def read_endless_store(*_):
+        is_scanning.set()
+        return [], b""
+
+    monkeypatch.setattr(store_usage, "read_sizes", read_endless_store)
+    listeners = Listeners(*(bind("127.0.0.1", 0) for _ in range(3)))
+    servers = await Servers.start(member.node, listeners)
+    try:
+        _, writer = await asyncio.open_connection(*listeners.client.getsockname())
+        writer.write(b"GET /v1/usage HTTP/1.1\r\nHost: localhost\r\n\r\n")
+        await until(member.node, is_scanning.is_set)
+        assert member.node.scheduler.is_busy
+        writer.close()
+        await until(member.node, lambda: not member.node.scheduler.is_busy)
+    finally:
+        await servers.stop()
 
 
 async def test_metrics_follow_the_store(member):

@@ -8,6 +8,7 @@ import msgspec
 from msgspec import UNSET, UnsetType
 
 from oarlock.api.http.asgi import NO_STORE, UNBUFFERED, disconnect_of
+from oarlock.api.http.connection import UNTIL_CLOSED
 from oarlock.api.http.errors import problem_body, to_problem
 from oarlock.api.http.fast_path import Response
 from oarlock.api.http.json_values import text_fields
@@ -46,6 +47,7 @@ class UsageRoutes:
             number(request.query, "limit", 1, MAX_LIMIT) or DEFAULT_LIMIT,
             freshness_of(request.query),
         )
+        request.scope[UNTIL_CLOSED] = True  # Until the member writes, a closed socket looks like a half-closed one.
         context, disconnect = request.headers.context, disconnect_of(request.receive)
         if NDJSON not in request.headers.get(b"accept", b""):
             return json_response(usage_json(await self._usage.measure(context, query, disconnect)))
