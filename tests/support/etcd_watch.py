@@ -27,6 +27,16 @@ async def iterations(count: int = 50) -> None:
         await asyncio.sleep(0)
 
 
+async def idle(node: Node) -> None:
+    """Waits until the member has done all long work that needs neither a timer nor a client."""
+    await iterations()
+    for _ in range(1000):
+        if not node.scheduler.is_busy:
+            return
+        await iterations()
+    raise AssertionError("the member keeps working")
+
+
 class WatchCall:
     """Implements `api.rpc.Call`. The client accepts `window` more bytes, and misuse is recorded in `violations`."""
 
@@ -35,6 +45,7 @@ class WatchCall:
 
     def __init__(self, adapter: EtcdAdapter, **metadata: str) -> None:
         self.metadata = {name.encode(): value.encode() for name, value in metadata.items()}
+        self._node = adapter.node
         self.listener: Any = None
         self.ended = False
         self.error: RpcError | None = None
@@ -58,7 +69,7 @@ class WatchCall:
         return await self.take()
 
     async def take(self) -> list[pb.WatchResponse]:
-        await iterations()
+        await idle(self._node)
         assert self.violations == []
         taken = self.responses.copy()
         self.responses.clear()

@@ -168,8 +168,9 @@ class MachineApp(RawApp):
         if request.headers.get(b"last-event-id"):
             freshness = Freshness(False, freshness.min_revision)
         await self.consensus.wait_until_fresh(request.headers.context, freshness)
+        context = request.headers.context
         subscription = self._live.subscribe(
-            request.headers.context.caller, call, arguments, stream, heartbeat_of(request.headers)
+            context.caller, call, arguments, stream, heartbeat_of(request.headers), context.usage.flow[1]
         )
         try:
             if (error := await stream.opened) is not None:

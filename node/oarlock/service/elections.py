@@ -96,7 +96,7 @@ class Elections:
     ) -> None:
         node, reported, progress_at = self._node, None, 0.0
         while True:
-            with self._watches.next_change(name + b"/", prefix=True) as changed:
+            with self._watches.next_change(context.usage, name + b"/", prefix=True) as changed:
                 leader, now = self._locks.holder(name), node.loop.time()
                 is_news = leader != reported or not progress_at
                 is_paused = observer.paused or self._watches.token_recheck.is_pending()

@@ -118,7 +118,7 @@ class Keys:
         await self._node.cold_reads.run(last_change, lambda: self._node.environment.reader(), key)  # Loads the pages.
         with WaitingClient(disconnect) as client:
             while not self._has_changed(key, seen_revision):
-                with self._watches.next_change(key) as changed:
+                with self._watches.next_change(context.usage, key) as changed:
                     if await client.wait(changed, deadline):
                         continue
                 if not freshness.stale:  # This member may have been cut off from the leader while it waited.

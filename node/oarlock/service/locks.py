@@ -93,7 +93,7 @@ class Locks:
                     context.took_effect = True  # The queue entry of the earlier request may still get the lock.
                     await self._resume(request, entry)
                 context.usage.waits_on_purpose = not first
-                held_at = await self._wait(request, entry, entry_revision, client, deadline, return_at, context.caller)
+                held_at = await self._wait(request, entry, entry_revision, client, deadline, return_at, context)
             except (Disconnected, RequestError, DeadlineExceeded) as error:
                 is_sent_away = isinstance(error, RequestError) and error.code == "stopping"
                 is_canceled = isinstance(error, Disconnected)
@@ -150,7 +150,7 @@ class Locks:
         client: WaitingClient,
         deadline: float,
         return_at: float,
-        caller: Caller,
+        context: RequestContext,
     ) -> int | _NotAcquired:
         """Waits for the lock. Returns the revision at which it was acquired, or the reason why it was not acquired."""
         loop = self._node.loop
@@ -161,8 +161,8 @@ class Locks:
             with self._node.environment.reader() as trees:
                 predecessor = entry_before(trees, request.name, entry)
             if predecessor is None:  # The entry is the first one, or it no longer exists.
-                return await self._confirm_hold(request, entry, client, caller)
-            with self._watches.next_change(queue_key(request.name, predecessor.lease)) as changed:
+                return await self._confirm_hold(request, entry, client, context.caller)
+            with self._watches.next_change(context.usage, queue_key(request.name, predecessor.lease)) as changed:
                 while not changed.done():
                     now = loop.time()
                     if now >= deadline:

@@ -8,12 +8,13 @@ from __future__ import annotations
 
 import asyncio
 import dataclasses
+import itertools
 from collections import Counter
 from pathlib import Path
 from random import Random
 
 import pytest
-from tests.support.etcd_watch import WatchCall, adapter_of, iterations
+from tests.support.etcd_watch import WatchCall, adapter_of, idle, iterations
 from tests.support.in_process_member import install, running_member
 from tests.support.models.etcd_watch import History, StreamChecker
 from tests.support.state_machine_driver import apply
@@ -27,8 +28,8 @@ from oarlock.kv.key_ranges import end_of_prefix
 from oarlock.machine import Batch, Command, encode_batch
 from oarlock.raft.types import Entry, EntryKind
 from oarlock.runtime.node import Node
-from oarlock.service.watch import delivery as watch_delivery
 from oarlock.service.watch import events as watch_events
+from oarlock.service.watch import fan_out, feeds, sender, topics
 
 SEEDS = range(12)
 STEPS = 500
@@ -42,20 +43,26 @@ SITUATIONS = (
 @pytest.fixture(autouse=True)
 def small_limits(monkeypatch: pytest.MonkeyPatch) -> None:
     for module, name, value in (
-        (watch_delivery, "PART_CHANGES", 8),
-        (watch_delivery, "MIN_WATCHERS_TO_MERGE", 2),
-        (watch_delivery, "MERGED_REVISIONS", 8),
-        (watch_delivery, "ITERATION_BYTES", 3 * watch_delivery.WRITE_COST_BYTES),
+        (topics, "PART_CHANGES", 8),
+        (topics, "TOPICS_PER_PREFIX", 2),
+        (topics, "RETAINED_BYTES", 20_000),
+        (fan_out, "SMALL_BRANCH", 1),
+        (fan_out, "CHILDREN_PER_TURN", 2),
+        (feeds, "SCAN_BYTES", 3000),
+        (feeds, "SCAN_PARTS", 3),
+        (feeds, "MAX_OWN_SCANS", (2, 1, 1)),
+        (sender, "MIN_WATCHERS_TO_MERGE", 3),
+        (sender, "MERGED_REVISIONS", 8),
+        (sender, "MERGED_BYTES", 300),
+        (sender, "LAGGING_MATCHES", 5),
+        (watch_events, "CACHE_BYTES", 10_000),
         (watch_events, "SLICE_CHANGES", 5),
         (watch_output, "HELD_BYTES", 700),
         (watch_output, "MAX_CONTROL_BACKLOG", 3),
-        (watch_output, "RESUMED_PER_ITERATION", 2),
+        (watch_output, "HOLDING_WATCHERS", 2),
         (watch_responses, "FRAGMENT_BYTES", 500),
         (watch_subscriber, "BATCH_REVISIONS", 4),
         (watch_subscriber, "PIECE_BYTES", 200),
-        (watch_subscriber, "UNRESERVED_BYTES", 150),
-        (watch_subscriber, "EVENT_COST_BYTES", 0),
-        (watch_subscriber, "PIECE_COST_BYTES", 0),
     ):
         monkeypatch.setattr(module, name, value)
 
@@ -209,13 +216,14 @@ class Run:
             pytest.fail("a watcher or a request made no progress")
         for client in self.clients:
             client.call.disconnect()
-        await iterations()
+        await idle(self.node)
         assert (self.node.metrics.watchers, self.node.metrics.watchers_stalled) == (0, 0)
 
 
 async def run_seed(directory: Path, seed: int, seen: Counter[str], monkeypatch: pytest.MonkeyPatch) -> None:
     async with running_member(directory / "data") as member:
         member.node.settings = dataclasses.replace(member.node.settings, watch_progress_seconds=3600)
+        member.node.scheduler.clock = itertools.count(0.0, (0.0003, 0.0001, 0.00002)[seed % 3]).__next__
         run = Run(member.node, directory, seed, seen)
 
         def recorded_stream(*arguments):

@@ -14,21 +14,19 @@ import msgspec
 import pytest
 from tests.support.in_process_member import RunningMember, running_member, until
 from tests.support.models.kv_model import Model
-from tests.unit.service.support import Client, subscribe
+from tests.unit.service.support import Client, subscribe, use_short_steps
 
 from oarlock.api.kv.responses import KeyResponse, item_json
 from oarlock.api.kv.watch_stream import PIECE_BYTES
 from oarlock.kv.commands import DeleteKeys, PutKey, Txn, encode
 from oarlock.kv.history import PART_BYTES
-from oarlock.service.watch import delivery as watch_delivery
 from oarlock.service.watch import hub as watch_hub
 from oarlock.service.watch.events import SLICE_CHANGES
 from oarlock.service.watch.hub import WatchHub
+from oarlock.service.watch.topics import PART_CHANGES
 from oarlock.service.watch.watchers import Watcher, WatchRequest
 
-COUNTS = sorted(
-    {1, 2, *(n * part + d for part in (watch_delivery.PART_CHANGES, SLICE_CHANGES) for n in (1, 2) for d in (-1, 0, 1))}
-)
+COUNTS = sorted({1, 2, *(n * part + d for part in (PART_CHANGES, SLICE_CHANGES) for n in (1, 2) for d in (-1, 0, 1))})
 VALUE_BYTES = (PIECE_BYTES - 130, PIECE_BYTES, 2 * PIECE_BYTES + 1, PART_BYTES // 2 + 1)
 MAX_TURNS = 20_000
 
@@ -99,7 +97,7 @@ class Watches:
         for _ in range(MAX_TURNS):
             await self.turn(resumes=0.5)
             before, received = received, sum(len(client.data) for _, client, _ in self.open)
-            quiet = quiet + 1 if received == before else 0
+            quiet = quiet + 1 if received == before and not self.member.node.scheduler.is_busy else 0
             if quiet == 200:
                 break
         for number, (watcher, client, begin) in enumerate(self.open):
@@ -110,13 +108,14 @@ class Watches:
             assert not differing, f"watcher {number} received wrong events for these revisions"
 
     def _wanted(self, watcher: Watcher, begin: int) -> list[Message]:
-        key, kinds = watcher.key.decode(), {"put": watcher.puts, "delete": watcher.deletes}
+        interest = watcher.interest
+        key, kinds = interest.key.decode(), {"put": interest.puts, "delete": interest.deletes}
         messages = []
         for revision, events in self.history:
             wanted = [
                 {name: value for name, value in event.items() if name != "prev" or watcher.subscriber.with_previous}
                 for event in events
-                if kinds[event["type"]] and (event["key"].startswith(key) if watcher.prefix else event["key"] == key)
+                if kinds[event["type"]] and (event["key"].startswith(key) if interest.prefix else event["key"] == key)
             ]
             if wanted and revision >= begin:
                 messages.append((revision, wanted))
@@ -183,10 +182,8 @@ async def test_watchers_receive_two_large_revisions_in_flight_correctly(
     await watches.check()
 
 
-async def test_a_slow_watcher_resumes_a_large_revision_while_a_faster_one_is_further_ahead(
-    watches: Watches, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(watch_delivery, "ITERATION_BYTES", 1)  # Each iteration of the event loop sends one piece.
+async def test_a_slow_watcher_resumes_a_large_revision_while_a_faster_one_is_further_ahead(watches: Watches) -> None:
+    use_short_steps(watches.member.node)
     fast, slow = watches.watch(), watches.watch()
     slow.paused = True
     await watches.write(puts("a/", 30 * SLICE_CHANGES, "x"))
@@ -214,7 +211,8 @@ async def test_a_watcher_that_leaves_during_a_large_message_does_not_disturb_the
 
 @pytest.mark.parametrize("size", [1, PIECE_BYTES // 2, 2 * PIECE_BYTES])
 async def test_all_watchers_are_served_even_if_one_iteration_is_not_enough(watches: Watches, size: int) -> None:
-    for _ in range(2 * watch_delivery.ITERATION_BYTES // (watch_delivery.WRITE_COST_BYTES + size) + 3):
+    use_short_steps(watches.member.node)
+    for _ in range(40):
         watches.watch()
     await watches.write(*(puts("a/", 1, letter * size) for letter in "xyz"))
     await watches.check()
@@ -222,7 +220,7 @@ async def test_all_watchers_are_served_even_if_one_iteration_is_not_enough(watch
 
 @pytest.mark.parametrize(
     "revisions",
-    [watch_delivery.PART_CHANGES // 3, watch_delivery.PART_CHANGES // 3 + 1, watch_delivery.PART_CHANGES + 1],
+    [PART_CHANGES // 3, PART_CHANGES // 3 + 1, PART_CHANGES + 1],
 )
 async def test_small_revisions_are_not_split_at_the_edge_of_a_part(watches: Watches, revisions: int) -> None:
     watches.watch()
@@ -231,7 +229,7 @@ async def test_small_revisions_are_not_split_at_the_edge_of_a_part(watches: Watc
     await watches.check()
 
 
-@pytest.mark.parametrize(("count", "size"), [(1, 2 * PIECE_BYTES), (watch_delivery.PART_CHANGES + 1, 1)])
+@pytest.mark.parametrize(("count", "size"), [(1, 2 * PIECE_BYTES), (PART_CHANGES + 1, 1)])
 async def test_a_watcher_that_times_out_before_a_large_message_resumes_with_it(
     watches: Watches, monkeypatch: pytest.MonkeyPatch, count: int, size: int
 ) -> None:

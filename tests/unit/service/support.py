@@ -5,12 +5,14 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from dataclasses import replace
+from itertools import count
 from typing import Any
 
 import msgspec
 from tests.support.in_process_member import RunningMember
 
 from oarlock.api.kv.watch_stream import WatchStream
+from oarlock.runtime.node import Node
 from oarlock.service.auth import CLUSTER, Caller
 from oarlock.service.context import RequestContext
 from oarlock.service.watch.hub import WatchHub
@@ -19,6 +21,11 @@ from oarlock.service.watch.watchers import Watcher, WatchRequest
 
 async def stays_connected() -> None:
     await asyncio.Event().wait()
+
+
+def use_short_steps(node: Node) -> None:
+    """Replaces the scheduler's clock, so that each loop iteration runs one step with two units of work."""
+    node.scheduler.clock = count(0.0, 0.0006).__next__
 
 
 async def put(store, key, value=b"v", *options, context=None):
@@ -87,5 +94,5 @@ async def write(member: RunningMember, *payloads: bytes) -> int:
 
 
 async def settled() -> None:
-    for _ in range(20):
+    for _ in range(500):
         await asyncio.sleep(0)

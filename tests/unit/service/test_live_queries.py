@@ -10,11 +10,13 @@ import pytest
 import pytest_asyncio
 from tests.support.board_machine import Board
 from tests.support.in_process_member import install, running_member, until
-from tests.support.live_board import LiveBoard, live_board
+from tests.support.live_board import LiveBoard, Recorder, live_board
+from tests.unit.service.support import use_short_steps
 
 from oarlock import Rejected
 from oarlock.api.query_stream import stream_type
 from oarlock.runtime.errors import RequestError
+from oarlock.service.auth import CLUSTER
 from oarlock.service.live import evaluator, hub
 from oarlock.typed import TypedMachine
 from oarlock.typed.rows.changed_keys import MAX_KEYS
@@ -138,7 +140,8 @@ async def test_subscriber_that_arrives_during_a_transaction_receives_its_changes
         job = begin(entries, share=share)
         if not arrived:
             arrived.append(board.watch("points", player=1))
-            board.hub._evaluate_and_send()
+            board.hub._evaluate(arrived[0].subscription.query)
+            board.hub._send(arrived[0].subscription)
         return job
 
     with pytest.MonkeyPatch.context() as patch:
@@ -174,13 +177,13 @@ async def test_every_query_is_evaluated_after_a_version_is_activated(tmp_path: P
         assert board.metrics.live_query_evaluations == before + 1
 
 
-async def test_evaluations_are_spread_over_event_loop_iterations(
-    board: LiveBoard, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(hub, "SLICE_SECONDS", 0.0)
-    recorders = [board.watch("points", player=n) for n in range(20)]
-    await asyncio.sleep(0)
-    assert board.metrics.live_query_evaluations == 1
+async def test_callers_take_turns_with_their_evaluations(board: LiveBoard) -> None:
+    use_short_steps(board.node)
+    recorders, other = [board.watch("points", player=n) for n in range(40)], Recorder()
+    board.hub.subscribe(CLUSTER, Board._queries["points"], {"player": 99}, other, caller_name="other")
+    while not other.values:  # noqa: ASYNC110
+        await asyncio.sleep(0)
+    assert board.metrics.live_query_evaluations < 10
     await board.settled()
     assert all(recorder.values == [None] for recorder in recorders)
 

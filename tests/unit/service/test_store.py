@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-import asyncio
-
 import pytest
 from tests.support.in_process_member import running_member
-from tests.unit.service.support import put, stays_connected
+from tests.unit.service.support import put, settled, stays_connected
 
 from oarlock.kv.commands import DeleteRange, Operator, RangeCompare, RangePut, Target
 from oarlock.kv.key_ranges import ONE_KEY, end_of_prefix
@@ -131,18 +129,18 @@ async def test_a_watcher_passes_through_its_states(store):
     collector = Collector()
     watcher = store.watches.watch(RequestContext(), WatchRequest(b"a", start_revision=1), collector)
     states = [watcher.state]
-    await put(store, b"b")
+    await settled()
     states.append(watcher.state)
     collector.paused = True
     await put(store, b"a", b"2")
-    await asyncio.sleep(0)
+    await settled()
     states.append(watcher.state)
     collector.paused = False
     collector.resume()
-    await put(store, b"b")
+    await settled()
     store.watches.close(watcher)
-    assert [*states, watcher.state] == [WatcherState[name] for name in ("QUEUED", "LIVE", "STALLED", "CLOSED")]
-    assert collector.events == [(1, b"a", b"1"), (3, b"a", b"2")]
+    assert [*states, watcher.state] == [WatcherState[name] for name in ("READY", "LIVE", "READY", "CLOSED")]
+    assert collector.events == [(1, b"a", b"1"), (2, b"a", b"2")]
 
 
 LOCK = LockRequest(b"k", b"", lease=0, ttl_ms=1000, wait_seconds=0)

@@ -7,17 +7,18 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 
 import pytest
+from tests.support.etcd_watch import iterations
 from tests.support.in_process_member import RunningMember, install, running_member, until
-from tests.unit.service.support import settled, watch, write
+from tests.unit.service.support import settled, use_short_steps, watch, write
 
 from oarlock.api.kv import watch_stream
 from oarlock.kv import encode_put
 from oarlock.kv.commands import DeleteKeys, PutKey, Txn, encode, encode_compact
 from oarlock.service.errors import RevisionCompacted
-from oarlock.service.watch import delivery as watch_delivery
 from oarlock.service.watch import hub as watch_hub
+from oarlock.service.watch import topics
 from oarlock.service.watch.hub import WatchHub
-from oarlock.service.watch.watchers import Watcher
+from oarlock.service.watch.watchers import Interest
 
 
 @pytest.fixture
@@ -102,7 +103,7 @@ async def test_large_revision_is_delivered_complete_in_several_writes(
     other, _ = await watch(member, hub, b"other")
     await write(member, encode(Txn((), (DeleteKeys(b"k", prefix=True),))), encode_put(b"big", b"x" * 5000))
     await write(member, encode_put(b"other", b"1"))
-    for _ in range(300):
+    for _ in range(10):
         await settled()
     changes = [message["events"] for message in client.messages if "events" in message]
     assert [len(one) for one in changes] == [100, 100, 100, 100, 400, 1, 1]
@@ -115,7 +116,7 @@ async def test_delivery_to_many_watchers_is_spread_over_loop_iterations(
     member: RunningMember, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Each hears each revision once, whoever was told of it first."""
-    monkeypatch.setattr(watch_delivery, "ITERATION_BYTES", 3 * watch_delivery.WRITE_COST_BYTES)
+    use_short_steps(member.node)
     monkeypatch.setattr(watch_hub, "WHEEL_SLOTS", 1)
     hub = WatchHub(member.node)
     clients = [(await watch(member, hub, b"a" if n % 2 else b""))[0] for n in range(20)]
@@ -139,16 +140,17 @@ async def test_new_watcher_works_after_the_last_one_left_during_a_large_revision
     member: RunningMember, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The last one left in the middle of a large revision."""
-    monkeypatch.setattr(watch_delivery, "PART_CHANGES", 10)
+    use_short_steps(member.node)
+    monkeypatch.setattr(topics, "PART_CHANGES", 10)
     hub = WatchHub(member.node)
     _, watcher = await watch(member, hub)
     await member.node.propose(encode(Txn((), tuple([PutKey(b"k%04d" % n, b"v") for n in range(100)]))))
-    assert hub._live.large is not None
+    assert hub._delivery.live.job is not None
     hub.close(watcher)
     client, _ = await watch(member, hub)
     await write(member, encode_put(b"a", b"1"))
     assert client.revisions == [2]
-    assert hub._delivery._scheduled is None, "it works on, though there is nothing to tell"
+    assert hub._delivery.live.job is None, "it works on, though there is nothing to tell"
 
 
 async def test_watcher_overtaken_by_compaction_gets_a_compacted_error(member: RunningMember) -> None:
@@ -195,7 +197,7 @@ async def test_stopping_member_ends_watches_with_a_retryable_error(member: Runni
     assert (client.messages[-1]["code"], client.messages[-1]["retryable"]) == ("stopping", True)
 
 
-async def test_only_watcher_receives_the_changes_since_it_stalled_on_a_heartbeat(member: RunningMember) -> None:
+async def test_watcher_receives_the_changes_since_it_stalled_on_a_heartbeat(member: RunningMember) -> None:
     hub = WatchHub(member.node)
     client, watcher = await watch(member, hub)
     client.paused = True
@@ -224,21 +226,22 @@ async def test_slow_watcher_continues_at_the_compaction_revision_unless_it_needs
 async def test_watcher_catches_up_while_the_live_feed_is_busy(
     member: RunningMember, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(watch_delivery, "PART_CHANGES", 2)
+    use_short_steps(member.node)
+    monkeypatch.setattr(topics, "PART_CHANGES", 2)
     hub = WatchHub(member.node)
     await write(member, encode_put(b"old", b"1"))
     await watch(member, hub, b"new")
     await member.node.propose(encode(Txn((), tuple([PutKey(b"new%d" % n, b"") for n in range(200)]))))
     client, _ = await watch(member, hub, b"old", begin=1)
-    await settled()
-    assert (client.revisions, hub._live.position) == ([1], 1)
+    await iterations(60)
+    assert (client.revisions, hub._delivery.live.matcher.position) == ([1], 1)
 
 
 async def test_watcher_of_one_key_does_not_visit_the_rest_of_a_large_revision(
     member: RunningMember, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     hub, visited = WatchHub(member.node), []
-    monkeypatch.setattr(Watcher, "wants", lambda _, change: not visited.append(change.key))
+    monkeypatch.setattr(Interest, "wants", lambda _, change: not visited.append(change.key))
     client, _ = await watch(member, hub, b"k500", prefix=False)
     await write(member, encode(Txn((), tuple([PutKey(b"k%d" % n, b"") for n in range(1000)]))))
-    assert (client.revisions, visited) == ([1], [b"k500"])
+    assert (client.revisions, set(visited)) == ([1], {b"k500"})

@@ -2,40 +2,34 @@
 
 Most responses are sent immediately. Sending a large response takes several event loop iterations, and no other response
 may be sent between its parts or fragments. The watcher that sends a large response therefore has exclusive use of the
-stream until the response is complete. That watcher is called the owner. Meanwhile, the other watchers are paused, and
-the watch hub remembers where each of them must resume. Responses without events (control responses), such as `created`,
-wait in a queue.
+stream until the response is complete. That watcher is called the owner. Meanwhile, the watch hub serves no other
+watcher of the stream, and responses without events (control responses), such as `created`, wait in a queue.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from itertools import islice
 from typing import Final
 
 from oarlock.api.rpc import Call
+from oarlock.runtime.sharing.memory import WAITING, Account
 
 HELD_BYTES: Final = 1 << 20  # the total size of the events that the watchers of a stream may hold back
 MAX_CONTROL_BACKLOG: Final = 64  # No further request is read while this many control responses wait for the client.
-RESUMED_PER_ITERATION: Final = 128
+HOLDING_WATCHERS: Final = 256  # This limits the time that it takes to send all events that are held back.
 
 
 class WatchOutput:
-    def __init__(self, call: Call, loop: asyncio.AbstractEventLoop) -> None:
-        self.call, self._loop = call, loop
+    def __init__(self, call: Call, account: Account) -> None:
+        self.call, self._account = call, account
         self.owner: object | None = None
         self._control: list[bytes] = []
         self._backlog = 0
         self._flushes: dict[Callable[[], None], int] = {}  # the bytes that each function will send
         self._held_bytes = 0
-        self._paused: dict[object, Callable[[], None]] = {}
-        self._resume_scheduled = False
+        self.on_resume: Callable[[], None] | None = None
         self._changed = asyncio.Event()
-
-    def is_blocked(self, watcher: object) -> bool:
-        """Returns True if the watcher must not send events now."""
-        return self.call.ended or not self.call.is_writable or (self.owner is not None and self.owner is not watcher)
 
     # -- control responses ------------------------------------------------------------------------------------------
 
@@ -45,7 +39,7 @@ class WatchOutput:
             self._control.append(response)
         else:
             self.call.send(response)
-        if self.is_blocked(None):
+        if self.owner is not None or self.call.ended or not self.call.is_writable:
             self._backlog += 1
 
     async def wait_for_client(self) -> None:
@@ -67,33 +61,28 @@ class WatchOutput:
 
     def flush_if_full(self, size: int) -> None:
         if self._held_bytes + size > HELD_BYTES:
-            self._flush_all()
+            for flush in list(self._flushes):
+                flush()
 
-    def hold(self, flush: Callable[[], None], size: int) -> None:
-        """Records that a watcher has buffered `size` more bytes of events.
+    def hold(self, flush: Callable[[], None], size: int) -> bool:
+        """Records that a watcher has buffered `size` more bytes of events. Returns False if it must send them now.
 
         `flush` is the watcher's callback. It must send the buffered events and call `forget_held`.
         """
+        if flush not in self._flushes and len(self._flushes) >= HOLDING_WATCHERS:
+            return False
+        if not self._account.reserve(size, WAITING):
+            return False
         self._flushes[flush] = self._flushes.get(flush, 0) + size
         self._held_bytes += size
+        return True
 
     def forget_held(self, flush: Callable[[], None]) -> None:
-        self._held_bytes -= self._flushes.pop(flush, 0)
-
-    def _flush_all(self) -> None:
-        for flush in list(self._flushes):
-            flush()
+        size = self._flushes.pop(flush, 0)
+        self._held_bytes -= size
+        self._account.add(-size)
 
     # -- ownership --------------------------------------------------------------------------------------------------
-
-    def acquire(self, watcher: object) -> None:
-        """Sends the buffered events of all watchers, and then gives `watcher` exclusive use of the Watch stream.
-
-        Call this method only if `is_blocked` returns False for `watcher`. Until `release` is called, no watcher buffers
-        events.
-        """
-        self._flush_all()
-        self.owner = watcher
 
     def release(self, watcher: object) -> None:
         """Ends this watcher's exclusive use of the Watch stream, and sends the queued responses.
@@ -107,41 +96,10 @@ class WatchOutput:
                 self.call.send(response)
             self.on_writable()
 
-    # -- paused watchers --------------------------------------------------------------------------------------------
-
-    def when_unblocked(self, watcher: object, callback: Callable[[], None]) -> None:
-        self._paused[watcher] = callback
-
-    def forget(self, watcher: object) -> None:
-        self._paused.pop(watcher, None)
-        self.release(watcher)
-
     def on_writable(self) -> None:
         if self.call.is_writable:
             self._backlog = len(self._control)
+            resume, self.on_resume = self.on_resume, None
+            if resume is not None:
+                resume()
         self._changed.set()
-        self._schedule_resume()
-
-    def _schedule_resume(self) -> None:
-        """Schedules the paused watchers to resume in the next event loop iteration.
-
-        Resuming a watcher changes the watch hub's data structures, so it must not happen while the hub is sending.
-        """
-        if self._paused and not self._resume_scheduled:
-            self._resume_scheduled = True
-            self._loop.call_soon(self._resume)
-
-    def _resume(self) -> None:
-        """Resumes at most RESUMED_PER_ITERATION paused watchers.
-
-        Resuming all of them would be wasteful if the client is slow, because most of them would have to pause again.
-        """
-        self._resume_scheduled = False
-        if self.is_blocked(self.owner):
-            return
-        if self.owner is None:
-            for watcher in list(islice(self._paused, RESUMED_PER_ITERATION)):
-                self._paused.pop(watcher)()
-            self._schedule_resume()
-        elif self.owner in self._paused:
-            self._paused.pop(self.owner)()

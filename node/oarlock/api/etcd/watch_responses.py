@@ -38,7 +38,7 @@ def encode_event(event: Event, with_previous: bool) -> bytes:
             _fill_key_value(message.prev_kv, previous)
         encoded = response.SerializeToString()
         if len(encoded) <= CACHED_EVENT_BYTES:
-            event.encoded[form] = encoded
+            event.remember(form, encoded)
     return encoded
 
 

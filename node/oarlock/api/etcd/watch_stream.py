@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+from collections.abc import Callable, Iterable
 from typing import Final, NamedTuple
 
 from oarlock.api.etcd.errors import to_status
@@ -26,10 +27,10 @@ from oarlock.runtime.errors import RequestError
 from oarlock.service.errors import WatchCompacted
 from oarlock.service.store import Store
 from oarlock.service.watch.watchers import Watcher, WatchRequest
+from oarlock.service.watch.workers import for_each
 
 NO_WATCH_ID: Final = -1  # the ID in a rejection, and in a progress response for all watchers of the stream
 MAX_COMPACTED_IDS: Final = 1024
-NOTIFIED_PER_ITERATION: Final = 256
 RECENT_REVISIONS: Final = 1000  # These revisions are unlikely to be compacted while a client reconnects.
 FINAL_PROGRESS_SECONDS: Final = 5.0  # A client that does not read delays the end of its stream by at most this long.
 RECHECK_SECONDS: Final = 0.1
@@ -57,7 +58,8 @@ class WatchStream:
     def __init__(self, rpc: Rpc, store: Store, headers: Headers) -> None:
         self._rpc, self._hub, self._consensus = rpc, store.watches, store.consensus
         self.node, self.headers = store.consensus.node, headers
-        self.output = WatchOutput(rpc.call, self.node.loop)
+        self.output = WatchOutput(rpc.call, rpc.context.usage.account)
+        self._stream = self._hub.open_stream(rpc.context)
         self._watches: dict[int, _Watch] = {}
         self._notified: dict[int, _Watch] = {}  # the watches that asked for periodic progress
         self._compacted: dict[int, None] = {}  # As in etcd, these IDs stay in use until the client cancels them.
@@ -79,16 +81,22 @@ class WatchStream:
             requests.cancel()
             if self._periodic_progress is not None:
                 self._periodic_progress.cancel()
-            for watch_id in list(self._watches):
-                self._close(watch_id)
+            self.output.on_resume = None
+            for_each(self.node.scheduler, self._stream.flow, self._watches, self._close)
 
     def abort(self, error: Exception) -> None:
         """Ends the stream with `error`. The watches stay open until `run` closes them, but they send nothing more."""
         self._rpc.set_exception(error)
 
+    async def _take_turn(self) -> None:
+        """Makes the code up to the task's next suspension count toward the stream's share of time."""
+        if not self.node.scheduler.has_time():
+            await self.node.scheduler.turn(self._stream.flow)
+
     async def _serve_requests(self) -> None:
         try:
             async for request in self._rpc.requests():
+                await self._take_turn()
                 kind = request.WhichOneof("request_union")
                 if kind == "create_request":
                     await self._create(request.create_request)
@@ -96,6 +104,7 @@ class WatchStream:
                     await self._cancel(request.cancel_request.watch_id)
                 elif kind == "progress_request":
                     await self._report_progress()
+                del request  # An idle stream must not keep a request with a huge key.
                 await self.output.wait_for_client()
         except Exception as error:
             if error is not self._rpc.closing:
@@ -107,19 +116,24 @@ class WatchStream:
         while self._hub.token_recheck.is_pending():  # noqa: ASYNC110
             await asyncio.sleep(RECHECK_SECONDS)
         await self._consensus.wait_for_revision(self.headers.highest_revision)
+        await self._take_turn()
+        row = self.node.load.row_of(self._stream.flow[1], request.key)
+        row.requests += 1
         if reason := self._reason_to_reject(request):
+            row.errors += 1
             self._respond(NO_WATCH_ID, created=True, canceled=True, reason=reason)
             return
         watch_id = request.watch_id or self._unused_id()
         subscriber = EtcdSubscriber(self, watch_id, request)
         try:
-            watcher = self._hub.watch(self._rpc.context, _watch_request(request), subscriber)
+            watcher = self._hub.watch(self._rpc.context, _watch_request(request), subscriber, self._stream)
         except WatchCompacted as error:
             subscriber.start()
             self.on_compacted(watch_id, error)
         except RequestError as error:
             if error.code not in _REJECTIONS:
                 raise
+            row.errors += 1
             self._respond(NO_WATCH_ID, created=True, canceled=True, reason=_status_text(error))
             return
         else:
@@ -153,6 +167,7 @@ class WatchStream:
     async def _cancel(self, watch_id: int) -> None:
         """Cancels a watcher. As in etcd, a request to cancel an unknown watcher gets no response."""
         if watch_id in self._watches:
+            self._watches[watch_id].watcher.closes_after_revision = True
             await self._watches[watch_id].subscriber.complete_response()
         if self._is_in_use(watch_id):
             self._close(watch_id)
@@ -190,15 +205,15 @@ class WatchStream:
     async def _report_progress(self) -> None:
         """Responds to a progress request.
 
-        If any watcher is not up to date, the request gets no response, and the client has to ask again.
+        If a watcher is catching up, the request gets no response, and the client has to ask again.
         """
-        await asyncio.sleep(0)  # Each request visits all watchers, so a burst of requests must not block the loop.
         await self._consensus.wait_for_revision(self.headers.highest_revision)
-        await self._hub.wait_for_live_feed()
-        revision = self._hub.common_progress([watch.watcher for watch in self._watches.values()])
-        if revision is not None:
-            response = pb.WatchResponse(header=self.headers.of(revision), watch_id=NO_WATCH_ID)
-            self.output.send_control(response.SerializeToString())
+        if not self._hub.token_recheck.is_pending():
+            await self._stream.report_progress(self._send_progress)
+
+    def _send_progress(self, revision: int) -> None:
+        response = pb.WatchResponse(header=self.headers.of(revision), watch_id=NO_WATCH_ID)
+        self.output.send_control(response.SerializeToString())
 
     async def _notify_periodically(self) -> None:
         while self._notified:
@@ -211,10 +226,12 @@ class WatchStream:
 
         As in etcd, a watcher gets no notification if it received events during the last progress interval.
         """
-        idle = [watch for watch in self._notified.values() if not watch.subscriber.sent_events]
-        for watch in self._notified.values():
-            watch.subscriber.sent_events = False
-        await self._notify(idle)
+
+        def was_idle(watch_id: int, subscriber: EtcdSubscriber) -> bool:
+            sent_events, subscriber.sent_events = subscriber.sent_events, False
+            return watch_id in self._notified and not sent_events
+
+        await self._notify(self._notified, was_idle)
 
     async def _send_final_progress(self) -> None:
         """Lets idle watchers resume on another member, even if their last event has been compacted.
@@ -228,22 +245,21 @@ class WatchStream:
         with driver.environment.reader() as trees:
             at_risk_revision = max(history.compact_revision(trees), self.node.revision - RECENT_REVISIONS)
         await self._notify(
-            [
-                watch
-                for watch_id, watch in self._watches.items()
-                if watch_id in self._notified or watch.subscriber.delivered + 1 < at_risk_revision
-            ]
+            self._watches,
+            lambda watch_id, subscriber: watch_id in self._notified or subscriber.delivered + 1 < at_risk_revision,
         )
 
-    async def _notify(self, watches: list[_Watch]) -> None:
-        """Sends a progress notification to each of `watches` that is up to date, as fast as the client reads."""
-        for count, (watcher, subscriber) in enumerate(watches, 1):
+    async def _notify(self, watch_ids: Iterable[int], is_due: Callable[[int, EtcdSubscriber], bool]) -> None:
+        """Sends a progress notification to each watcher that is due and up to date, as fast as the client reads."""
+        for watch_id in list(watch_ids):
+            await self._take_turn()
+            watch = self._watches.get(watch_id)
+            if watch is None or not is_due(watch_id, watch.subscriber):
+                continue
             await self.output.wait_for_client()
-            revision = self._hub.common_progress((watcher,))
+            revision = None if self._hub.token_recheck.is_pending() else self._stream.progress_of(watch.watcher)
             if revision is not None:
-                subscriber.send_progress(revision)
-            if count % NOTIFIED_PER_ITERATION == 0:
-                await asyncio.sleep(0)
+                watch.subscriber.send_progress(revision)
 
 
 def _watch_request(request: pb.WatchCreateRequest) -> WatchRequest:

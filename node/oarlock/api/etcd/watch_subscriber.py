@@ -33,10 +33,6 @@ from oarlock.service.watch.events import Event, EventBatch
 
 BATCH_REVISIONS: Final = 1000  # Revisions that the hub has merged count as one.
 PIECE_BYTES: Final = 256 << 10
-UNRESERVED_BYTES: Final = 4096  # A watcher reserves the output once it has this many bytes of a large revision.
-# The hub limits its work per event loop iteration in bytes. These constants express CPU time in that unit.
-EVENT_COST_BYTES: Final = 512
-PIECE_COST_BYTES: Final = 64 << 10
 
 
 class SubscriberOwner(Protocol):
@@ -53,6 +49,11 @@ class SubscriberOwner(Protocol):
 class EtcdSubscriber:
     """Sends one watcher's events as etcd watch responses. It implements `service.watch.events.Subscriber`."""
 
+    __slots__ = (
+        *("_catching_up", "_fragment", "_id_field", "_large", "_output", "_stream", "_watch_id", "_with_previous"),
+        *("_held", "delivered", "repeats_revision", "revision_without_previous", "sent_events"),
+    )
+
     merges_revisions = True
 
     def __init__(self, stream: SubscriberOwner, watch_id: int, request: pb.WatchCreateRequest) -> None:
@@ -64,17 +65,16 @@ class EtcdSubscriber:
         self.sent_events = False  # The stream resets this flag in each progress interval.
         # The client would resume after this revision, or after a later one that it has seen in a progress response.
         self.delivered = (request.start_revision or stream.node.revision) - 1
-        self.repeats_revision = self._catching_up = self._closing = False
+        self.repeats_revision = self._catching_up = False
         self._held: list[bytes] = []
         self._large: FragmentedResponse | SingleResponse | None = None
-        self._large_bytes = 0
 
     @property
     def paused(self) -> bool:
-        return self._output.is_blocked(self) or (self._closing and self._large is None)
+        return self._output.call.ended or not self._output.call.is_writable
 
     def on_resume(self, callback: Callable[[], None]) -> None:
-        self._output.when_unblocked(self, callback)
+        self._output.on_resume = callback
 
     def start(self) -> None:
         header = self._stream.headers.of(self._stream.node.revision)
@@ -92,9 +92,8 @@ class EtcdSubscriber:
         self.sent_events, self.delivered = True, batch.revision
         if self._catching_up:
             self._output.flush_if_full(len(events))
-            self._output.hold(self._flush, len(events))
             self._held.append(events)
-            if len(self._held) >= BATCH_REVISIONS:
+            if not self._output.hold(self._flush, len(events)) or len(self._held) >= BATCH_REVISIONS:
                 self._flush()
         else:
             header = batch.encoded.get("header")
@@ -127,9 +126,6 @@ class EtcdSubscriber:
                 last = False
                 break
             size += len(encoded[-1])
-        self._large_bytes += size
-        if self._large_bytes > UNRESERVED_BYTES:
-            self._output.acquire(self)
         try:
             response.add(encoded)
         except EventsChanged:
@@ -140,13 +136,14 @@ class EtcdSubscriber:
             if not self.repeats_revision:
                 self._large, self.sent_events, self.delivered = None, True, revision
                 self._output.release(self)
-        return size + len(encoded) * EVENT_COST_BYTES + PIECE_COST_BYTES
+        return size
 
     def _open_large(self, revision: int) -> FragmentedResponse | SingleResponse:
         self._flush()
+        self._output.owner = self
         opening = self._header(self._stream.node.revision if self._catching_up else revision) + self._id_field
         kind = FragmentedResponse if self._fragment else SingleResponse
-        self._large, self._large_bytes = kind(self._output.call, opening), 0
+        self._large = kind(self._output.call, opening)
         return self._large
 
     def _abort_response(self) -> None:
@@ -171,15 +168,11 @@ class EtcdSubscriber:
             self._stream.on_compacted(self._watch_id, error)
 
     async def complete_response(self) -> None:
-        """Waits until a partly sent response has been sent completely.
-
-        The subscriber starts no new response after this call.
-        """
-        self._closing = True
+        """Waits until a partly sent response has been sent completely."""
         while self._large is not None and self._large.begun:
             await self._output.next_change()
 
     def close(self) -> None:
         self._held, self._large = [], None
         self._output.forget_held(self._flush)
-        self._output.forget(self)
+        self._output.release(self)

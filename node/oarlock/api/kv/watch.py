@@ -46,6 +46,7 @@ class WatchRoutes:
             heartbeat_seconds=heartbeat_of(request.headers),
             needs_previous=flag(parameters, "prev"),
         )
+        request.headers.context.usage.key = watch.key
         stream = open_stream(WatchStream, self._app, request)
         stream.with_previous = watch.needs_previous
         watcher = self._hub.watch(request.headers.context, watch, stream)

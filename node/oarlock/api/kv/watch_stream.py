@@ -103,7 +103,8 @@ class WatchStream(EventStream):
     def _encode(self, event: Event) -> bytes:
         text = event.encoded.get(("json", self.with_previous))
         if text is None:
-            text = event.encoded["json", self.with_previous] = _event_json(event, self.with_previous)
+            text = _event_json(event, self.with_previous)
+            event.remember(("json", self.with_previous), text)
         return text
 
     def _opening(self, revision: int) -> bytes:

@@ -11,7 +11,7 @@ Invariants:
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import Any, Final
 
 from oarlock.codec import InvalidArguments
@@ -43,16 +43,17 @@ MAX_PENDING_CHANGES: Final = 16
 
 
 class Evaluator:
-    """Evaluates live queries.
+    """Evaluates live queries. `on_due` is called for each query that must be evaluated.
 
     If `keeps_values` is True, each result holds the Python object that the query returned, as well as its encoding.
     """
 
-    def __init__(self, calls: MachineCalls, *, keeps_values: bool) -> None:
+    def __init__(self, calls: MachineCalls, on_due: Callable[[SharedQuery], None], *, keeps_values: bool) -> None:
+        self._on_due = on_due
         self._calls, self._node, self._keeps_values = calls, calls.node, keeps_values
         self._queries: dict[tuple[str, bytes], SharedQuery] = {}
         self._index: SpanIndex[SharedQuery] = SpanIndex()
-        self._due: dict[SharedQuery, None] = {}  # outdated queries, in the order in which they will be evaluated
+        self._due: dict[SharedQuery, None] = {}  # outdated queries that may be evaluated now
         self._throttled: dict[SharedQuery, None] = {}  # outdated queries that must not be evaluated yet
         self._time_dependent: dict[SharedQuery, float] = {}  # when each query that read the time is due, earliest first
         self._revision_dependent: dict[SharedQuery, None] = {}  # queries that read the number of the last command
@@ -85,7 +86,7 @@ class Evaluator:
             self.applied(environment)
         if query.latest is None or query in self._time_dependent or self.is_outdated(query):
             self._throttled.pop(query, None)
-            self._due[query] = None
+            self._mark_due(query)
         elif query.latest.revision != environment.revision:
             query.latest = QueryResult(environment.revision, query.latest.data, query.latest.value)
         return query
@@ -115,8 +116,12 @@ class Evaluator:
     def is_outdated(self, query: SharedQuery) -> bool:
         return query in self._due or query in self._throttled
 
-    def next_due(self) -> SharedQuery | None:
-        return next(iter(self._due), None)
+    def is_due(self, query: SharedQuery) -> bool:
+        return query in self._due
+
+    def _mark_due(self, query: SharedQuery) -> None:
+        self._due[query] = None
+        self._on_due(query)
 
     def _record_changes(self, changed: ChangedKeys) -> None:
         """Records which keys were changed by one write transaction on the state file.
@@ -158,13 +163,16 @@ class Evaluator:
             self._mark_outdated([query])
         for query in [throttled for throttled in self._throttled if throttled.throttled_until <= now]:
             del self._throttled[query]
-            self._due[query] = None
+            self._mark_due(query)
 
     def _mark_outdated(self, queries: Iterable[SharedQuery]) -> None:
         now = self._node.loop.time()
         for query in queries:
             if query not in self._due and query not in self._throttled:
-                (self._throttled if query.throttled_until > now else self._due)[query] = None
+                if query.throttled_until > now:
+                    self._throttled[query] = None
+                else:
+                    self._mark_due(query)
 
     # -- evaluating -------------------------------------------------------------------------------------------------
 

@@ -6,9 +6,9 @@ Invariants:
 * A subscriber never receives an older result after a newer result, nor the same result twice in a row.
 * Results are not queued for a slow subscriber. Such a subscriber skips to the latest result (safety rule 33, bounded
   resources).
-* The work runs in short time slices, and takes at most LOOP_SHARE of the event loop's time. A single evaluation is
-  never split across slices, because its read transaction must end within one event loop iteration (safety rule 25,
-  short read transactions).
+* The work runs in steps of the scheduler, which callers share equally, and takes at most LOOP_SHARE of the event loop's
+  time. A single evaluation is never split across steps, because its read transaction must end within one event loop
+  iteration (safety rule 25, short read transactions).
 
 If a query raises an exception, all subscriptions to that query end. Like a key-value watch, a subscription receives
 heartbeats. A subscription also ends if its client's token expires, its client stops reading, or the member has no
@@ -18,6 +18,7 @@ leader for too long.
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Iterable
 from functools import partial
 from math import inf
 from typing import Any, Final
@@ -26,17 +27,19 @@ from oarlock.errors import Error
 from oarlock.runtime.auth_gate import UNKNOWN
 from oarlock.runtime.client_lifecycle import NO_LEADER_SECONDS, Kind
 from oarlock.runtime.errors import RequestError, no_leader
+from oarlock.runtime.sharing.fair_queue import Flow
+from oarlock.runtime.sharing.scheduler import WATCHES
 from oarlock.service.auth import Caller, check_still_valid, invalidation_error, is_invalidated
 from oarlock.service.errors import RETRY_AFTER_SECONDS, ServiceError
 from oarlock.service.live.evaluator import Evaluator
 from oarlock.service.live.subscriptions import QuerySubscriber, SharedQuery, Subscription
 from oarlock.service.machine_calls import MachineCalls
 from oarlock.service.watch.hub import SLOW_SECONDS, TICK_SECONDS
+from oarlock.service.watch.workers import HOUSEKEEPING, for_each
 from oarlock.typed.calls import Call
 
 MAX_SUBSCRIPTIONS: Final = 10_000
 PROGRESS_SECONDS: Final = 9.5  # the interval of progress messages, unless the subscriber asks for a shorter heartbeat
-SLICE_SECONDS: Final = 0.002
 LOOP_SHARE: Final = 1 / 3
 # Shorter pauses are accumulated, because the event loop's timers are not precise enough for them.
 SHORTEST_PAUSE_SECONDS: Final = 0.002
@@ -50,11 +53,11 @@ class LiveQueryHub:
 
     def __init__(self, calls: MachineCalls, *, keeps_values: bool = False) -> None:
         self._node = calls.node
-        self._evaluator = Evaluator(calls, keeps_values=keeps_values)
+        self._evaluator = Evaluator(calls, self._on_due, keeps_values=keeps_values)
         self._subscriptions: dict[Subscription, None] = {}
-        self._sending: dict[Subscription, None] = {}  # subscriptions that may lack the latest result, in order
+        self._sending: dict[Subscription, None] = {}  # subscriptions that may lack the latest result
         self._stalled: dict[Subscription, float] = {}  # the time at which each subscription stalled, oldest first
-        self._scheduled: asyncio.Handle | None = None
+        self._work: dict[Flow, dict[SharedQuery | Subscription, None]] = {}  # what to evaluate or send, in order
         self._pause_until = 0.0
         self._tick: asyncio.TimerHandle | None = None
         self._leader_seen_at = 0.0
@@ -70,6 +73,7 @@ class LiveQueryHub:
         arguments: dict[str, Any],
         subscriber: QuerySubscriber,
         heartbeat_seconds: float | None = None,
+        caller_name: object = "",
     ) -> Subscription:
         """Starts a live query, which the caller must `close`. Raises RequestError.
 
@@ -85,7 +89,9 @@ class LiveQueryHub:
             message = f"this member has reached the limit of {MAX_SUBSCRIPTIONS:,} live queries; use another member"
             raise ServiceError("overloaded", message, retryable=True, retry_after_seconds=RETRY_AFTER_SECONDS)
         query = self._evaluator.join(call, arguments)
-        subscription = Subscription(query, subscriber, caller, min(heartbeat_seconds or inf, PROGRESS_SECONDS))
+        flow = WATCHES, caller_name, "live queries"  # Each subscription has its own connection.
+        query.flows[flow] += 1
+        subscription = Subscription(query, subscriber, caller, flow, min(heartbeat_seconds or inf, PROGRESS_SECONDS))
         if not self._subscriptions:
             node.on_applied.append(self._on_applied)
             self._leader_seen_at = node.loop.time()
@@ -94,8 +100,9 @@ class LiveQueryHub:
         node.metrics.live_queries += 1
         self._track_token_expiry(subscription)
         if not self._evaluator.is_outdated(query):
-            self._sending[subscription] = None
-        self._schedule()
+            self._send_later(subscription)
+        else:
+            self._enqueue(flow, query)
         return subscription
 
     def close(self, subscription: Subscription) -> None:
@@ -106,6 +113,9 @@ class LiveQueryHub:
         del self._subscriptions[subscription], query.subscriptions[subscription]
         self._sending.pop(subscription, None)
         self._stalled.pop(subscription, None)
+        query.flows[subscription.flow] -= 1
+        if not query.flows[subscription.flow]:
+            del query.flows[subscription.flow]
         self._node.metrics.live_queries -= 1
         if subscription.heartbeat is not None:
             subscription.heartbeat.cancel()
@@ -116,16 +126,18 @@ class LiveQueryHub:
             assert self._tick is not None
             self._tick.cancel()
 
-    def _fail(self, subscription: Subscription, error: Exception) -> None:
-        self.close(subscription)
+    def _fail(self, subscriptions: Iterable[Subscription], error: Exception | None) -> None:
+        """Ends subscriptions. If `error` is None, their tokens must be invalid."""
+        failed = list(subscriptions)
+        for subscription in failed:
+            self.close(subscription)
+        for_each(self._node.scheduler, HOUSEKEEPING, failed, partial(self._report_error, error))
+
+    def _report_error(self, error: Exception | None, subscription: Subscription) -> None:
         # The token is checked first, because a query's error can reveal as much data as its result.
-        if is_invalidated(self._node, subscription.caller):
+        if error is None or is_invalidated(self._node, subscription.caller):
             error = invalidation_error(self._node, subscription.caller)
         subscription.subscriber.fail(error)
-
-    def _fail_all(self, error: Exception) -> None:
-        for subscription in list(self._subscriptions):
-            self._fail(subscription, error)
 
     # -- evaluation and delivery ------------------------------------------------------------------------------------
 
@@ -133,48 +145,60 @@ class LiveQueryHub:
         # This reads the driver directly, so that no change is missed while the member rejects requests.
         if (driver := self._node.driver) is not None:
             self._evaluator.applied(driver.environment)
-            self._schedule()
 
-    def _schedule(self) -> None:
-        if self._scheduled is None and (self._sending or self._evaluator.next_due()):
-            loop = self._node.loop
-            pause = self._pause_until - loop.time()
-            is_short = pause < SHORTEST_PAUSE_SECONDS
-            self._scheduled = (
-                loop.call_soon(self._evaluate_and_send) if is_short else loop.call_later(pause, self._evaluate_and_send)
-            )
+    def _on_due(self, query: SharedQuery) -> None:
+        for flow in query.flows:  # The first caller whose turn comes evaluates the query for all of them.
+            self._enqueue(flow, query)
 
-    def _evaluate_and_send(self) -> None:
-        """Spends up to about SLICE_SECONDS on evaluating outdated queries and on sending results.
+    def _send_later(self, subscription: Subscription) -> None:
+        self._sending[subscription] = None
+        self._enqueue(subscription.flow, subscription)
 
-        The two kinds of work alternate, so that neither can starve the other.
-        """
-        self._scheduled = None
-        clock = self._node.host.work_clock
-        work_started_at, started_at = clock(), self._node.loop.time()
-        while True:
-            if (query := self._evaluator.next_due()) is not None:
-                self._evaluate(query)
-            elif not self._sending:
-                break
-            if self._sending:
-                self._send(next(iter(self._sending)))
-            if clock() - work_started_at >= SLICE_SECONDS:
-                break
-        self._pause_until = max(self._pause_until, started_at) + (clock() - work_started_at) / LOOP_SHARE
-        self._schedule()
+    def _enqueue(self, flow: Flow, item: SharedQuery | Subscription) -> None:
+        if flow not in self._work:
+            self._work[flow] = {}
+            self._schedule(flow)
+        self._work[flow][item] = None
+
+    def _schedule(self, flow: Flow) -> None:
+        node, step = self._node, partial(self._evaluate_and_send, flow)
+        pause = self._pause_until - node.loop.time()
+        if pause < SHORTEST_PAUSE_SECONDS:
+            node.scheduler.submit(flow, step)
+        else:
+            node.loop.call_later(pause, node.scheduler.submit, flow, step)
+
+    def _evaluate_and_send(self, flow: Flow) -> None:
+        """Does one step of a caller's work. Evaluating and sending share one queue, so neither can starve."""
+        scheduler, work = self._node.scheduler, self._work[flow]
+        work_started_at, started_at = scheduler.clock(), self._node.loop.time()
+        try:
+            while work:
+                del work[item := next(iter(work))]
+                if isinstance(item, SharedQuery):
+                    if self._evaluator.is_due(item):
+                        self._evaluate(item)
+                elif item in self._sending:
+                    self._send(item)
+                if not scheduler.has_time():
+                    break
+        finally:
+            self._pause_until = max(self._pause_until, started_at) + (scheduler.clock() - work_started_at) / LOOP_SHARE
+            if work:
+                self._schedule(flow)
+            else:
+                del self._work[flow]
 
     def _evaluate(self, query: SharedQuery) -> None:
         try:
             self._evaluator.evaluate(query)
         except (RequestError, Error) as error:
-            for subscription in list(query.subscriptions):
-                self._fail(subscription, error)
+            self._fail(query.subscriptions, error)
             return
         assert query.latest is not None
         for subscription in query.subscriptions:
             if subscription.sent is not query.latest.data and subscription not in self._stalled:
-                self._sending[subscription] = None
+                self._send_later(subscription)
 
     def _send(self, subscription: Subscription) -> None:
         """Sends the latest result, or one piece of a large result."""
@@ -184,7 +208,7 @@ class LiveQueryHub:
         if subscription.sending is None and subscription.sent == latest.data:
             return
         if is_invalidated(self._node, subscription.caller):
-            self._fail(subscription, invalidation_error(self._node, subscription.caller))
+            self._fail([subscription], None)
             return
         if subscriber.paused:
             self._mark_stalled(subscription)
@@ -196,7 +220,7 @@ class LiveQueryHub:
             if subscription.heartbeat is None:
                 self._schedule_progress(subscription)
         if subscription.sending is not None or result is not latest:
-            self._sending[subscription] = None
+            self._send_later(subscription)
 
     def _mark_stalled(self, subscription: Subscription) -> None:
         self._stalled[subscription] = self._node.loop.time()
@@ -204,8 +228,7 @@ class LiveQueryHub:
 
     def _on_resume(self, subscription: Subscription) -> None:
         if self._stalled.pop(subscription, None) is not None:
-            self._sending[subscription] = None
-            self._schedule()
+            self._send_later(subscription)
 
     # -- timers -----------------------------------------------------------------------------------------------------
 
@@ -213,20 +236,19 @@ class LiveQueryHub:
         node, now = self._node, self._node.loop.time()
         self._tick = node.loop.call_later(TICK_SECONDS, self._on_tick)
         self._fail_unauthorized()
-        while self._stalled and now - next(iter(self._stalled.values())) > SLOW_SECONDS:
-            node.metrics.live_queries_cut_off += 1
+        if too_slow := [subscription for subscription, since in self._stalled.items() if now - since > SLOW_SECONDS]:
+            node.metrics.live_queries_cut_off += len(too_slow)
             message = (
                 f"the live query was closed because the client read nothing for {SLOW_SECONDS:g} s; start it again"
             )
-            self._fail(next(iter(self._stalled)), ServiceError("too_slow", message, retryable=True))
+            self._fail(too_slow, ServiceError("too_slow", message, retryable=True))
         if node.leader:
             self._leader_seen_at = now
         try:
             self._check_member(now)
         except RequestError as error:
-            self._fail_all(error)
+            self._fail(self._subscriptions, error)
         self._evaluator.tick()
-        self._schedule()
 
     def _check_member(self, now: float) -> None:
         """Raises RequestError if this member can no longer keep its results up to date."""
@@ -264,11 +286,9 @@ class LiveQueryHub:
         if node.auth.state is UNKNOWN or (node.auth.state is self._auth and not expired):
             return
         self._auth, self._expires_ms = node.auth.state, inf
-        for subscription in list(self._subscriptions):
-            if is_invalidated(node, subscription.caller):
-                self._fail(subscription, invalidation_error(node, subscription.caller))
-            else:
-                self._track_token_expiry(subscription)
+        self._fail([one for one in self._subscriptions if is_invalidated(node, one.caller)], None)
+        for subscription in self._subscriptions:
+            self._track_token_expiry(subscription)
 
     def _track_token_expiry(self, subscription: Subscription) -> None:
         token = self._node.auth.state.numbers.get(subscription.caller.number)

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from collections.abc import Callable, Hashable
 from dataclasses import dataclass, field
 from typing import Any, Protocol
 
+from oarlock.runtime.sharing.fair_queue import Flow
 from oarlock.service.auth import Caller
 from oarlock.service.errors import ServiceError
 from oarlock.typed.calls import Call
@@ -61,6 +63,7 @@ class SharedQuery:
     call: Call
     arguments: bytes
     subscriptions: dict[Subscription, None] = field(default_factory=dict)
+    flows: Counter[Flow] = field(default_factory=Counter)  # the number of subscriptions of each caller
     latest: QueryResult | None = None
     spans: list[Span] = field(default_factory=list)  # the keys that the latest evaluation read
     tables: frozenset[bytes] = frozenset()  # the tables of these keys
@@ -82,6 +85,7 @@ class Subscription:
     query: SharedQuery
     subscriber: QuerySubscriber
     caller: Caller
+    flow: Flow
     heartbeat_seconds: float
     sent: bytes | None = None  # the data of the last result that was sent completely
     sending: QueryResult | None = None  # a result that is partly sent

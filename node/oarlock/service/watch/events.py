@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections import deque
 from collections.abc import Callable, Hashable, Iterator, Sequence
 from typing import Final, Protocol, TypeVar, TypeVarTuple
@@ -18,13 +17,15 @@ T = TypeVar("T")
 Arguments = TypeVarTuple("Arguments")
 
 SLICE_CHANGES: Final = 256
+CACHE_BYTES: Final = 16 << 20
+EVENT_BYTES: Final = 768  # the approximate memory of an event or a batch, without its data
 
 
 class HistoryReader:
-    """Holds the LMDB read transaction of the current event loop iteration, so that `Event` objects can read values.
+    """Holds the LMDB read transaction of the current step, and a cache of the events that were sent recently.
 
     An event reads its values through this object instead of holding a transaction itself. An event can therefore be
-    kept across iterations, because it always uses the transaction that is currently open.
+    kept across steps, because it always uses the transaction that is currently open.
     """
 
     trees: Trees
@@ -32,6 +33,41 @@ class HistoryReader:
     def __init__(self, cold_reads: ColdReads) -> None:
         self._cold_reads = cold_reads
         self.interrupted: ColdRead | None = None  # The delivery continues when this read's pages have been loaded.
+        self._intact_revision = 0
+        self._events: dict[tuple[int, int], Event] = {}
+        self._slices: dict[tuple[int, ...], RevisionSlice] = {}
+        self.batches: dict[Hashable, EventBatch] = {}
+        self.cached_bytes = 0
+
+    def begin_step(self, trees: Trees) -> None:
+        self.trees, self._intact_revision = trees, 0
+        if self.cached_bytes > CACHE_BYTES:
+            self.clear_cache()
+
+    def clear_cache(self) -> None:
+        self._events, self._slices, self.batches, self.cached_bytes = {}, {}, {}, 0
+
+    def is_compacted(self, revision: int, needs_previous: bool = False) -> bool:
+        """Returns True if the sweep may have deleted changes of `revision`, or previous versions that are needed."""
+        if not self._intact_revision:
+            self._intact_revision = history.oldest_revision_with_previous(self.trees)
+        if revision >= self._intact_revision:
+            return False
+        return needs_previous or revision < history.oldest_complete_revision(self.trees)
+
+    def event(self, change: KeyChange) -> Event:
+        key = change.revision, change.sub
+        if key not in self._events:
+            self._events[key] = Event(change, self)
+            self.cached_bytes += EVENT_BYTES + len(change.key) + len(change.record)
+        return self._events[key]
+
+    def slice_at(self, cursor: RevisionCursor) -> RevisionSlice:
+        key = cursor.revision, cursor.after, cursor.last
+        if key not in self._slices:
+            current = self._slices[key] = RevisionSlice(self, cursor.revision, cursor.after, cursor.last)
+            self.cached_bytes += EVENT_BYTES + 8 * len(current.events)
+        return self._slices[key]
 
     def read(self, function: Callable[[Trees, *Arguments], T], *arguments: *Arguments) -> T:
         """Returns `function(trees, *arguments)`, or raises ColdRead."""
@@ -45,7 +81,7 @@ class HistoryReader:
 class Event:
     """One change of one key. Its values are loaded on demand, which works only while the hub is calling a subscriber.
 
-    All subscribers get the same object, so they can cache the encoded forms of the event in `encoded` and share them.
+    All subscribers get the same object, so they can share the encoded forms of the event through `remember`.
     Loading a value can raise ColdRead.
     """
 
@@ -54,6 +90,10 @@ class Event:
     def __init__(self, change: KeyChange, reader: HistoryReader) -> None:
         self.change, self._reader = change, reader
         self.encoded: dict[Hashable, bytes] = {}
+
+    def remember(self, form: Hashable, encoded: bytes) -> None:
+        self.encoded[form] = encoded
+        self._reader.cached_bytes += len(encoded)
 
     def item(self) -> KeyValue:
         """Returns the key, the value and the metadata that the change wrote. The change must be a put."""
@@ -83,7 +123,7 @@ class Subscriber(Protocol):
 
     @property
     def paused(self) -> bool:
-        """True if the client is not reading. While this is True, the hub sends the subscriber only errors."""
+        """True if the client is not reading, or its stream has ended. The hub then sends only errors to the stream."""
 
     @property
     def repeats_revision(self) -> bool:
@@ -120,7 +160,7 @@ class Subscriber(Protocol):
     def send_piece(self, revision: int, events: Iterator[Event], *, last: bool) -> int:
         """Sends the next piece of a revision's events. A piece has as many events as fit into one write.
 
-        Returns a number of bytes, which the hub deducts from its output budget for this event loop iteration.
+        Returns the size of the piece in bytes.
 
         The subscriber may stop before the iterator `events` is exhausted. The last event that it took from the iterator
         then counts as unsent, and the next call starts with that event. `last` is True if `events` extends to the end
@@ -135,16 +175,19 @@ class Subscriber(Protocol):
         """
 
     def fail(self, error: RequestError) -> None:
-        """Reports that the watch has ended with an error. This may happen between two pieces of one revision."""
+        """Reports that the watch has ended with an error. This may happen between two pieces of one revision.
+
+        Any error other than WatchCompacted must end the whole stream.
+        """
 
 
 class ChangeSignal:
-    """A watch subscriber that only wakes a waiting task: it completes a future at the first event or error."""
+    """A watch subscriber that only wakes a waiting task: it calls `wake` at the first event or error."""
 
     paused = repeats_revision = merges_revisions = False
 
-    def __init__(self, future: asyncio.Future[None]) -> None:
-        self._future = future
+    def __init__(self, wake: Callable[[], None]) -> None:
+        self._wake: Callable[[], None] | None = wake
 
     def on_resume(self, callback: Callable[[], None]) -> None:
         """Does nothing, because this subscriber never pauses."""
@@ -171,8 +214,9 @@ class ChangeSignal:
         self._signal()
 
     def _signal(self) -> None:
-        if not self._future.done():
-            self._future.set_result(None)
+        wake, self._wake = self._wake, None
+        if wake is not None:
+            wake()
 
 
 class RevisionSlice:
@@ -186,9 +230,8 @@ class RevisionSlice:
     def __init__(self, reader: HistoryReader, revision: int, after: int, last: int) -> None:
         start = (revision, after) if after >= 0 else (revision - 1, LAST_SUB)
         changes, more = reader.read(history.changes, *start, revision, min(SLICE_CHANGES, last - after))
-        self.start, self.last = (revision, after), last
         self.more = more and changes[-1].sub < last
-        self.events = [Event(change, reader) for change in changes]
+        self.events = [reader.event(change) for change in changes]
 
 
 class RevisionCursor:
@@ -203,11 +246,14 @@ class RevisionCursor:
         self.revision, self.first, self.last = revision, first, last
         self.after = first - 1  # the sub-revision after which the current RevisionSlice starts
         self._index = 0  # the index of the next event within that slice
+        self.has_events = False  # True once an event for the watcher has been found
+        self.sent = 0  # the number of events that the subscriber has accepted
 
     def remaining(self, current: RevisionSlice, wants: Callable[[KeyChange], bool]) -> Iterator[Event]:
         while self._index < len(current.events):
             if wants(current.events[self._index].change):
                 yield current.events[self._index]
+                self.sent += 1
             self._index += 1
 
     def advance(self, current: RevisionSlice) -> bool:

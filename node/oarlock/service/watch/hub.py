@@ -6,8 +6,10 @@ The hub serves the watches of every protocol. `delivery.py` sends their events.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Collection, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
+from functools import partial
+from itertools import takewhile
 from math import inf
 from typing import Final
 
@@ -19,16 +21,21 @@ from oarlock.runtime.auth_gate import UNKNOWN
 from oarlock.runtime.client_lifecycle import NO_LEADER_SECONDS, Kind
 from oarlock.runtime.errors import RequestError, no_leader, overloaded
 from oarlock.runtime.node import Node
-from oarlock.service.auth import CLUSTER, check_still_valid, invalidation_error, is_invalidated
+from oarlock.runtime.sharing.usage import RequestUsage
+from oarlock.service.auth import CLUSTER, check_still_valid
 from oarlock.service.consensus import check_version
 from oarlock.service.context import RequestContext
 from oarlock.service.errors import WatcherTooSlow
 from oarlock.service.token_recheck import TokenRecheck
-from oarlock.service.watch.delivery import Delivery, compacted_error
+from oarlock.service.watch.delivery import Delivery
 from oarlock.service.watch.events import ChangeSignal, Subscriber
+from oarlock.service.watch.sender import compacted_error
+from oarlock.service.watch.streams import Stream
 from oarlock.service.watch.watchers import Watcher, WatcherState, WatchRequest
+from oarlock.service.watch.workers import HOUSEKEEPING, Wakeups, for_each
 
-MAX_WATCHERS: Final = 100_000  # A member rejects further watches (safety rule 33, bounded resources).
+MAX_WATCHERS: Final = 100_000  # Only light clients can open further watches (safety rule 33, bounded resources).
+FREE_KEY_BYTES: Final = 256  # Beyond this size, the keys of a watcher count toward the memory budget.
 TICK_SECONDS: Final = 0.1
 WHEEL_SLOTS: Final = 95  # ticks between two progress messages, unless the watcher asks for a shorter heartbeat
 SLOW_SECONDS: Final = 10.0  # If a client reads nothing for this long, it is disconnected.
@@ -37,10 +44,12 @@ SLOW_SECONDS: Final = 10.0  # If a client reads nothing for this long, it is dis
 class WatchHub:
     def __init__(self, node: Node) -> None:
         self._node = node
-        self._watchers: dict[Watcher, None] = {}
-        self._delivery = Delivery(node, self._fail, self._check_before_delivery)
-        self._live = self._delivery.live
-        self.token_recheck = TokenRecheck(node, self._delivery.resume)
+        self._streams: dict[Stream, None] = {}  # the streams that have watchers
+        self._leader_bound: dict[Stream, None] = {}  # the streams that `_end_watches` ends
+        self._delivery = Delivery(node, self.close, self._check_before_delivery)
+        self._wakeups = Wakeups(node.loop)
+        self.token_recheck = TokenRecheck(node, self._delivery.runner.resume)
+        self._unchecked_streams = 0
         # A timer wheel for progress messages. Every watcher with heartbeats is in one slot.
         self._wheel: list[dict[Watcher, None]] = [{} for _ in range(WHEEL_SLOTS)]
         self._slot = 0
@@ -51,7 +60,13 @@ class WatchHub:
 
     # -- opening and closing ----------------------------------------------------------------------------------------
 
-    def watch(self, context: RequestContext, request: WatchRequest, subscriber: Subscriber) -> Watcher:
+    def open_stream(self, context: RequestContext) -> Stream:
+        """Returns a stream for several watchers that share one output. Only its watchers have to be closed."""
+        return self._delivery.open_stream(context)
+
+    def watch(
+        self, context: RequestContext, request: WatchRequest, subscriber: Subscriber, stream: Stream | None = None
+    ) -> Watcher:
         """Starts a watch, which the caller must `close`.
 
         Once `subscriber.start` has been called, errors are passed to `subscriber.fail` instead of being raised.
@@ -61,15 +76,19 @@ class WatchHub:
         node.apply_now()  # Without a start revision, the watch must not report changes that are already committed.
         check_still_valid(node, context.caller)  # A cached token may have expired.
         check_version(self._node)
-        if len(self._watchers) >= MAX_WATCHERS:
+        stream = stream or self.open_stream(context)
+        if not has_room(*[group.size for group in stream.groups]):
             node.metrics.watchers_rejected += 1
             raise overloaded(f"this member has reached its limit of {MAX_WATCHERS:,} watches; use another member")
         current_revision = node.environment.revision
         heartbeat = request.heartbeat_seconds
         ticks = min(WHEEL_SLOTS, round(heartbeat / TICK_SECONDS)) if heartbeat else WHEEL_SLOTS
-        watcher = Watcher(request, subscriber, context.caller, current_revision if start is None else start - 1, ticks)
+        watcher = Watcher(request, subscriber, stream, current_revision if start is None else start - 1, ticks)
         if start is not None and start <= current_revision:
             self._check_start(watcher, start)
+        if (size_bytes := _charged_bytes(watcher)) and not stream.account.allows(size_bytes):
+            node.metrics.watchers_rejected += 1
+            raise overloaded("this member has no memory for more watches of long keys; use another member")
         subscriber.start()
         self._add_watcher(watcher)
         if watcher.heartbeats:
@@ -84,7 +103,7 @@ class WatchHub:
                 raise compacted_error(trees, start)
 
     @contextmanager
-    def next_change(self, key: bytes, *, prefix: bool = False) -> Iterator[asyncio.Future[None]]:
+    def next_change(self, usage: RequestUsage, key: bytes, *, prefix: bool = False) -> Iterator[asyncio.Future[None]]:
         """Yields a future that completes when `key` next changes, or when this member stops serving watches.
 
         If `prefix` is True, a change of any key that starts with `key` completes the future. The future's result is
@@ -95,9 +114,10 @@ class WatchHub:
             raise error
         changed: asyncio.Future[None] = self._node.loop.create_future()
         current_revision = self._node.environment.revision
-        watcher = Watcher(
-            WatchRequest(key, prefix, heartbeats=False), ChangeSignal(changed), CLUSTER, current_revision, 0
-        )
+        context = RequestContext(CLUSTER)  # The waiting request checks its own token.
+        context.usage = usage
+        signal, stream = ChangeSignal(partial(self._wakeups.wake, usage.flow, changed)), self.open_stream(context)
+        watcher = Watcher(WatchRequest(key, prefix, heartbeats=False), signal, stream, current_revision, 0)
         self._add_watcher(watcher)
         try:
             yield changed
@@ -105,14 +125,17 @@ class WatchHub:
             self.close(watcher)
 
     def _add_watcher(self, watcher: Watcher) -> None:
-        node = self._node
-        if not self._watchers:
+        node, stream = self._node, watcher.stream
+        if not self._streams:
             node.on_applied.append(self._delivery.on_applied)
-        self._watchers[watcher] = None
+        self._streams[stream] = None
+        if watcher.heartbeats or isinstance(watcher.subscriber, ChangeSignal):
+            self._leader_bound[stream] = None
         node.metrics.watchers += 1
+        stream.account.add(_charged_bytes(watcher))
         if watcher.heartbeats:
             self._schedule_progress(watcher)
-        self._track_token_expiry(watcher)
+        self._track_token_expiry(stream)
         self._delivery.attach(watcher)
         if self._tick is None:
             self._leader_seen_at = node.loop.time()
@@ -120,24 +143,23 @@ class WatchHub:
 
     def close(self, watcher: Watcher) -> None:
         """Closes a watcher. Closing it again has no effect."""
-        if watcher not in self._watchers:
+        if watcher.state is WatcherState.CLOSED:
             return
-        del self._watchers[watcher]
+        stream = watcher.stream
         self._wheel[watcher.slot].pop(watcher, None)
         self._node.metrics.watchers -= 1
-        if not self._watchers:
-            self._node.on_applied.remove(self._delivery.on_applied)
+        stream.account.add(-_charged_bytes(watcher))
         self._delivery.detach(watcher)
-
-    def _fail(self, watcher: Watcher, error: RequestError) -> None:
-        self.close(watcher)
-        watcher.subscriber.fail(error)
+        if not stream.watchers:
+            del self._streams[stream]
+            self._leader_bound.pop(stream, None)
+            if not self._streams:
+                self._node.on_applied.remove(self._delivery.on_applied)
 
     def _end_watches(self, error: RequestError) -> None:
         """Ends the watches that have heartbeats, and wakes the callers of `next_change`."""
-        for watcher in list(self._watchers):
-            if watcher.heartbeats or isinstance(watcher.subscriber, ChangeSignal):
-                self._fail(watcher, error)
+        streams, self._leader_bound = self._leader_bound, {}
+        for_each(self._node.scheduler, HOUSEKEEPING, streams, lambda stream: stream.fail(error))
 
     def _check_before_delivery(self) -> Environment | None:
         try:
@@ -145,54 +167,26 @@ class WatchHub:
         except RequestError as error:
             self._end_watches(error)
             return None
-        self._fail_unauthorized()
         return None if self.token_recheck.is_pending() else environment
-
-    # -- progress on request ----------------------------------------------------------------------------------------
-
-    def common_progress(self, watchers: Collection[Watcher]) -> int | None:
-        """Returns a revision that all of `watchers` have reached, or None if no such revision can be reported now.
-
-        If a revision R is returned, each watcher has received all its events up to R, and no later event. In addition,
-        no watcher has a start revision above R + 1. A client can therefore resume all of the watchers at R + 1 (safety
-        rule 42, watch progress).
-        """
-        if self.token_recheck.is_pending():
-            return None
-        delivered_revision = self._live.position
-        if watchers and all(
-            watcher.state is WatcherState.LIVE and watcher.position <= delivered_revision for watcher in watchers
-        ):
-            return delivered_revision
-        return None
-
-    async def wait_for_live_feed(self) -> None:
-        """Waits until the up-to-date watchers have been sent every revision that this member has applied so far."""
-        applied = self._node.revision
-        # A feed that is behind works in every iteration of the event loop, so this loop does not prevent idling.
-        while self._live.watchers and self._live.position < min(applied, self._node.revision):
-            if self._check_before_delivery() is None:
-                return
-            await asyncio.sleep(0)
 
     # -- timers -----------------------------------------------------------------------------------------------------
 
     def _on_tick(self) -> None:
         node, now = self._node, self._node.loop.time()
-        self._tick = node.loop.call_later(TICK_SECONDS, self._on_tick) if self._watchers else None
+        is_needed = self._streams or (self._delivery.runner.jobs and not node.stopping)
+        self._tick = node.loop.call_later(TICK_SECONDS, self._on_tick) if is_needed else None
         self._slot = (self._slot + 1) % WHEEL_SLOTS
         self._fail_unauthorized()
         due, self._wheel[self._slot] = self._wheel[self._slot], {}
-        for watcher in due:
-            self._schedule_progress(watcher)
-        for watcher in due:
-            self._on_progress_due(watcher)
+        for_each(node.scheduler, HOUSEKEEPING, due, self._on_progress_due)
         stalled = self._delivery.stalled_since
-        while stalled and now - next(iter(stalled.values())) > SLOW_SECONDS:
-            watcher = next(iter(stalled))
-            node.metrics.watchers_cut_off += 1
-            self._fail(watcher, WatcherTooSlow(SLOW_SECONDS, watcher.position + 1))
-        if node.leader or not self._watchers:
+        too_slow = list(takewhile(lambda stream: now - stalled[stream] > SLOW_SECONDS, stalled))
+        for stream in too_slow:
+            del stalled[stream]
+        for_each(node.scheduler, HOUSEKEEPING, too_slow, self._cut_off)
+        self._delivery.runner.resume()
+        self._delivery.free_memory()
+        if node.leader or not self._streams:
             self._leader_seen_at = now
         self.token_recheck.is_pending()
         if (error := node.clients.rejection(Kind.STREAM)) is not None:
@@ -203,19 +197,24 @@ class WatchHub:
                 no_leader("this member has no leader, so its events may be out of date; watch on another member")
             )
 
+    def _cut_off(self, stream: Stream) -> None:
+        for watcher in list(stream.watchers):
+            self._node.metrics.watchers_cut_off += 1
+            self._delivery.sender.fail(watcher, WatcherTooSlow(SLOW_SECONDS, watcher.position + 1))
+
     def _schedule_progress(self, watcher: Watcher) -> None:
         watcher.slot = (self._slot + watcher.ticks) % WHEEL_SLOTS
         self._wheel[watcher.slot][watcher] = None
 
     def _on_progress_due(self, watcher: Watcher) -> None:
-        position = self._live.position
-        if watcher.state is WatcherState.LIVE:
-            if watcher.subscriber.paused:
-                self._delivery.stall(watcher, max(watcher.position, position))
-            elif not position < watcher.position <= self._node.revision:
-                # The condition skips a watcher that is ahead of the feed, which is still sending a revision to others.
-                self._send_progress(watcher)
-        elif watcher.state in (WatcherState.QUEUED, WatcherState.CATCHING_UP) and not watcher.subscriber.paused:
+        if watcher.state is WatcherState.CLOSED:
+            return
+        self._schedule_progress(watcher)
+        if watcher.subscriber.paused:
+            if watcher.state is WatcherState.LIVE:
+                watcher.stream.progress_of(watcher)  # This updates the position from which the client would resume.
+                watcher.stream.wake(watcher)  # The stream stalls, which starts its timeout.
+        elif watcher.cursor is None:
             self._send_progress(watcher)
 
     def _send_progress(self, watcher: Watcher) -> None:
@@ -224,28 +223,47 @@ class WatchHub:
         If the watch starts at a future revision, the message is marked as not resumable. Without that mark, a client
         could resume from the message's revision, and would then receive events that precede the watch's start revision.
         """
-        delivered_revision = self._live.position if watcher.state is WatcherState.LIVE else watcher.position
-        watcher.subscriber.send_progress(delivered_revision, resumable=watcher.position <= delivered_revision)
+        revision = watcher.stream.progress_of(watcher) or watcher.position
+        current_revision = max(self._node.revision, self._delivery.live.matcher.position)
+        watcher.subscriber.send_progress(min(revision, current_revision), resumable=revision <= current_revision)
 
     # -- tokens -----------------------------------------------------------------------------------------------------
 
     def _fail_unauthorized(self) -> None:
-        """Ends the watches whose tokens are invalid.
+        """Ends the idle streams whose tokens are invalid. A stream that has events checks its token itself.
 
         The watchers are checked only if the authentication state has changed, or if a watcher's token may have expired.
         """
         node = self._node
         expired = self._expires_ms != inf and self._expires_ms <= node.host.wall_ms()
-        if node.auth.state is UNKNOWN or (node.auth.state is self._auth and not expired):
+        if self._unchecked_streams or node.auth.state is UNKNOWN or (node.auth.state is self._auth and not expired):
             return
         self._auth, self._expires_ms = node.auth.state, inf
-        for watcher in list(self._watchers):
-            if is_invalidated(node, watcher.caller):
-                self._fail(watcher, invalidation_error(node, watcher.caller))
-            else:
-                self._track_token_expiry(watcher)
+        self._unchecked_streams = len(self._streams)
+        for_each(node.scheduler, HOUSEKEEPING, self._streams, self._check_token)
 
-    def _track_token_expiry(self, watcher: Watcher) -> None:
-        token = self._node.auth.state.numbers.get(watcher.caller.number)
+    def _check_token(self, stream: Stream) -> None:
+        self._unchecked_streams -= 1
+        stream.check_token()
+        if stream.watchers:
+            self._track_token_expiry(stream)
+
+    def _track_token_expiry(self, stream: Stream) -> None:
+        token = self._node.auth.state.numbers.get(stream.caller.number)
         if token is not None and token.expires_ms:
             self._expires_ms = min(self._expires_ms, token.expires_ms)
+
+
+def has_room(on_member: int, of_caller: int, on_connection: int) -> bool:
+    """Returns True if a watcher may be added to these numbers of watchers.
+
+    Light clients may exceed the limit by a tenth, so that one caller cannot lock the others out. The light connections
+    of a heavy caller get only half of that headroom.
+    """
+    if of_caller < MAX_WATCHERS // 100:
+        return on_member < MAX_WATCHERS + MAX_WATCHERS // 10
+    return on_member < MAX_WATCHERS + (MAX_WATCHERS // 20 if on_connection < MAX_WATCHERS // 1000 else 0)
+
+
+def _charged_bytes(watcher: Watcher) -> int:
+    return max(0, watcher.interest.size_bytes - FREE_KEY_BYTES)

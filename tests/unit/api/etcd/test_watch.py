@@ -8,13 +8,14 @@ import dataclasses
 import pytest
 from tests.support.etcd_watch import WatchCall, adapter_of, iterations
 from tests.support.in_process_member import running_member, until
+from tests.unit.service.support import use_short_steps
 
 from oarlock.api.etcd import watch_responses, watch_stream, watch_subscriber
+from oarlock.api.etcd.open_streams import STREAMS_PER_ITERATION
 from oarlock.api.etcd.watch_output import MAX_CONTROL_BACKLOG
 from oarlock.api.rpc import Code
 from oarlock.kv.commands import DeleteKeys, PutKey, Txn, encode, encode_compact, encode_put
 from oarlock.machine.command import MEMBER
-from oarlock.service.watch import delivery as watch_delivery
 from oarlock.service.watch import hub as watch_hub
 
 ALL_KEYS = {"key": b"\0", "range_end": b"\0"}
@@ -182,8 +183,8 @@ async def test_many_watchers_that_catch_up_share_their_batches(member, call, mon
     assert len(set(batches)) == 1
 
 
-async def test_watchers_can_leave_and_join_while_a_revision_is_being_sent(member, call, open_call, monkeypatch):
-    monkeypatch.setattr(watch_delivery, "ITERATION_BYTES", 1)  # Each iteration serves one watcher.
+async def test_watchers_can_leave_and_join_while_a_revision_is_being_sent(member, call, open_call):
+    use_short_steps(member.node)
     for _ in range(30):
         call.request(create_request=ALL_KEYS)
     await call.take()
@@ -300,7 +301,7 @@ async def test_periodic_progress_goes_only_to_watchers_that_asked_for_it(member,
 
 async def test_periodic_progress_reaches_every_watcher_of_a_slow_client(member, call):
     member.node.settings = dataclasses.replace(member.node.settings, watch_progress_seconds=0.01)
-    count = watch_stream.NOTIFIED_PER_ITERATION + 10
+    count = 4 * MAX_CONTROL_BACKLOG
     for _ in range(count):
         call.request(create_request={"key": b"a", "progress_notify": True})
     await until(member.node, lambda: member.node.metrics.watchers == count)
@@ -365,6 +366,43 @@ async def test_stopping_member_ends_a_stream_without_watchers(member, call):
     await until(member.node, lambda: call.ended)
     member.node.stopping = False
     assert (call.error.code, call.error.message) == (Code.UNAVAILABLE, "etcdserver: server stopped")
+
+
+async def largest_change(read, final):
+    """Waits until `read()` returns `final`. Returns the largest change of that value in one loop iteration."""
+    largest = 0
+    async with asyncio.timeout(20):
+        while (before := read()) != final:
+            await asyncio.sleep(0)
+            largest = max(largest, abs(read() - before))
+    return largest
+
+
+async def test_many_streams_end_over_several_iterations(member, open_call, monkeypatch):
+    calls = [open_call() for _ in range(3 * STREAMS_PER_ITERATION)]
+    await iterations()
+    with monkeypatch.context() as patch:
+        patch.setattr(member.node, "stopping", True)
+        assert await largest_change(lambda: sum(one.ended for one in calls), len(calls)) == STREAMS_PER_ITERATION
+
+
+async def test_many_watchers_open_and_close_in_steps(member, call):
+    use_short_steps(member.node)
+    for _ in range(100):
+        call.request(create_request={"key": b"a"})
+    assert await largest_change(lambda: member.node.metrics.watchers, 100) < 10
+    call.disconnect()
+    assert await largest_change(lambda: member.node.metrics.watchers, 0) < 10
+
+
+@pytest.mark.parametrize("value_bytes", [1000, 600_000])
+async def test_watchers_and_their_events_count_as_load(member, call, value_bytes):
+    await call.exchange(create_request={"key": b"app/", "range_end": b"app0"})
+    await write(member, encode(Txn((), tuple(PutKey(b"app/%d" % n, bytes(value_bytes)) for n in range(3)))))
+    (response,) = await call.take()
+    rows = [row for _, period in member.node.load.periods for (_, prefix), row in period.items() if prefix == b"app/"]
+    assert (sum(row.requests for row in rows), sum(row.keys for row in rows)) == (1, 3)
+    assert 3 * value_bytes < sum(row.response_bytes for row in rows) <= response.ByteSize()
 
 
 async def reader_token(member, **options):
