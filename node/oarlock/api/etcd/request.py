@@ -168,12 +168,11 @@ class Rpc:
         assert queued is not None, "requests() is only for client-streaming methods"
         while not self.call.ended:
             if queued:
-                message = queued.popleft()
-                self._queued_bytes -= len(message)
+                self._queued_bytes -= len(queued[0])
                 caller, node = self.context.caller, self._owner.node
                 if caller is not ANONYMOUS or node.auth.state.on:  # A stream can outlive its client's access.
                     check_still_valid(node, caller)
-                yield self.parse(message)
+                yield self.parse(queued.popleft())  # A variable would keep the request while the stream is idle.
             elif self._paused:
                 await self._owner.node.scheduler.turn(self.usage.flow)  # This client sends without pause.
                 self._paused = False

@@ -27,7 +27,6 @@ from oarlock.runtime.errors import RequestError
 from oarlock.service.errors import WatchCompacted
 from oarlock.service.store import Store
 from oarlock.service.watch.watchers import Watcher, WatchRequest
-from oarlock.service.watch.workers import for_each
 
 NO_WATCH_ID: Final = -1  # the ID in a rejection, and in a progress response for all watchers of the stream
 MAX_COMPACTED_IDS: Final = 1024
@@ -82,7 +81,7 @@ class WatchStream:
             if self._periodic_progress is not None:
                 self._periodic_progress.cancel()
             self.output.on_resume = None
-            for_each(self.node.scheduler, self._stream.flow, self._watches, self._close)
+            self.node.scheduler.for_each(self._stream.flow, list(self._watches), self._close)
 
     def abort(self, error: Exception) -> None:
         """Ends the stream with `error`. The watches stay open until `run` closes them, but they send nothing more."""

@@ -35,7 +35,7 @@ from oarlock.service.live.evaluator import Evaluator
 from oarlock.service.live.subscriptions import QuerySubscriber, SharedQuery, Subscription
 from oarlock.service.machine_calls import MachineCalls
 from oarlock.service.watch.hub import SLOW_SECONDS, TICK_SECONDS
-from oarlock.service.watch.workers import HOUSEKEEPING, for_each
+from oarlock.service.watch.workers import HOUSEKEEPING
 from oarlock.typed.calls import Call
 
 MAX_SUBSCRIPTIONS: Final = 10_000
@@ -131,7 +131,7 @@ class LiveQueryHub:
         failed = list(subscriptions)
         for subscription in failed:
             self.close(subscription)
-        for_each(self._node.scheduler, HOUSEKEEPING, failed, partial(self._report_error, error))
+        self._node.scheduler.for_each(HOUSEKEEPING, failed, partial(self._report_error, error))
 
     def _report_error(self, error: Exception | None, subscription: Subscription) -> None:
         # The token is checked first, because a query's error can reveal as much data as its result.

@@ -32,7 +32,7 @@ from oarlock.service.watch.events import ChangeSignal, Subscriber
 from oarlock.service.watch.sender import compacted_error
 from oarlock.service.watch.streams import Stream
 from oarlock.service.watch.watchers import Watcher, WatcherState, WatchRequest
-from oarlock.service.watch.workers import HOUSEKEEPING, Wakeups, for_each
+from oarlock.service.watch.workers import HOUSEKEEPING, Wakeups
 
 MAX_WATCHERS: Final = 100_000  # Only light clients can open further watches (safety rule 33, bounded resources).
 FREE_KEY_BYTES: Final = 256  # Beyond this size, the keys of a watcher count toward the memory budget.
@@ -159,7 +159,7 @@ class WatchHub:
     def _end_watches(self, error: RequestError) -> None:
         """Ends the watches that have heartbeats, and wakes the callers of `next_change`."""
         streams, self._leader_bound = self._leader_bound, {}
-        for_each(self._node.scheduler, HOUSEKEEPING, streams, lambda stream: stream.fail(error))
+        self._node.scheduler.for_each(HOUSEKEEPING, list(streams), lambda stream: stream.fail(error))
 
     def _check_before_delivery(self) -> Environment | None:
         try:
@@ -178,12 +178,12 @@ class WatchHub:
         self._slot = (self._slot + 1) % WHEEL_SLOTS
         self._fail_unauthorized()
         due, self._wheel[self._slot] = self._wheel[self._slot], {}
-        for_each(node.scheduler, HOUSEKEEPING, due, self._on_progress_due)
+        node.scheduler.for_each(HOUSEKEEPING, list(due), self._on_progress_due)
         stalled = self._delivery.stalled_since
         too_slow = list(takewhile(lambda stream: now - stalled[stream] > SLOW_SECONDS, stalled))
         for stream in too_slow:
             del stalled[stream]
-        for_each(node.scheduler, HOUSEKEEPING, too_slow, self._cut_off)
+        node.scheduler.for_each(HOUSEKEEPING, too_slow, self._cut_off)
         self._delivery.runner.resume()
         self._delivery.free_memory()
         if node.leader or not self._streams:
@@ -240,7 +240,7 @@ class WatchHub:
             return
         self._auth, self._expires_ms = node.auth.state, inf
         self._unchecked_streams = len(self._streams)
-        for_each(node.scheduler, HOUSEKEEPING, self._streams, self._check_token)
+        node.scheduler.for_each(HOUSEKEEPING, list(self._streams), self._check_token)
 
     def _check_token(self, stream: Stream) -> None:
         self._unchecked_streams -= 1

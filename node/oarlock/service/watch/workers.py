@@ -8,26 +8,22 @@ from __future__ import annotations
 
 import asyncio
 from abc import ABC, abstractmethod
-from collections import deque
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterator
 from functools import partial
-from typing import Final, TypeAlias, TypeVar
+from typing import Final, TypeAlias
 
 from oarlock.machine import Environment
 from oarlock.runtime.cold_reads import ColdReads
 from oarlock.runtime.node import Node
 from oarlock.runtime.sharing.fair_queue import FairQueue, Flow
-from oarlock.runtime.sharing.scheduler import STEP_SECONDS, Scheduler
+from oarlock.runtime.sharing.scheduler import STEP_SECONDS
 from oarlock.service.watch.events import HistoryReader
-
-T = TypeVar("T")
 
 Job: TypeAlias = Iterator[bool | None]
 SUSPEND: Final = True  # A job that yields this value continues only after `Runner.submit`.
 
 MATCHING: Final[Flow] = ("matching",)  # As a kind of its own, the live feed gets as much time as applying.
 HOUSEKEEPING: Final[Flow] = ("watch housekeeping",)
-IMMEDIATE_ITEMS: Final = 16
 WAKEUPS_PER_ITERATION: Final = 32
 
 
@@ -79,7 +75,7 @@ class Runner:
     def resume(self) -> None:
         if self._waiting and self._check() is not None:
             waiting, self._waiting = self._waiting, []
-            for_each(self._scheduler, HOUSEKEEPING, waiting, self.submit)
+            self._scheduler.for_each(HOUSEKEEPING, waiting, self.submit)
 
     def _step(self, worker: Worker, has_time: Callable[[], bool]) -> None:
         environment, reader = self._check(), self.reader
@@ -106,24 +102,6 @@ class Runner:
             if has_ended:
                 worker.job = None
                 self.jobs -= 1
-
-
-def for_each(scheduler: Scheduler, flow: Flow, items: Iterable[T], function: Callable[[T], object]) -> None:
-    """Calls `function` for each of the current `items`: immediately if they are few, and otherwise in steps."""
-    remaining = deque(items)
-    if len(remaining) > IMMEDIATE_ITEMS:
-        scheduler.submit(flow, partial(_visit, scheduler, flow, remaining, function))
-    else:
-        for item in remaining:
-            function(item)
-
-
-def _visit(scheduler: Scheduler, flow: Flow, remaining: deque[T], function: Callable[[T], object]) -> None:
-    function(remaining.popleft())
-    while remaining and scheduler.has_time():
-        function(remaining.popleft())
-    if remaining:
-        scheduler.submit(flow, partial(_visit, scheduler, flow, remaining, function))
 
 
 class Wakeups:
