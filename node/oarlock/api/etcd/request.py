@@ -156,7 +156,10 @@ class Rpc:
         raise Disconnected
 
     def when_writable(self, callback: Callable[[], None]) -> None:
-        """Calls `callback`, which must not raise, whenever `call.is_writable` becomes True again."""
+        """Calls `callback`, which must not raise, whenever `call.is_writable` becomes True again.
+
+        The handler must then not use `wait_until_writable`.
+        """
         self._writable_callback = callback
 
     async def requests(self) -> AsyncIterator[Any]:
@@ -212,8 +215,9 @@ class Rpc:
         self._wake()
 
     def on_writable(self) -> None:
-        self._wake()
-        if self._writable_callback is not None:
+        if self._writable_callback is None:
+            self._wake()
+        else:  # Thousands of streams can become writable together, so their tasks must not wake.
             self._writable_callback()
 
     def on_cancel(self) -> None:

@@ -108,7 +108,8 @@ class CatchUpFeed(Worker):
         for _ in range(SCAN_PARTS + len(watchers) // MANY_WATCHERS):
             if matcher.position >= end or segment.size_bytes >= max_bytes:
                 break
-            if not (yield from matcher.advance(end, segment)):
+            reads_large = not segment.topics or len(watchers) >= MANY_WATCHERS  # Otherwise, send the matches first.
+            if not (yield from matcher.advance(end, segment, reads_large=reads_large)):
                 break
             yield None
         while watchers:

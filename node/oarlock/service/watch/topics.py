@@ -156,14 +156,17 @@ class Matcher:
                 candidates += prefixes[key[:length]]
         return candidates and [topic for topic in candidates if topic.interest.wants(change)]
 
-    def advance(self, end: int, segment: Segment) -> Generator[None, None, bool]:
-        """Matches the next few complete revisions up to `end`. Returns False if they have been compacted."""
+    def advance(self, end: int, segment: Segment, *, reads_large: bool = True) -> Generator[None, None, bool]:
+        """Matches the next few complete revisions up to `end`.
+
+        Returns False if the next revision has been compacted, or if it is large and `reads_large` is False.
+        """
         part = yield from self._read(self.position, LAST_SUB, end)
         if part is None:
             return False
         changes, more = part
         if more and changes[0].revision == changes[-1].revision:
-            return (yield from self._match_large_revision(changes, segment))
+            return reads_large and (yield from self._match_large_revision(changes, segment))
         if more:
             end = changes[-1].revision - 1
         work = 0
