@@ -38,7 +38,7 @@ async def test_the_treemap_and_the_table_show_live_bytes_and_history(console: Co
     await expect(page.get_by_role("definition")).to_have_text(["100 KiB", "70 KiB", "30 KiB", "3", "6"])
     await expect(column(page, "Largest keys", 1)).to_have_text(["big/a/1", "busy/k", "big/b/1", "gone/k Deleted"])
     await expect(tile(page, "a/")).to_be_visible()
-    whole = await area(page.get_by_role("img", name="Treemap"))
+    whole = await area(page.get_by_role("figure", name="Treemap"))
     shares = [await area(group) / whole for group in await page.locator(".usage-group").all()]
     assert shares == pytest.approx([0.6, 0.3, 0.1], abs=0.01)
     busy = page.get_by_title("sizes/busy/k")
@@ -49,7 +49,7 @@ async def test_the_treemap_and_the_table_show_live_bytes_and_history(console: Co
     await expect(column(page, "Sizes", 5)).to_have_text(["20 KiB", "10 KiB", "0 B"])
     await expect(tile(page, "big/")).to_have_count(0)
     await page.set_viewport_size(PHONE)
-    await page.get_by_role("img", name="Treemap").scroll_into_view_if_needed()
+    await page.get_by_role("figure", name="Treemap").scroll_into_view_if_needed()
     await expect(tile(page, "gone/")).to_be_in_viewport(ratio=0.9)
     await page.get_by_title("sizes/gone/k").click()
     await expect(column(page, "History", 2)).to_have_text(["Deleted", "Created"])

@@ -87,7 +87,7 @@ async def usage(console: Console, dev: DevCluster) -> None:
     kubernetes_keys.fill(dev.http)
     page = await console.open(dev.url, "usage?prefix=/registry/")
     await click(page, "Scan")
-    await expect(page.get_by_role("img", name="Treemap")).to_contain_text("secrets/")
+    await expect(page.get_by_role("figure", name="Treemap")).to_contain_text("secrets/")
     await save(page, "usage", last="[aria-label=Sizes]")
 
 

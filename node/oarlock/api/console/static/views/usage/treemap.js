@@ -5,11 +5,12 @@
  */
 
 import { showKey } from "../../data/bytes.js";
+import { SLASH } from "../../data/path.js";
 import { h, replace } from "../../lib/dom.js";
 import { formatBytes, formatCount } from "../../lib/format.js";
 import { href } from "../../lib/routes.js";
 import { squarify } from "./layout.js";
-import { omittedBytes, ranked, TOTAL, viewOf } from "./model.js";
+import { ranked, TOTAL, viewOf } from "./model.js";
 
 /** @import { Box } from "./layout.js" */
 /** @import { Entry, Measure } from "./model.js" */
@@ -17,7 +18,7 @@ import { omittedBytes, ranked, TOTAL, viewOf } from "./model.js";
 const HUES = [255, 165, 70, 310, 205, 25, 120, 345];
 // These sizes are in pixels.
 const MIN_AREA = 400;
-const MIN_LABEL_WIDTH = 48;
+const MIN_LABEL_WIDTH = 56;
 const LINE_HEIGHT = 22;
 const GAP = 3;
 
@@ -28,7 +29,7 @@ const GAP = 3;
  */
 export function treemap(root, currentMeasure, signal) {
   const canvas = h("div", { "aria-hidden": "true" });
-  const element = h("div", { class: "usage-map", role: "img", "aria-label": "Treemap of the table below" }, canvas);
+  const element = h("figure", { class: "usage-map", "aria-label": "Treemap of the table below" }, canvas);
 
   function draw() {
     const measure = currentMeasure();
@@ -68,28 +69,28 @@ function group(entry, root, measure, box) {
   const hasSpace = width >= 2 * MIN_LABEL_WIDTH && height >= 3 * LINE_HEIGHT;
   const placed = hasSpace ? place(entry, measure, width + 1, height - LINE_HEIGHT) : [];
   const children = placed.some((child) => child.entry.kind !== "other") ? placed : [];
-  const own = tile(entry, root, measure, { left: 0, top: 0, width, height: children.length ? LINE_HEIGHT : height });
+  const own = tile(entry, measure, { left: 0, top: 0, width, height: children.length ? LINE_HEIGHT : height });
   own.classList.toggle("usage-heading", children.length > 0);
   const tiles = children.map((child) =>
-    tile(child.entry, entry, measure, shrink({ ...child.box, top: child.box.top + LINE_HEIGHT + 1 }, 1), entry),
+    tile(child.entry, measure, shrink({ ...child.box, top: child.box.top + LINE_HEIGHT + 1 }, 1), entry),
   );
-  const hue = HUES[root.children.indexOf(entry) % HUES.length];
-  const style = { ...position(box), "--hue": String(hue ?? 0), "--chroma": entry.kind === "other" ? "0" : "0.06" };
+  const hue = HUES[entry.kind === "prefix" ? root.children.indexOf(entry) % HUES.length : 0];
+  const style = { ...position(box), "--hue": String(hue), "--chroma": entry.kind === "other" ? "0" : "0.06" };
   return h("div", { class: "usage-group", style }, own, tiles);
 }
 
 /**
+ * Draws one box, which is labeled with the last segment of the name.
  * @param {Entry} entry
- * @param {Entry} parent
  * @param {Measure} measure
  * @param {Box} box
  * @param {Entry} [fallback] The target of the link if the entry has no page of its own.
  */
-function tile(entry, parent, measure, box, fallback) {
+function tile(entry, measure, box, fallback) {
   const isOther = entry.kind === "other";
   const target = isOther ? fallback : entry;
   const address = target && href(viewOf(target), { [target.kind]: showKey(target.name) });
-  const name = isOther ? "(other)" : showKey(entry.name.subarray(omittedBytes(entry, parent)));
+  const name = isOther ? "(other)" : showKey(entry.name.subarray(entry.name.lastIndexOf(SLASH, -2) + 1));
   const sizes = `${formatBytes(entry.liveBytes)} live, ${formatBytes(entry.historyBytes)} of history`;
   const title = `${isOther ? "Smaller entries" : showKey(entry.name)}\n${formatCount(entry.keys, "key")}, ${sizes}`;
   const history = { height: `${(100 * entry.historyBytes) / TOTAL.of(entry)}%` };
@@ -98,7 +99,7 @@ function tile(entry, parent, measure, box, fallback) {
     "a",
     { class: "usage-tile", href: address, title, tabindex: -1, style: position(box) },
     measure === TOTAL && h("span", { class: "usage-history", style: history }),
-    hasName && h("span", { class: "usage-name" }, name),
+    hasName && h("span", { class: `usage-name usage-${entry.kind}` }, h("bdi", { dir: "ltr" }, name)),
     hasName && h("span", { class: "usage-amount" }, measure.format(measure.of(entry))),
   );
 }
