@@ -108,7 +108,7 @@ async def test_a_kube_apiserver_is_served_during_the_flood_of_another_and_the_so
             assert rounds > 1, "the quiet cluster had to wait for the end of the flood"
             assert [status["term"] for status in (await store.cluster.statuses()).values()] == [term] * 3
 
-            load = json.loads(await oarlock(store, "top", "--callers", "--json", token=admin))
+            load = json.loads(await oarlock(store, "top", "--callers", "--seconds=60", "--json", token=admin))
             assert [row["caller"] for row in load["callers"][:2]] == ["noisy", "quiet"]
             assert (load["prefixes"][0]["caller"], load["prefixes"][0]["prefix"]) == ("noisy", "/noisy/configmaps/")
             rates = load["prefixes"][0]["per_second"]
