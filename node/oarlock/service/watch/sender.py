@@ -20,7 +20,7 @@ from oarlock.runtime.node import Node
 from oarlock.service.errors import WatchCompacted
 from oarlock.service.watch.events import EVENT_BYTES, EventBatch, HistoryReader, RevisionCursor
 from oarlock.service.watch.topics import PART_CHANGES, Match, Topic, revision_of
-from oarlock.service.watch.watchers import Watcher
+from oarlock.service.watch.watchers import Interest, Watcher
 
 MIN_WATCHERS_TO_MERGE: Final = 16
 """Revisions are combined into one message if this many watchers share a topic, or have events on one stream."""
@@ -91,7 +91,7 @@ class Sender:
 
     def _send_batch(self, watcher: Watcher, topic: Topic, index: int, last: int) -> bool:
         """Sends the matches from `index` up to at most the revision `last`. Returns False if they are too large."""
-        reader, interest = self._reader, watcher.interest
+        reader, interest = self._reader, topic.interest
         key = interest, watcher.position, last
         batch = reader.batches.get(key)
         if batch is None:
@@ -99,9 +99,10 @@ class Sender:
             changes = match.changes or []
             if last > match.revision:
                 changes = _merged_changes(topic.matches[index : index + MERGED_REVISIONS], last)
-            events = [reader.event(one) for one in changes if interest is topic.interest or interest.wants(one)]
-            batch = reader.batches[key] = EventBatch((events[-1].change if events else changes[-1]).revision, events)
+            batch = reader.batches[key] = EventBatch(changes[-1].revision, list(map(reader.event, changes)))
             reader.cached_bytes += EVENT_BYTES
+        if watcher.interest != interest:
+            batch = self._narrow(batch, watcher.interest)
         if batch.events:
             forms = len(batch.encoded)
             written = watcher.subscriber.send(batch)
@@ -113,6 +114,21 @@ class Sender:
             self._count(watcher, written, len(batch.events))
         watcher.position = batch.revision
         return True
+
+    def _narrow(self, batch: EventBatch, interest: Interest) -> EventBatch:
+        """Selects the events for a range within a wider topic. Ranges that select the same events share a batch."""
+        reader, start, end = self._reader, interest.key, interest.end
+        if narrowed := reader.batches.get((batch, interest)):
+            return narrowed
+        events = tuple([event for event in batch.events if start <= event.change.key < end])
+        if not (interest.puts and interest.deletes):
+            events = tuple([event for event in events if interest.wants(event.change)])
+        if not events:
+            return EventBatch(batch.revision, ())
+        narrowed = reader.batches.setdefault(events, EventBatch(events[-1].change.revision, events))
+        reader.batches[batch, interest] = narrowed
+        reader.cached_bytes += EVENT_BYTES + 8 * len(events)
+        return narrowed
 
     def _send_piece(self, watcher: Watcher, cursor: RevisionCursor) -> None:
         if self._fail_if_compacted(watcher):

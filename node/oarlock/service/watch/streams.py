@@ -18,6 +18,7 @@ from oarlock.runtime.sharing.fair_queue import Flow
 from oarlock.service.auth import ANONYMOUS, invalidation_error, is_invalidated
 from oarlock.service.context import RequestContext
 from oarlock.service.watch.fan_out import Branch, Group, notify
+from oarlock.service.watch.sender import MERGED_REVISIONS
 from oarlock.service.watch.watchers import Watcher, WatcherState
 from oarlock.service.watch.workers import SUSPEND, Job, Worker
 
@@ -25,6 +26,14 @@ if TYPE_CHECKING:
     from oarlock.service.watch.delivery import Delivery
 
 DIRECT_MESSAGES: Final = 4
+MIN_WATCHERS_TO_PAUSE: Final = 64
+"""A stream pauses after it has served this many watchers, unless they are far behind.
+
+The member handles more writes in the meantime, so each watcher's next message combines more revisions. A few large
+messages are much cheaper than many small ones. A single write is not delayed, because the pause follows its events.
+"""
+PAUSE_SECONDS_PER_WATCHER: Final = 40e-6
+MAX_PAUSE_SECONDS: Final = 0.04
 
 
 class _ProgressRequest(NamedTuple):
@@ -148,6 +157,15 @@ class Stream(Worker):
             self._ready = {}  # An emptied dictionary keeps its size, and is slow to iterate.
         for distance_class, watchers in behind.items():
             catch_up.enqueue(self, distance_class, watchers)
+        if count >= MIN_WATCHERS_TO_PAUSE and (seconds := self._pause_seconds(watcher, count)):
+            self._delivery.node.loop.call_later(seconds, self.runner.submit, self)
+            yield SUSPEND
+
+    def _pause_seconds(self, last_served: Watcher, count: int) -> float:
+        topic = last_served.topic
+        if not last_served.subscriber.merges_revisions or topic.latest - last_served.position >= MERGED_REVISIONS:
+            return 0.0
+        return min(MAX_PAUSE_SECONDS, PAUSE_SECONDS_PER_WATCHER * max(count, topic.size))
 
     def _stall(self, watcher: Watcher) -> bool:
         node = self._delivery.node
