@@ -15,7 +15,7 @@ from oarlock.runtime.sharing.load import SLOW_LOG_SECONDS, SLOW_SECONDS
 
 
 async def slow_upload() -> AsyncIterator[bytes]:
-    yield b"x" * 500_000
+    yield b"x" * 1_000_000
     await asyncio.sleep(SLOW_LOG_SECONDS + SLOW_SECONDS)
     yield b"end"
 

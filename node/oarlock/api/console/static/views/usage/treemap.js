@@ -54,6 +54,7 @@ export function treemap(root, currentMeasure, signal) {
 function place(parent, measure, width, height) {
   const minimum = (measure.of(parent) * MIN_AREA) / (width * height);
   const entries = ranked(parent.children, measure, minimum).filter((entry) => measure.of(entry) > 0);
+  entries.sort((a, b) => measure.of(b) - measure.of(a)); // A large sum at the end would squeeze the boxes before it.
   return squarify(entries.map(measure.of), width, height).map((box, index) => ({ entry: entries[index], box }));
 }
 
