@@ -2497,7 +2497,7 @@ data:
           "type": "prometheus",
           "uid": "${datasource}"
          },
-         "description": "Size of each member's Raft log on disk. Normal: up to 256 MiB, plus the log that retained snapshots need. If the log grows for hours, checkpoints or snapshots are failing (see 'Snapshots'), or a snapshot transfer or a slow peer still needs the segments.",
+         "description": "Space that the data and its history use in each member's state file, and the free space within that file. Normal: about equal on all members, and falling after each compaction. If the size keeps growing, run 'oarlock usage' to find the prefix.",
          "fieldConfig": {
           "defaults": {
            "custom": {
@@ -2518,6 +2518,135 @@ data:
           "y": 78
          },
          "id": 43,
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "max by (pod) (oarlock_store_used_bytes{namespace=\"$namespace\",pod=~\"$pod\"})",
+           "instant": false,
+           "legendFormat": "{{pod}}",
+           "range": true,
+           "refId": "A"
+          },
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "max by (pod) (oarlock_store_reusable_bytes{namespace=\"$namespace\",pod=~\"$pod\"})",
+           "instant": false,
+           "legendFormat": "{{pod}} reusable",
+           "range": true,
+           "refId": "B"
+          }
+         ],
+         "title": "Store size",
+         "transparent": false,
+         "type": "timeseries"
+        },
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "description": "Number of keys in each member's key-value store. Normal: equal on all members. If the number keeps growing, run 'oarlock usage' to find the prefix.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 8,
+            "lineWidth": 1,
+            "showPoints": "auto"
+           },
+           "unit": "none"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 8,
+          "w": 8,
+          "x": 0,
+          "y": 86
+         },
+         "id": 44,
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "max by (pod) (oarlock_store_keys{namespace=\"$namespace\",pod=~\"$pod\"})",
+           "instant": false,
+           "legendFormat": "{{pod}}",
+           "range": true,
+           "refId": "A"
+          }
+         ],
+         "title": "Keys",
+         "transparent": false,
+         "type": "timeseries"
+        },
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "description": "Size of each member's Raft log on disk. Normal: up to 256 MiB, plus the log that retained snapshots need. If the log grows for hours, checkpoints or snapshots are failing (see 'Snapshots'), or a snapshot transfer or a slow peer still needs the segments.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 8,
+            "lineWidth": 1,
+            "showPoints": "auto"
+           },
+           "unit": "bytes"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 8,
+          "w": 8,
+          "x": 8,
+          "y": 86
+         },
+         "id": 45,
          "options": {
           "legend": {
            "calcs": [
@@ -2573,10 +2702,10 @@ data:
          "gridPos": {
           "h": 8,
           "w": 8,
-          "x": 0,
+          "x": 16,
           "y": 86
          },
-         "id": 44,
+         "id": 46,
          "options": {
           "legend": {
            "calcs": [
@@ -2643,10 +2772,10 @@ data:
          "gridPos": {
           "h": 8,
           "w": 8,
-          "x": 8,
-          "y": 86
+          "x": 0,
+          "y": 94
          },
-         "id": 45,
+         "id": 47,
          "options": {
           "legend": {
            "calcs": [
@@ -2712,9 +2841,9 @@ data:
         "h": 1,
         "w": 24,
         "x": 0,
-        "y": 94
+        "y": 102
        },
-       "id": 46,
+       "id": 48,
        "panels": [
         {
          "datasource": {
@@ -2739,9 +2868,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 95
+          "y": 103
          },
-         "id": 47,
+         "id": 49,
          "interval": "1m",
          "options": {
           "legend": {
@@ -2832,9 +2961,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 8,
-          "y": 95
+          "y": 103
          },
-         "id": 48,
+         "id": 50,
          "options": {
           "legend": {
            "calcs": [
@@ -2891,9 +3020,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 16,
-          "y": 95
+          "y": 103
          },
-         "id": 49,
+         "id": 51,
          "interval": "1m",
          "options": {
           "legend": {
@@ -2984,9 +3113,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 103
+          "y": 111
          },
-         "id": 50,
+         "id": 52,
          "options": {
           "legend": {
            "calcs": [
@@ -3043,9 +3172,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 8,
-          "y": 103
+          "y": 111
          },
-         "id": 51,
+         "id": 53,
          "options": {
           "legend": {
            "calcs": [
@@ -3102,9 +3231,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 16,
-          "y": 103
+          "y": 111
          },
-         "id": 52,
+         "id": 54,
          "options": {
           "legend": {
            "calcs": [
@@ -3161,9 +3290,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 111
+          "y": 119
          },
-         "id": 53,
+         "id": 55,
          "options": {
           "legend": {
            "calcs": [
@@ -3207,9 +3336,9 @@ data:
         "h": 1,
         "w": 24,
         "x": 0,
-        "y": 119
+        "y": 127
        },
-       "id": 54,
+       "id": 56,
        "panels": [
         {
          "datasource": {
@@ -3234,9 +3363,9 @@ data:
           "h": 8,
           "w": 12,
           "x": 0,
-          "y": 120
+          "y": 128
          },
-         "id": 55,
+         "id": 57,
          "options": {
           "legend": {
            "calcs": [
@@ -3293,9 +3422,9 @@ data:
           "h": 8,
           "w": 12,
           "x": 12,
-          "y": 120
+          "y": 128
          },
-         "id": 56,
+         "id": 58,
          "options": {
           "legend": {
            "calcs": [
@@ -3352,9 +3481,9 @@ data:
           "h": 8,
           "w": 12,
           "x": 0,
-          "y": 128
+          "y": 136
          },
-         "id": 57,
+         "id": 59,
          "options": {
           "legend": {
            "calcs": [
@@ -3411,9 +3540,9 @@ data:
           "h": 8,
           "w": 12,
           "x": 12,
-          "y": 128
+          "y": 136
          },
-         "id": 58,
+         "id": 60,
          "interval": "1m",
          "options": {
           "legend": {
@@ -3471,9 +3600,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 136
+          "y": 144
          },
-         "id": 59,
+         "id": 61,
          "options": {
           "legend": {
            "calcs": [
@@ -3552,9 +3681,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 8,
-          "y": 136
+          "y": 144
          },
-         "id": 60,
+         "id": 62,
          "options": {
           "legend": {
            "calcs": [
@@ -3633,9 +3762,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 16,
-          "y": 136
+          "y": 144
          },
-         "id": 61,
+         "id": 63,
          "interval": "1m",
          "options": {
           "legend": {
@@ -3702,9 +3831,9 @@ data:
         "h": 1,
         "w": 24,
         "x": 0,
-        "y": 144
+        "y": 152
        },
-       "id": 62,
+       "id": 64,
        "panels": [
         {
          "datasource": {
@@ -3729,9 +3858,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 145
+          "y": 153
          },
-         "id": 63,
+         "id": 65,
          "options": {
           "legend": {
            "calcs": [
@@ -3788,9 +3917,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 8,
-          "y": 145
+          "y": 153
          },
-         "id": 64,
+         "id": 66,
          "options": {
           "legend": {
            "calcs": [
@@ -3847,9 +3976,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 16,
-          "y": 145
+          "y": 153
          },
-         "id": 65,
+         "id": 67,
          "options": {
           "legend": {
            "calcs": [
@@ -3906,9 +4035,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 153
+          "y": 161
          },
-         "id": 66,
+         "id": 68,
          "options": {
           "legend": {
            "calcs": [
@@ -3976,9 +4105,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 8,
-          "y": 153
+          "y": 161
          },
-         "id": 67,
+         "id": 69,
          "options": {
           "legend": {
            "calcs": [
@@ -4035,9 +4164,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 16,
-          "y": 153
+          "y": 161
          },
-         "id": 68,
+         "id": 70,
          "interval": "1m",
          "options": {
           "legend": {
@@ -4104,9 +4233,223 @@ data:
         "h": 1,
         "w": 24,
         "x": 0,
-        "y": 161
+        "y": 169
        },
-       "id": 69,
+       "id": 71,
+       "panels": [
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "description": "The series 'lag' is the delay of a periodic timer. The series 'iteration' is the duration of the event loop's iterations while long work is waiting, and otherwise 0. Normal: a few milliseconds. Higher values delay every request, and mean that the member is overloaded or that its CPU is throttled.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 8,
+            "lineWidth": 1,
+            "showPoints": "auto"
+           },
+           "unit": "s"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 8,
+          "w": 8,
+          "x": 0,
+          "y": 170
+         },
+         "id": 72,
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "histogram_quantile(0.99, sum by (le, pod) (rate(oarlock_event_loop_lag_seconds_bucket{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval])))",
+           "instant": false,
+           "legendFormat": "{{pod}} lag",
+           "range": true,
+           "refId": "A"
+          },
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "histogram_quantile(0.99, sum by (le, pod) (rate(oarlock_event_loop_iteration_seconds_bucket{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))) >= 0 or 0 * sum by (pod) (rate(oarlock_event_loop_iteration_seconds_count{namespace=\"$namespace\",pod=~\"$pod\"}[$__rate_interval]))",
+           "instant": false,
+           "legendFormat": "{{pod}} iteration",
+           "range": true,
+           "refId": "B"
+          }
+         ],
+         "title": "Event loop delay, p99",
+         "transparent": false,
+         "type": "timeseries"
+        },
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "description": "Requests that took longer than 500 ms, excluding streams, long polls and waiting locks. Normal: 0, except for large lists and during elections. `oarlock top --callers` shows the callers and the causes.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 8,
+            "lineWidth": 1,
+            "showPoints": "auto"
+           },
+           "unit": "none"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 8,
+          "w": 8,
+          "x": 8,
+          "y": 170
+         },
+         "id": 73,
+         "interval": "1m",
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "sum by (pod) ((last_over_time(oarlock_slow_requests_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]) - last_over_time(oarlock_slow_requests_total{namespace=\"$namespace\",pod=~\"$pod\"}[1h] offset $__interval) >= 0 unless on (pod, instance) last_over_time(process_start_time_seconds{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]) - last_over_time(process_start_time_seconds{namespace=\"$namespace\",pod=~\"$pod\"}[1h] offset $__interval) > 0) or last_over_time(oarlock_slow_requests_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]))",
+           "instant": false,
+           "legendFormat": "{{pod}}",
+           "range": true,
+           "refId": "A"
+          }
+         ],
+         "title": "Slow requests",
+         "transparent": false,
+         "type": "timeseries"
+        },
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "description": "Memory for the requests and responses of clients, and its budget. Normal: far below the budget. As the memory runs out, the requests of the heaviest caller wait or are rejected. `oarlock top --callers` names that caller.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 8,
+            "lineWidth": 1,
+            "showPoints": "auto"
+           },
+           "unit": "bytes"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 8,
+          "w": 8,
+          "x": 16,
+          "y": 170
+         },
+         "id": 74,
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "max by (pod) (oarlock_request_memory_bytes{namespace=\"$namespace\",pod=~\"$pod\"})",
+           "instant": false,
+           "legendFormat": "{{pod}} used",
+           "range": true,
+           "refId": "A"
+          },
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "max by (pod) (oarlock_request_memory_limit_bytes{namespace=\"$namespace\",pod=~\"$pod\"})",
+           "instant": false,
+           "legendFormat": "{{pod}} budget",
+           "range": true,
+           "refId": "B"
+          }
+         ],
+         "title": "Request memory",
+         "transparent": false,
+         "type": "timeseries"
+        }
+       ],
+       "title": "Overload",
+       "type": "row"
+      },
+      {
+       "collapsed": true,
+       "gridPos": {
+        "h": 1,
+        "w": 24,
+        "x": 0,
+        "y": 178
+       },
+       "id": 75,
        "panels": [
         {
          "datasource": {
@@ -4131,9 +4474,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 162
+          "y": 179
          },
-         "id": 70,
+         "id": 76,
          "options": {
           "legend": {
            "calcs": [
@@ -4190,9 +4533,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 8,
-          "y": 162
+          "y": 179
          },
-         "id": 71,
+         "id": 77,
          "options": {
           "legend": {
            "calcs": [
@@ -4249,9 +4592,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 16,
-          "y": 162
+          "y": 179
          },
-         "id": 72,
+         "id": 78,
          "interval": "1m",
          "options": {
           "legend": {
@@ -4342,9 +4685,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 170
+          "y": 187
          },
-         "id": 73,
+         "id": 79,
          "options": {
           "legend": {
            "calcs": [
@@ -4412,9 +4755,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 8,
-          "y": 170
+          "y": 187
          },
-         "id": 74,
+         "id": 80,
          "options": {
           "legend": {
            "calcs": [
@@ -4471,9 +4814,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 16,
-          "y": 170
+          "y": 187
          },
-         "id": 75,
+         "id": 81,
          "options": {
           "legend": {
            "calcs": [
@@ -4517,9 +4860,9 @@ data:
         "h": 1,
         "w": 24,
         "x": 0,
-        "y": 178
+        "y": 195
        },
-       "id": 76,
+       "id": 82,
        "panels": [
         {
          "datasource": {
@@ -4544,9 +4887,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 179
+          "y": 196
          },
-         "id": 77,
+         "id": 83,
          "interval": "1m",
          "options": {
           "legend": {
@@ -4626,9 +4969,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 8,
-          "y": 179
+          "y": 196
          },
-         "id": 78,
+         "id": 84,
          "options": {
           "legend": {
            "calcs": [
@@ -4696,9 +5039,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 16,
-          "y": 179
+          "y": 196
          },
-         "id": 79,
+         "id": 85,
          "options": {
           "legend": {
            "calcs": [
@@ -4742,9 +5085,9 @@ data:
         "h": 1,
         "w": 24,
         "x": 0,
-        "y": 187
+        "y": 204
        },
-       "id": 80,
+       "id": 86,
        "panels": [
         {
          "datasource": {
@@ -4769,9 +5112,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 188
+          "y": 205
          },
-         "id": 81,
+         "id": 87,
          "options": {
           "legend": {
            "calcs": [
@@ -4828,9 +5171,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 8,
-          "y": 188
+          "y": 205
          },
-         "id": 82,
+         "id": 88,
          "options": {
           "legend": {
            "calcs": [
@@ -4887,9 +5230,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 16,
-          "y": 188
+          "y": 205
          },
-         "id": 83,
+         "id": 89,
          "interval": "1m",
          "options": {
           "legend": {
@@ -4980,9 +5323,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 196
+          "y": 213
          },
-         "id": 84,
+         "id": 90,
          "interval": "1m",
          "options": {
           "legend": {
@@ -5040,9 +5383,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 8,
-          "y": 196
+          "y": 213
          },
-         "id": 85,
+         "id": 91,
          "interval": "1m",
          "options": {
           "legend": {
@@ -5111,9 +5454,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 16,
-          "y": 196
+          "y": 213
          },
-         "id": 86,
+         "id": 92,
          "interval": "1m",
          "options": {
           "legend": {
@@ -5171,9 +5514,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 204
+          "y": 221
          },
-         "id": 87,
+         "id": 93,
          "options": {
           "legend": {
            "calcs": [
@@ -5217,9 +5560,9 @@ data:
         "h": 1,
         "w": 24,
         "x": 0,
-        "y": 212
+        "y": 229
        },
-       "id": 88,
+       "id": 94,
        "panels": [
         {
          "datasource": {
@@ -5244,9 +5587,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 213
+          "y": 230
          },
-         "id": 89,
+         "id": 95,
          "options": {
           "legend": {
            "calcs": [
@@ -5303,9 +5646,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 8,
-          "y": 213
+          "y": 230
          },
-         "id": 90,
+         "id": 96,
          "options": {
           "legend": {
            "calcs": [
@@ -5362,9 +5705,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 16,
-          "y": 213
+          "y": 230
          },
-         "id": 91,
+         "id": 97,
          "options": {
           "legend": {
            "calcs": [
@@ -5432,9 +5775,9 @@ data:
           "h": 8,
           "w": 16,
           "x": 0,
-          "y": 221
+          "y": 238
          },
-         "id": 92,
+         "id": 98,
          "options": {
           "legend": {
            "calcs": [
@@ -5491,9 +5834,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 16,
-          "y": 221
+          "y": 238
          },
-         "id": 93,
+         "id": 99,
          "interval": "1m",
          "options": {
           "legend": {
@@ -5538,9 +5881,9 @@ data:
         "h": 1,
         "w": 24,
         "x": 0,
-        "y": 229
+        "y": 246
        },
-       "id": 94,
+       "id": 100,
        "panels": [
         {
          "datasource": {
@@ -5565,9 +5908,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 230
+          "y": 247
          },
-         "id": 95,
+         "id": 101,
          "options": {
           "legend": {
            "calcs": [
@@ -5624,9 +5967,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 8,
-          "y": 230
+          "y": 247
          },
-         "id": 96,
+         "id": 102,
          "options": {
           "legend": {
            "calcs": [
@@ -5694,9 +6037,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 16,
-          "y": 230
+          "y": 247
          },
-         "id": 97,
+         "id": 103,
          "interval": "1m",
          "options": {
           "legend": {
@@ -5754,9 +6097,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 238
+          "y": 255
          },
-         "id": 98,
+         "id": 104,
          "options": {
           "legend": {
            "calcs": [
@@ -5824,9 +6167,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 8,
-          "y": 238
+          "y": 255
          },
-         "id": 99,
+         "id": 105,
          "interval": "1m",
          "options": {
           "legend": {
@@ -5884,9 +6227,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 16,
-          "y": 238
+          "y": 255
          },
-         "id": 100,
+         "id": 106,
          "interval": "1m",
          "options": {
           "legend": {
@@ -5944,9 +6287,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 246
+          "y": 263
          },
-         "id": 101,
+         "id": 107,
          "options": {
           "legend": {
            "calcs": [
@@ -6003,9 +6346,9 @@ data:
           "h": 8,
           "w": 16,
           "x": 8,
-          "y": 246
+          "y": 263
          },
-         "id": 102,
+         "id": 108,
          "interval": "1m",
          "options": {
           "legend": {

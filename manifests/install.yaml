@@ -1172,6 +1172,16 @@ spec:
                 maximum: 9
                 minimum: 1
                 type: integer
+              requestMemoryMib:
+                description: Memory that all requests and responses of a member may
+                  use together, in MiB. It must be below the memory limit in `resources`.
+                  If unset, it is a third of that limit, or 512 MiB without a limit.
+                  Images up to 0.3.0 ignore this field. A change starts a rolling
+                  update.
+                format: int32
+                maximum: 1048576
+                minimum: 32
+                type: integer
               requestTimeoutMilliseconds:
                 description: Timeout for a client's read or write in milliseconds.
                   If unset, the timeout is 5000. A longer timeout also extends the

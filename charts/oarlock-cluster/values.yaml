@@ -53,6 +53,11 @@ etcdMetrics: null
 # 30 seconds. Older images ignore this field. A change starts a rolling update.
 commandTimeoutSeconds: null
 
+# Memory that all requests and responses of a member may use together, in MiB. It must be below the memory limit in
+# `resources`. If unset, it is a third of that limit, or 512 MiB without a limit. Images up to 0.3.0 ignore this field.
+# A change starts a rolling update.
+requestMemoryMib: null
+
 # Number of recent revisions that automatic compaction keeps. The last five minutes of history are kept regardless of
 # this number. Set this field to `all` if the clients compact the history themselves, as the Kubernetes API server does.
 # If unset, the members keep 10,000 revisions. Older images ignore this field. A change starts a rolling update.

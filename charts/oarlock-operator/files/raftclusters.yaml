@@ -195,6 +195,14 @@ spec:
                 description: Number of seconds after which the leader aborts a running command of a custom state machine.
                   If unset, the timeout is 30 seconds. Older images ignore this field. A change starts a rolling update.
                 format: int32
+              requestMemoryMib:
+                maximum: 1048576
+                minimum: 32
+                type: integer
+                description: Memory that all requests and responses of a member may use together, in MiB. It must be below
+                  the memory limit in `resources`. If unset, it is a third of that limit, or 512 MiB without a limit. Images
+                  up to 0.3.0 ignore this field. A change starts a rolling update.
+                format: int32
               keepRevisions:
                 anyOf:
                 - type: integer
