@@ -21,7 +21,7 @@ CALLS = "oarlock_grpc_streams"
 PATIENT = ("--election-timeout-ms", "30000", "--request-timeout-ms", "15000")
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_4096_connections(tmp_path: Path) -> None:
     async with observed(tmp_path) as members:
         async with members.phase("4,096 connections write together"):
@@ -101,6 +101,7 @@ async def test_50000_streams_that_reach_their_deadline(tmp_path: Path) -> None:
 @pytest.mark.parametrize("path", [RANGE, PUT], ids=["reads", "writes"])
 async def test_50000_calls_that_time_out(tmp_path: Path, path: str) -> None:
     async with observed(tmp_path, *PATIENT, size=2) as members:
+        await (await members.grpc()).complete(PUT, message(KEY))  # Calls to a new store wait for its first revision.
         async with members.phase("50,000 calls wait for a quorum and time out", available=False):
             pause(members.processes.members["b"])
             clients = [await members.grpc() for _ in range(5)]

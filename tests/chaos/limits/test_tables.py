@@ -24,11 +24,12 @@ GRANT = "/etcdserverpb.Lease/LeaseGrant"
 
 async def grant_all_leases(members: ObservedCluster, ttl_seconds: int) -> None:
     async with members.phase("100,000 leases are granted and listed"):
-        grpc, http = await members.grpc(), await members.http()
+        grpc = await members.grpc()
         grants = [pb.LeaseGrantRequest(ID=lease, TTL=ttl_seconds).SerializeToString() for lease in (0, *LEASES)]
         for start in LEASES[::2000]:
             assert await codes(grpc, await start_calls(grpc, GRANT, grants[start : start + 2000])) == {Code.OK: 2000}
         assert (await grpc.complete(GRANT, message(grants[0]))).code is Code.RESOURCE_EXHAUSTED
+        http = await members.http()
         assert error_of(await http.request("POST /v1/leases", {"ttl_seconds": 60})) == (429, "too_many_leases")
         listed = await grpc.complete("/etcdserverpb.Lease/LeaseLeases", message(b""))
         assert len(pb.LeaseLeasesResponse.FromString(bytes(listed.body[5:])).leases) == len(LEASES)
