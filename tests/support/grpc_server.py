@@ -16,6 +16,7 @@ from oarlock.api.http.acceptor import TlsPolicy
 from oarlock.api.http.asgi import Receive, Scope, Send, respond
 from oarlock.api.http.counters import HttpCounts
 from oarlock.api.http.limits import Limits
+from oarlock.api.http.shared_input import SharedInput
 from oarlock.api.rpc import Call, Method
 from oarlock.api.server import _EmbeddedConfig, _Server, bind, configuration
 from oarlock.runtime.metrics import Counters
@@ -69,7 +70,7 @@ class Server:
         self.grpc = GrpcPort(
             {method.path: method for method in (*own, *methods)}, limits, self.counts, rejected, self.scheduler
         )
-        config = configuration(_hello, limits, rejected, _EmbeddedConfig, self.memory)
+        config = configuration(_hello, limits, rejected, _EmbeddedConfig, SharedInput(self.memory, self.scheduler))
         self.uvicorn = _Server(config, door, limits, rejected, self.grpc)
 
     def _record(self, call: Call, *requests: bytes) -> None:

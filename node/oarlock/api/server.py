@@ -28,11 +28,11 @@ from oarlock.api.http.asgi import App
 from oarlock.api.http.connection import protocol_for, sweep_connections
 from oarlock.api.http.counters import HttpCounts
 from oarlock.api.http.limits import Limits
+from oarlock.api.http.shared_input import SharedInput
 from oarlock.api.ops_port import OpsApp
 from oarlock.api.peer_port import PeerApp
 from oarlock.runtime.client_gate import ClientGate
 from oarlock.runtime.node import Node
-from oarlock.runtime.sharing.memory import MemoryBudget
 from oarlock.tls import ClientCa, Credentials, Mode
 
 BACKLOG = 2048
@@ -201,7 +201,8 @@ class Servers:
             name: str, app: App, port_limits: Limits, tls: TlsPolicy | None, grpc: GrpcPort | None = None
         ) -> _Server:
             rejected = counts.port(name)
-            config = configuration(app, port_limits, rejected, memory=node.memory if app is client else None)
+            shared = SharedInput(node.memory, node.scheduler) if app is client else None
+            config = configuration(app, port_limits, rejected, shared=shared)
             return _Server(config, tls, port_limits, rejected, grpc, node.clients)
 
         servers = [
@@ -265,12 +266,12 @@ def configuration(
     limits: Limits,
     rejected: dict[str, int],
     kind: type[uvicorn.Config] = uvicorn.Config,
-    memory: MemoryBudget | None = None,
+    shared: SharedInput | None = None,
 ) -> uvicorn.Config:
     """Returns the uvicorn configuration that every port uses."""
     return kind(
         app,
-        http=protocol_for(limits, rejected, memory),
+        http=protocol_for(limits, rejected, shared),
         ws="none",
         lifespan="off",
         interface="asgi3",

@@ -707,7 +707,9 @@ class Driver:
         limits = ReplicaLimits().for_execution() if self.machine.executes_since else ReplicaLimits()
         # Request numbers start at a random value. A late response to an earlier process then matches no new request.
         replica = Replica(core, self.now(), limits, first_number=self.host.rng.getrandbits(56))
-        self.admission: WriteAdmission = WriteAdmission(replica, self._applier, self.settings.admission_seconds)
+        self.admission: WriteAdmission = WriteAdmission(
+            replica, lambda: self._applier.is_working, self.settings.admission_seconds
+        )
         replica.supported_version, replica.class_version = self.machine.version, self.machine.class_version
         replica.holds_version = self.settings.hold_cluster_version
         replica.executes_since = self.machine.executes_since

@@ -26,7 +26,7 @@ from oarlock.service.auth import Caller, check_still_valid
 from oarlock.service.consensus import Consensus, check_version, fenced, idempotency_of
 from oarlock.service.context import RequestContext
 from oarlock.service.errors import PreconditionFailed, check_ok, error_for, revision_error
-from oarlock.service.long_operations import WaitForDisconnect, WaitingClient
+from oarlock.service.long_operations import WaitForDisconnect, WaitingClient, share_loop
 from oarlock.service.types import (
     UNCONDITIONAL,
     Conditions,
@@ -115,11 +115,13 @@ class Keys:
         context.caller.check_read(key)
         await self._consensus.wait_until_fresh(context, freshness)
         deadline = self._node.loop.time() + seconds
+        await share_loop(self._node.scheduler, context.usage)
         await self._node.cold_reads.run(last_change, lambda: self._node.environment.reader(), key)  # Loads the pages.
         with WaitingClient(disconnect) as client:
             while not self._has_changed(key, seen_revision):
                 with self._watches.next_change(context.usage, key) as changed:
                     if await client.wait(changed, deadline):
+                        await share_loop(self._node.scheduler, context.usage)  # One change can wake thousands of polls.
                         continue
                 if not freshness.stale:  # This member may have been cut off from the leader while it waited.
                     await self._consensus.read_barrier()

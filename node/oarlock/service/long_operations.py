@@ -109,7 +109,8 @@ class LongOperation(WaitingClient):
 
     async def share_loop(self) -> None:
         """Call this method before each piece of work, which should take about a millisecond or less."""
-        if self._has_had_turn:  # Most requests need only one step, which is cheaper than watching the connection.
+        # On a quiet member, most requests need one step, which is cheaper than watching the connection.
+        if self._has_had_turn or self._scheduler.is_busy:
             self._watch_connection()
         self._has_had_turn = True
         await share_loop(self._scheduler, self.usage)

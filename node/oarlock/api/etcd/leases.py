@@ -20,6 +20,8 @@ from oarlock.service.types import LINEARIZABLE, STALE
 MIN_TTL_SECONDS: Final = 2  # A shorter TTL is raised to this one, as in etcd.
 MAX_TTL_SECONDS: Final = 9_000_000_000
 MAX_PENDING_KEEPALIVES: Final = 1024  # the keepalives of one stream that may wait for the leader at the same time
+FEW_KEEPALIVES: Final = 16  # Further pending keepalives of a stream start in steps of the scheduler.
+KEEPALIVE_BYTES: Final = 2048
 
 _Renewal = asyncio.Task[pb.LeaseKeepAliveResponse | Exception]
 
@@ -60,6 +62,11 @@ class LeaseService:
             try:
                 async for request in rpc.requests():
                     await slots.acquire()
+                    if renewals.qsize() >= FEW_KEEPALIVES:
+                        await self._consensus.node.scheduler.turn(rpc.usage.account.input_flow)
+                        if not rpc.usage.account.allows(KEEPALIVE_BYTES):
+                            raise out_of_memory()
+                    rpc.usage.hold(KEEPALIVE_BYTES)
                     self._consensus.node.load.row_of(rpc.usage.flow[1], b"").requests += 1
                     renewals.put_nowait(asyncio.create_task(self._renew(rpc, request.ID)))
             except Exception as error:
@@ -76,6 +83,7 @@ class LeaseService:
                     raise response
                 await rpc.wait_until_writable()
                 rpc.call.send(response.SerializeToString())
+                rpc.usage.hold(-KEEPALIVE_BYTES)
                 slots.release()
             if (error := await reader) is not None:
                 raise error

@@ -76,6 +76,7 @@ class Acceptor:
         self._loop = asyncio.get_running_loop()
         self._log_suppressed_until: dict[str, float] = {}
         self._pending: dict[asyncio.Task[None], socket.socket] = {}  # The pending connections, oldest first.
+        self._handshake_order = asyncio.Lock()
         self._retry_timer: asyncio.TimerHandle | None = None
         self._certified = (
             CertifiedConnections(tls_policy.client_authorities)
@@ -171,6 +172,8 @@ class Acceptor:
     async def _negotiate_tls(self, tls_policy: TlsPolicy, connection: socket.socket) -> None:
         first_byte = await self._peek_first_byte(connection)
         if first_byte == HANDSHAKE:
+            async with self._handshake_order:  # A handshake takes milliseconds, so each iteration starts at most one.
+                await asyncio.sleep(0)
             # The CAs are read before the context, so a concurrent reload can only cause an unnecessary check.
             authorities = self._certified.authorities() if self._certified is not None else b""
             transport, _ = await self._loop.connect_accepted_socket(

@@ -34,10 +34,11 @@ from oarlock.api.http.http10 import unchunked
 from oarlock.api.http.limits import Limits
 from oarlock.api.http.request_head import head_error, malformed
 from oarlock.api.http.response_writer import WRITER_KEY, ResponseBatch, ResponseWriter, WriteResponse
+from oarlock.api.http.shared_input import MAX_READS, SharedInput
 from oarlock.api.http.tls_writes import PiecewiseTransport
 from oarlock.event_logging import log
-from oarlock.runtime.sharing.memory import EVICTION_SECONDS, Account, MemoryBudget
-from oarlock.runtime.sharing.usage import NO_CONNECTION
+from oarlock.runtime.sharing.memory import EVICTION_SECONDS, Account
+from oarlock.runtime.sharing.usage import LARGE_BYTES, NO_CONNECTION
 from oarlock.tls import certificate_name
 
 SWEEP_SECONDS = 1.0
@@ -112,10 +113,11 @@ class BoundedProtocol(HttpToolsProtocol):
         *("account", "active", "body_since", "cache_misses", "certificate_name", "ended"),
         *("fast_app", "fast_writer", "head_bytes", "head_since", "idle_since"),
         *("incomplete_request", "on_drained", "shutting_down", "stalled_since", "unsent_bytes"),
+        *("deferred", "tls_output"),
     )
 
     limits: Limits
-    memory: MemoryBudget | None  # Only the client port has a budget.
+    shared: SharedInput | None  # Only the client port is shared among callers.
     rejected: dict[str, int]  # Closed connections by reason, for the metrics.
     idle_connections: dict[Evictable, None]  # The idle connections of the port, longest idle first.
     header_cache: HeaderCache  # Shared by all connections of the port.
@@ -145,16 +147,19 @@ class BoundedProtocol(HttpToolsProtocol):
         self.cache_misses = 0  # The number of consecutive header cache misses.
         self.certificate_name: str | None = None
         self.account = NO_CONNECTION
+        self.deferred = b""  # Input that waits for a step of the scheduler.
+        self.tls_output: PiecewiseTransport | None = None
         self.unsent_bytes = 0  # The output in the transport's buffer, as it was charged to the account.
 
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]  # as uvicorn's own
         super().connection_made(transport)
         self.certificate_name = certificate_name(transport)
-        if self.memory is not None:
+        if self.shared is not None:
             address = self.client[0].removeprefix("::ffff:") if self.client else "unknown"
-            self.account = self.memory.account(str(self.certificate_name or address)[:MAX_NAME_LENGTH])
+            self.account = self.shared.memory.account(str(self.certificate_name or address)[:MAX_NAME_LENGTH])
             if self.scheme == "https":
-                self.transport = cast(asyncio.Transport, PiecewiseTransport(transport, self._charge_unsent))
+                self.tls_output = PiecewiseTransport(transport, self._charge_unsent)
+                self.transport = cast(asyncio.Transport, self.tls_output)
         if len(self.connections) > self.limits.max_connections and not self._evict_longest_idle():
             detail = (
                 f"this member has reached its limit of {self.limits.max_connections} connections per port;"
@@ -167,6 +172,9 @@ class BoundedProtocol(HttpToolsProtocol):
 
     def connection_lost(self, exc: Exception | None) -> None:
         self.head_since = self.body_since = self.stalled_since = None
+        self.deferred = b""
+        if self.tls_output is not None:
+            self.tls_output.discard()
         self._charge_unsent()
         self._mark_busy()
         self._abandon_requests()
@@ -175,6 +183,16 @@ class BoundedProtocol(HttpToolsProtocol):
     def data_received(self, data: bytes) -> None:
         if self.ended:
             return
+        if self.deferred:
+            data, self.deferred = self.deferred + data, b""
+        elif (shared := self.shared) is not None:
+            shared.reads += 1
+            if shared.reads == MAX_READS // 2:  # Most iterations have few reads, and should not pay for a reset.
+                self.loop.call_soon(shared.reset)
+            elif shared.reads > MAX_READS and len(data) <= LARGE_BYTES:
+                self.deferred = data
+                shared.scheduler.submit(self.account.flow, self._parse_deferred)
+                return
         may_use_cache = self.idle_since is not None and self.cache_misses < MAX_CACHE_MISSES and not self.shutting_down
         if may_use_cache and self.fast_writer is not None:
             cached = self.header_cache.find(data)
@@ -196,6 +214,10 @@ class BoundedProtocol(HttpToolsProtocol):
         ):
             self.cache_misses += 1
             self.header_cache.remember(data, self.fast_writer.scope)
+
+    def _parse_deferred(self) -> None:
+        if self.deferred and not self.transport.is_closing():
+            self.data_received(b"")
 
     def _serve_cached(self, fast_writer: ResponseWriter, scope: Scope, body: bytes) -> None:
         """Serves a request whose headers were found in the header cache.
@@ -252,6 +274,7 @@ class BoundedProtocol(HttpToolsProtocol):
 
     def eof_received(self) -> bool:  # type: ignore[override]  # uvicorn's version closes despite pending requests
         """Handles a half-close. The client may still be reading, so every complete request gets its response first."""
+        self._parse_deferred()
         last = self._close_after_responses()
         if last is not None:
             return UNTIL_CLOSED not in last.scope and self.scheme != "https"  # asyncio cannot half-close TLS.
@@ -393,6 +416,8 @@ class BoundedProtocol(HttpToolsProtocol):
 
     def pause_writing(self) -> None:
         self.stalled_since = self.loop.time()
+        if self.tls_output is not None:
+            self.tls_output.is_paused = True
         self._charge_unsent()
         super().pause_writing()
 
@@ -403,6 +428,11 @@ class BoundedProtocol(HttpToolsProtocol):
 
     def resume_writing(self) -> None:
         self.stalled_since = None
+        if self.tls_output is not None:
+            self.tls_output.is_paused = False
+            self.tls_output.send_pieces()
+            if self.tls_output.is_paused:
+                return
         self._charge_unsent()
         super().resume_writing()
         if self.on_drained is not None:
@@ -517,13 +547,13 @@ def _mutable_scope(cycle: RequestResponseCycle) -> Scope:
     return cycle.scope  # type: ignore[return-value]  # a TypedDict is a dictionary
 
 
-def protocol_for(limits: Limits, rejected: dict[str, int], memory: MemoryBudget | None) -> type[BoundedProtocol]:
+def protocol_for(limits: Limits, rejected: dict[str, int], shared: SharedInput | None) -> type[BoundedProtocol]:
     """Returns the protocol class for one port. `rejected` counts the connections that the port closes, by reason."""
     for reason in REASONS:
         rejected.setdefault(reason, 0)
     port = {
         "limits": limits,
-        "memory": memory,
+        "shared": shared,
         "rejected": rejected,
         "idle_connections": {},
         "header_cache": HeaderCache(),

@@ -80,6 +80,7 @@ class _Lines:
             self.has_started = True
             headers = [*self._app.common_headers(request.headers), (b"content-type", NDJSON), NO_STORE, UNBUFFERED]
             await request.send({"type": "http.response.start", "status": 200, "headers": headers})
+        request.headers.context.usage.response_bytes += len(line)
         await request.send({"type": "http.response.body", "body": line + b"\n", "more_body": more})
 
 

@@ -12,12 +12,12 @@ Invariants:
 from __future__ import annotations
 
 from collections import OrderedDict, deque
+from collections.abc import Callable
 from itertools import count
 from math import inf
 from typing import Final, NamedTuple
 
 from oarlock.machine.command import Command
-from oarlock.runtime.applier import Applier
 from oarlock.runtime.errors import RequestError, no_leader, overloaded
 from oarlock.runtime.replica.replica import Replica
 from oarlock.runtime.replica.types import ResultWaiter
@@ -47,8 +47,8 @@ class _Write(NamedTuple):
 class WriteAdmission:
     """The driver submits a write directly while its estimate is at most `free_seconds`, and otherwise calls `add`."""
 
-    def __init__(self, replica: Replica, applier: Applier, wait_seconds: float) -> None:
-        self._replica, self._applier, self._wait_seconds = replica, applier, wait_seconds
+    def __init__(self, replica: Replica, is_applying: Callable[[], bool], wait_seconds: float) -> None:
+        self._replica, self._is_applying, self._wait_seconds = replica, is_applying, wait_seconds
         self._round_trip_seconds = 0.0
         self._sync_seconds = 0.0  # the log's recent sync time, which shows a disk that becomes slow during a flood
         self._window_seconds = WINDOW_SECONDS
@@ -72,7 +72,7 @@ class WriteAdmission:
         """Computes `free_seconds` exactly."""
         delay_seconds = max(self._round_trip_seconds, self._sync_seconds)
         self._window_seconds = WINDOW_SECONDS + min(delay_seconds, MAX_ROUND_TRIP_SECONDS)
-        since = -inf if self._applier.is_working else now - STUCK_SECONDS
+        since = -inf if self._is_applying() else now - STUCK_SECONDS
         self.free_seconds = self._window_seconds - self._replica.writes.admitted_seconds(since)
 
     def admit(self, now: float) -> None:

@@ -27,6 +27,7 @@ from oarlock.api.http.errors import Headers
 from oarlock.api.http.header_bytes import encode_headers
 from oarlock.api.http.response_writer import ResponseWriter
 from oarlock.api.rpc import Code, RpcError
+from oarlock.runtime.sharing.memory import Grant
 
 SLICE_BYTES: Final = 16 << 10  # This much protobuf is converted before other tasks run.
 HEADERS_SECONDS: Final = 0.1  # An idle stream delays its headers this long, so that an early error sets the status.
@@ -116,10 +117,15 @@ class Responder:
         return 200
 
     async def _write_document(self, size: int, *, hold: bool) -> None:
-        self._held.append(b'{"result":')
-        await self._convert(size, hold=hold)
-        self._held.append(b"}\n")
-        await self._flush()
+        with contextlib.ExitStack() as memory:
+            if size > SLICE_BYTES:  # The message is in memory as protobuf, in parsed form and as JSON.
+                grant = Grant(self._call.account, 4 * min(size, LARGE_DOCUMENT_BYTES))
+                memory.callback(grant.release)
+                await grant.ready
+            self._held.append(b'{"result":')
+            await self._convert(size, hold=hold)
+            self._held.append(b"}\n")
+            await self._flush()
         self._within_document = False
 
     async def _convert(self, size: int, *, hold: bool) -> None:
