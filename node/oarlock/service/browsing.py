@@ -17,10 +17,13 @@ from oarlock.kv.metadata import read_metadata
 from oarlock.kv.query import PAGE_STEPS
 from oarlock.machine import Trees
 from oarlock.machine.auth import Token
+from oarlock.machine.change_records import CallerType
 from oarlock.service.consensus import Consensus
 from oarlock.service.context import RequestContext
 from oarlock.service.long_operations import LongOperation, WaitForDisconnect, share_loop
 from oarlock.service.types import LINEARIZABLE
+
+__all__ = ["MAX_EXAMINED", "Browsing", "CallerType", "KeyHistory"]
 
 MAX_EXAMINED: Final = 8 * PAGE_STEPS
 

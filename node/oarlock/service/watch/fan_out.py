@@ -12,39 +12,14 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from oarlock.runtime.sharing.fair_queue import Flow
-from oarlock.service.watch.watchers import Watcher, WatcherState
+from oarlock.service.watch.watchers import Branch, Watcher, WatcherState
 from oarlock.service.watch.workers import Job, Runner, Worker
-
-if TYPE_CHECKING:
-    from oarlock.service.watch.streams import Stream
 
 SMALL_BRANCH: Final = 3  # A branch with at most this many children is visited together with its parent.
 CHILDREN_PER_TURN: Final = 16
-
-
-class Branch:
-    """The watchers of one topic that belong to `owner`. A child that has had only one watcher is that watcher."""
-
-    __slots__ = ("children", "is_queued", "owner", "revision")
-
-    def __init__(self, owner: Group | Stream) -> None:
-        self.owner = owner
-        self.children: dict[object, Branch | Watcher] = {}
-        self.revision = 0  # the revision of the waiting notification, if there is one
-        self.is_queued = False  # True until the owner has passed on every notification
-
-    def take_notification(self) -> tuple[int, list[Branch | Watcher]]:
-        """Returns the waiting notification, and the children in reverse order."""
-        revision, self.revision = self.revision, 0
-        return revision, list(reversed(self.children.values()))
-
-    def end_visit(self) -> None:
-        self.is_queued = bool(self.revision)
-        if self.is_queued:
-            self.owner.branches.append(self)
 
 
 def with_watcher(tree: Branch | Watcher | None, watcher: Watcher, depth: int = 0) -> Branch | Watcher:

@@ -9,20 +9,17 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from oarlock.kv import history
 from oarlock.machine.errors import DAMAGE_ERRORS
 from oarlock.runtime.errors import DamagedState
 from oarlock.runtime.node import Node
 from oarlock.runtime.sharing.fair_queue import Flow
-from oarlock.service.watch.fan_out import Group, notify
+from oarlock.service.watch.fan_out import notify
 from oarlock.service.watch.topics import OBJECT_BYTES, Matcher, Retention, Segment
-from oarlock.service.watch.watchers import Watcher, WatcherState
+from oarlock.service.watch.watchers import BranchOwner, StreamGroup, Watcher, WatcherState, WatcherStream
 from oarlock.service.watch.workers import HOUSEKEEPING, MATCHING, Job, Runner, Worker
-
-if TYPE_CHECKING:
-    from oarlock.service.watch.streams import Stream
 
 SMALL_SEGMENT_BYTES: Final = 16 << 10
 DIRECT_WATCHERS: Final = 4  # The live feed itself sends a small segment to this many watchers.
@@ -135,16 +132,16 @@ class CatchUpFeeds:
         """Watchers share a feed only if they are about equally far behind, within a factor of four."""
         return ((self._node.revision - watcher.position) >> 7).bit_length() // 2
 
-    def enqueue(self, stream: Stream, distance_class: int, watchers: list[Watcher]) -> None:
+    def enqueue(self, stream: WatcherStream, distance_class: int, watchers: list[Watcher]) -> None:
         kind = distance_class, len(stream.watchers) >= MANY_WATCHERS
-        owner: Worker = stream
+        owner: BranchOwner = stream
         if _scan_flow(stream, kind) not in self._feeds:
             for group, limit in zip(stream.groups, MAX_OWN_SCANS, strict=True):
                 if group.scans >= limit:
                     owner = group
         flow = _scan_flow(owner, kind)
         if flow not in self._feeds:
-            groups: tuple[Group, ...] = stream.groups if owner is stream else ()
+            groups: tuple[StreamGroup, ...] = stream.groups if owner is stream else ()
             for group in groups:
                 group.scans += 1
             on_end = partial(self._remove, flow, groups)
@@ -152,13 +149,13 @@ class CatchUpFeeds:
         self._feeds[flow].queued += watchers
         self._feeds[flow].start()
 
-    def _remove(self, flow: Flow, groups: tuple[Group, ...]) -> None:
+    def _remove(self, flow: Flow, groups: tuple[StreamGroup, ...]) -> None:
         del self._feeds[flow]
         for group in groups:
             group.scans -= 1
 
 
-def _scan_flow(owner: Worker, kind: tuple[int, bool]) -> Flow:
+def _scan_flow(owner: BranchOwner, kind: tuple[int, bool]) -> Flow:
     return *owner.flow[:-1], (owner.flow[-1], kind)
 
 

@@ -31,7 +31,7 @@ from oarlock.service.watch.delivery import Delivery
 from oarlock.service.watch.events import ChangeSignal, Subscriber
 from oarlock.service.watch.sender import compacted_error
 from oarlock.service.watch.streams import Stream
-from oarlock.service.watch.watchers import Watcher, WatcherState, WatchRequest
+from oarlock.service.watch.watchers import Watcher, WatcherState, WatcherStream, WatchRequest
 from oarlock.service.watch.workers import HOUSEKEEPING, Wakeups
 
 MAX_WATCHERS: Final = 100_000  # Only light clients can open further watches (safety rule 33, bounded resources).
@@ -44,8 +44,8 @@ SLOW_SECONDS: Final = 10.0  # If a client reads nothing for this long, it is dis
 class WatchHub:
     def __init__(self, node: Node) -> None:
         self._node = node
-        self._streams: dict[Stream, None] = {}  # the streams that have watchers
-        self._leader_bound: dict[Stream, None] = {}  # the streams that `_end_watches` ends
+        self._streams: dict[WatcherStream, None] = {}  # the streams that have watchers
+        self._leader_bound: dict[WatcherStream, None] = {}  # the streams that `_end_watches` ends
         self._delivery = Delivery(node, self.close, self._check_before_delivery)
         self._wakeups = Wakeups(node.loop)
         self.token_recheck = TokenRecheck(node, self._delivery.runner.resume)
@@ -197,7 +197,7 @@ class WatchHub:
                 no_leader("this member has no leader, so its events may be out of date; watch on another member")
             )
 
-    def _cut_off(self, stream: Stream) -> None:
+    def _cut_off(self, stream: WatcherStream) -> None:
         for watcher in list(stream.watchers):
             self._node.metrics.watchers_cut_off += 1
             self._delivery.sender.fail(watcher, WatcherTooSlow(SLOW_SECONDS, watcher.position + 1))
@@ -242,13 +242,13 @@ class WatchHub:
         self._unchecked_streams = len(self._streams)
         node.scheduler.for_each(HOUSEKEEPING, list(self._streams), self._check_token)
 
-    def _check_token(self, stream: Stream) -> None:
+    def _check_token(self, stream: WatcherStream) -> None:
         self._unchecked_streams -= 1
         stream.check_token()
         if stream.watchers:
             self._track_token_expiry(stream)
 
-    def _track_token_expiry(self, stream: Stream) -> None:
+    def _track_token_expiry(self, stream: WatcherStream) -> None:
         token = self._node.auth.state.numbers.get(stream.caller.number)
         if token is not None and token.expires_ms:
             self._expires_ms = min(self._expires_ms, token.expires_ms)

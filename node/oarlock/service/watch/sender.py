@@ -19,8 +19,8 @@ from oarlock.runtime.errors import DamagedState, RequestError
 from oarlock.runtime.node import Node
 from oarlock.service.errors import WatchCompacted
 from oarlock.service.watch.events import EVENT_BYTES, EventBatch, HistoryReader, RevisionCursor
-from oarlock.service.watch.topics import PART_CHANGES, Match, Topic, revision_of
-from oarlock.service.watch.watchers import Interest, Watcher
+from oarlock.service.watch.topics import PART_CHANGES
+from oarlock.service.watch.watchers import Interest, Match, Topic, Watcher, revision_of
 
 MIN_WATCHERS_TO_MERGE: Final = 16
 """Revisions are combined into one message if this many watchers share a topic, or have events on one stream."""

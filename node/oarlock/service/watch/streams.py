@@ -11,19 +11,18 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import Callable, Generator
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple, Protocol
 
 from oarlock.runtime.errors import RequestError
+from oarlock.runtime.node import Node
 from oarlock.runtime.sharing.fair_queue import Flow
 from oarlock.service.auth import ANONYMOUS, invalidation_error, is_invalidated
 from oarlock.service.context import RequestContext
-from oarlock.service.watch.fan_out import Branch, Group, notify
-from oarlock.service.watch.sender import MERGED_REVISIONS
-from oarlock.service.watch.watchers import Watcher, WatcherState
-from oarlock.service.watch.workers import SUSPEND, Job, Worker
-
-if TYPE_CHECKING:
-    from oarlock.service.watch.delivery import Delivery
+from oarlock.service.watch.fan_out import notify
+from oarlock.service.watch.feeds import CatchUpFeeds, LiveFeed
+from oarlock.service.watch.sender import MERGED_REVISIONS, Sender
+from oarlock.service.watch.watchers import Branch, StreamGroup, Watcher, WatcherState
+from oarlock.service.watch.workers import SUSPEND, Job, Runner, Worker
 
 DIRECT_MESSAGES: Final = 4
 MIN_WATCHERS_TO_PAUSE: Final = 64
@@ -42,6 +41,17 @@ class _ProgressRequest(NamedTuple):
     finished: asyncio.Future[None]
 
 
+class SharedDelivery(Protocol):
+    """The parts of `delivery.Delivery` that all streams of a member use."""
+
+    node: Node
+    runner: Runner
+    live: LiveFeed
+    catch_up: CatchUpFeeds
+    sender: Sender
+    stalled_since: dict[Stream, float]
+
+
 class Stream(Worker):
     """`groups` holds the groups of all callers, of the stream's caller and of its connection."""
 
@@ -50,7 +60,13 @@ class Stream(Worker):
         *("account", "branches", "caller", "groups", "watchers"),
     )
 
-    def __init__(self, delivery: Delivery, context: RequestContext, flow: Flow, groups: tuple[Group, Group, Group]):
+    def __init__(
+        self,
+        delivery: SharedDelivery,
+        context: RequestContext,
+        flow: Flow,
+        groups: tuple[StreamGroup, StreamGroup, StreamGroup],
+    ):
         super().__init__(delivery.runner, flow)
         self._delivery, self._matcher, self.groups = delivery, delivery.live.matcher, groups
         self.caller, self.account = context.caller, context.usage.account

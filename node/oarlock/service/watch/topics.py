@@ -8,11 +8,9 @@ Invariants:
 
 from __future__ import annotations
 
-from bisect import bisect_right
 from collections import deque
 from collections.abc import Generator, Iterator, Sequence
-from operator import attrgetter
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from msgspec import Struct
 
@@ -22,44 +20,13 @@ from oarlock.kv.history import KeyChange
 from oarlock.kv.key_ranges import covering_prefix
 from oarlock.runtime.cold_reads import ColdRead
 from oarlock.service.watch.events import HistoryReader
-from oarlock.service.watch.watchers import Interest, Watcher
-
-if TYPE_CHECKING:
-    from oarlock.service.watch.fan_out import Branch
+from oarlock.service.watch.watchers import Interest, Match, Topic
 
 PART_CHANGES: Final = 256  # changes that are read together
 PART_LOOKUPS: Final = 32_768  # A part has fewer changes if each must be looked up under many prefix lengths.
 TOPICS_PER_PREFIX: Final = 16  # Further ranges within a prefix share that prefix's topic, and filter its matches.
 RETAINED_BYTES: Final = 32 << 20
 OBJECT_BYTES: Final = 256  # the approximate memory of a match or a change, without keys and values
-
-revision_of: Final = attrgetter("revision")
-
-
-class Match(Struct, gc=False):
-    """The changes of one revision that match a topic. `first` and `last` are their lowest and highest sub-revision."""
-
-    revision: int
-    first: int
-    last: int
-    changes: list[KeyChange] | None  # None if the revision is too large to read at once
-
-
-class Topic:
-    __slots__ = ("complete_after", "interest", "latest", "matches", "size", "watchers")
-
-    def __init__(self, interest: Interest, complete_after: int) -> None:
-        self.interest, self.complete_after = interest, complete_after
-        self.latest = complete_after  # No later match has been found.
-        self.matches: list[Match] = []
-        self.size = 0  # the number of watchers
-        self.watchers: Branch | Watcher | None = None
-
-    def drop_matches(self, revision: int) -> None:
-        """Drops the matches up to `revision`."""
-        if count := bisect_right(self.matches, revision, key=revision_of):
-            self.complete_after = max(self.complete_after, self.matches[count - 1].revision)
-            del self.matches[:count]
 
 
 class Segment(Struct):

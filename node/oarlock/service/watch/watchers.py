@@ -1,22 +1,26 @@
-"""Defines watchers, their filters and their states."""
+"""Defines watchers, their filters and states, and the topics that hold them."""
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from dataclasses import dataclass
 from enum import Enum, auto
-from typing import TYPE_CHECKING, Final
+from operator import attrgetter
+from typing import Final, Protocol
 
 from msgspec import Struct
 
 from oarlock.kv.history import KeyChange
 from oarlock.kv.key_ranges import BOUND_BYTES, NO_END, ONE_KEY, end_of_prefix
+from oarlock.runtime.errors import RequestError
+from oarlock.runtime.sharing.fair_queue import Flow
+from oarlock.runtime.sharing.memory import Account
+from oarlock.service.auth import Caller
 from oarlock.service.watch.events import RevisionCursor, Subscriber
 
-if TYPE_CHECKING:
-    from oarlock.service.watch.streams import Stream
-    from oarlock.service.watch.topics import Topic
-
 _AFTER_ALL_KEYS: Final = b"\xff" * BOUND_BYTES
+
+revision_of: Final = attrgetter("revision")
 
 
 class Interest(Struct, frozen=True, gc=False):
@@ -87,7 +91,7 @@ class Watcher:
 
     topic: Topic  # the topic in the live feed
 
-    def __init__(self, request: WatchRequest, subscriber: Subscriber, stream: Stream, position: int, ticks: int):
+    def __init__(self, request: WatchRequest, subscriber: Subscriber, stream: WatcherStream, position: int, ticks: int):
         self.interest = request.interest()
         self.heartbeats, self.needs_previous = request.heartbeats, request.needs_previous
         self.starts_at_floor = False  # True if the start revision was the compaction revision when the watch opened
@@ -111,3 +115,83 @@ class Watcher:
     def set_catching_up(self, catching_up: bool) -> None:
         self.is_catching_up = catching_up
         self.subscriber.set_catching_up(catching_up)
+
+
+class Match(Struct, gc=False):
+    """The changes of one revision that match a topic. `first` and `last` are their lowest and highest sub-revision."""
+
+    revision: int
+    first: int
+    last: int
+    changes: list[KeyChange] | None  # None if the revision is too large to read at once
+
+
+class Topic:
+    __slots__ = ("complete_after", "interest", "latest", "matches", "size", "watchers")
+
+    def __init__(self, interest: Interest, complete_after: int) -> None:
+        self.interest, self.complete_after = interest, complete_after
+        self.latest = complete_after  # No later match has been found.
+        self.matches: list[Match] = []
+        self.size = 0  # the number of watchers
+        self.watchers: Branch | Watcher | None = None
+
+    def drop_matches(self, revision: int) -> None:
+        """Drops the matches up to `revision`."""
+        if count := bisect_right(self.matches, revision, key=revision_of):
+            self.complete_after = max(self.complete_after, self.matches[count - 1].revision)
+            del self.matches[:count]
+
+
+class Branch:
+    """The watchers of one topic that belong to `owner`. A child that has had only one watcher is that watcher."""
+
+    __slots__ = ("children", "is_queued", "owner", "revision")
+
+    def __init__(self, owner: BranchOwner) -> None:
+        self.owner = owner
+        self.children: dict[object, Branch | Watcher] = {}
+        self.revision = 0  # the revision of the waiting notification, if there is one
+        self.is_queued = False  # True until the owner has passed on every notification
+
+    def take_notification(self) -> tuple[int, list[Branch | Watcher]]:
+        """Returns the waiting notification, and the children in reverse order."""
+        revision, self.revision = self.revision, 0
+        return revision, list(reversed(self.children.values()))
+
+    def end_visit(self) -> None:
+        self.is_queued = bool(self.revision)
+        if self.is_queued:
+            self.owner.branches.append(self)
+
+
+class BranchOwner(Protocol):
+    """A worker that passes on the notifications of its queued `branches` once it is started."""
+
+    flow: Flow
+    branches: list[Branch]
+
+    def start(self) -> None: ...
+
+
+class StreamGroup(BranchOwner, Protocol):
+    """The counters of a group of streams. `fan_out.Group` implements this protocol."""
+
+    size: int
+    scans: int
+
+
+class WatcherStream(BranchOwner, Protocol):
+    """The stream that sends a watcher's events. `streams.Stream` implements this protocol."""
+
+    groups: tuple[StreamGroup, StreamGroup, StreamGroup]
+    caller: Caller
+    account: Account
+    watchers: dict[Watcher, None]
+
+    def wake(self, watcher: Watcher) -> None: ...
+    def send_now(self, watcher: Watcher) -> bool: ...
+    def progress_of(self, watcher: Watcher) -> int | None: ...
+    def remove(self, watcher: Watcher) -> None: ...
+    def check_token(self) -> None: ...
+    def fail(self, error: RequestError) -> None: ...
