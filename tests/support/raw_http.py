@@ -92,6 +92,9 @@ class Connection(asyncio.Transport):
             self._closed.set()
             asyncio.get_running_loop().call_soon(self.protocol.connection_lost, None)
 
+    def get_write_buffer_size(self) -> int:
+        return 0
+
     def is_closing(self) -> bool:
         return self._closed.is_set()
 

@@ -90,6 +90,8 @@ class History:
                 with pin.reader() as trees, suppress(ReadInterrupted):  # The hasher keeps its progress.
                     if interruptible(budget.check, hasher.step, trees):
                         return RevisionHash(hasher.value, hasher.revision, floor, current)
+                    continue
+                await operation.check_connection()  # Page faults have used up this iteration.
 
     def _compact_revision(self) -> int:
         with self._node.environment.reader() as trees:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 import json
 from collections.abc import AsyncIterator
 from pathlib import Path
@@ -15,6 +16,7 @@ from oarlock.api.client_port import ClientApp
 from oarlock.api.http.asgi import CLIENT_CLOSED, Message
 from oarlock.api.http.counters import HttpCounts
 from oarlock.kv import encode_delete, encode_put, query
+from oarlock.service.reads.views import PARTS
 
 NDJSON = b"application/x-ndjson"
 KEYS = [b"k%02d" % n for n in range(30)]
@@ -107,8 +109,10 @@ class Asked:
 
 
 @pytest.fixture
-def short_pages(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(query, "PAGE_STEPS", 10)
+def short_pages(member: RunningMember, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Makes each page of ten keys take one event loop iteration."""
+    monkeypatch.setattr(query, "PAGE_STEPS", 10 * PARTS)
+    monkeypatch.setattr(member.node.scheduler, "clock", itertools.count(step=1.0).__next__)
 
 
 @pytest.mark.usefixtures("short_pages")

@@ -25,6 +25,8 @@ WANTED = {
     "serve",
     "dev",
     "top",
+    "usage",
+    "history",
     "get",
     "put",
     "delete",

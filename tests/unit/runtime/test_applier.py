@@ -327,7 +327,8 @@ async def test_close_aborts_a_running_job() -> None:
     bench.applier.run()
     await bench.applier.close()
     assert bench.environment.job is None
-    assert bench.loop.turn() == 0
+    bench.loop.turn()
+    assert (bench.environment.ran, bench.loop.turn()) == (1, 0)
     assert bench.applied == []
 
 

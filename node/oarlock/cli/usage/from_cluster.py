@@ -70,7 +70,9 @@ def _read_lines(url: str, response: httpx.Response) -> UsageResponse:
             progress_lines += 1
             if not progress_lines % _LINES_PER_NOTE:
                 print_note(f"scanning the store: {msgspec.convert(message, UsageProgress).scanned:,} changes so far")
-    raise CallError(f"{url} ended its response before the scan was complete; try again", reason="no_answer")
+    raise CallError(
+        f"{url} ended its response before the scan was complete; check that member's log", reason="no_answer"
+    )
 
 
 def _explain(http: httpx.Client, url: str, response: httpx.Response) -> CallError:

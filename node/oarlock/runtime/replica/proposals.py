@@ -15,6 +15,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Sequence
+from itertools import chain
 
 from oarlock.machine.command import Batch, Command, Result, Status, encode_batch
 from oarlock.peers.messages import RESULT, Forward, ForwardReply
@@ -217,7 +218,7 @@ class Proposals:
         """Adds up the estimates of the queued writes, and of the unfinished writes that were sent in this term."""
         term, batches = self._core.term, (*self._proposed.values(), *self._forwards)
         sent = [batch.pending for batch in batches if batch.term == term and batch.at > since]
-        return sum([pending.seconds for writes in (self.queue, *sent) for pending in writes])
+        return sum([pending.seconds for pending in chain(self.queue, *sent)])
 
     def commit_wait_seconds(self, now: float) -> float:
         """Returns how long this member's oldest uncommitted proposal has waited for a majority, or 0 if it has none."""

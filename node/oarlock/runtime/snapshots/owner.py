@@ -14,6 +14,7 @@ from oarlock.runtime.event_history import EventHistory
 from oarlock.runtime.injected_dependencies import Host
 from oarlock.runtime.metrics import Counters
 from oarlock.runtime.settings import NodeSettings
+from oarlock.runtime.sharing.scheduler import Scheduler
 from oarlock.storage.directory import DataDirectory
 from oarlock.storage.wal import Wal
 
@@ -26,6 +27,7 @@ if TYPE_CHECKING:  # These classes use the snapshots in turn.
 class SnapshotOwner(Protocol):
     settings: NodeSettings
     host: Host
+    scheduler: Scheduler
     machine: StateMachine
     directory: DataDirectory
     metrics: Counters

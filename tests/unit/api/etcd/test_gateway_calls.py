@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 import json
-import time
 from collections.abc import AsyncIterator
 from functools import partial
 from typing import Any
@@ -24,7 +24,7 @@ from oarlock.etcd_messages import POOL
 from oarlock.etcd_messages import etcdserverpb as pb
 from oarlock.runtime.metrics import Counters
 from oarlock.runtime.sharing.memory import MemoryBudget
-from oarlock.runtime.sharing.scheduler import Scheduler
+from oarlock.runtime.sharing.scheduler import STEP_SECONDS, Scheduler
 
 pytestmark = pytest.mark.timeout(60)
 
@@ -109,7 +109,7 @@ class Server:
             {r.method_path: self._method(r.method_path) for r in ROUTES.values()},
             LIMITS,
             self.counts,
-            Scheduler(asyncio.get_running_loop(), time.perf_counter, Counters()),
+            Scheduler(asyncio.get_running_loop(), itertools.count(step=STEP_SECONDS).__next__, Counters()),
         )
         self.memory = MemoryBudget(450_000)
 
