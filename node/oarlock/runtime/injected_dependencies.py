@@ -34,6 +34,15 @@ def read_wall_ms() -> int:
     return time.time_ns() // 1_000_000
 
 
+def run_threads() -> None:
+    """Releases the GIL for long enough that a waiting thread, such as the log's, can take it.
+
+    A busy event loop releases the GIL often, but too briefly. Each release also restarts the time after which Python
+    would force a switch, so a thread could otherwise wait for hundreds of milliseconds.
+    """
+    time.sleep(1e-6)
+
+
 def tune_gc() -> None:
     """Makes full garbage collections rare and cheap.
 
@@ -72,6 +81,7 @@ class Host:
     peer_client: Callable[[ClusterTokens], PeerClient] = PeerClient
     verify: Callable[[Check, Inspector, bool], Awaitable[Verdict]] = verify_file
     trace_faults: Callable[[Path], AbstractContextManager[object]] = trace_faults
+    run_threads: Callable[[], None] = run_threads
     after_startup: Callable[[], None] = tune_gc  # called once startup has finished
     process_id: Callable[[], str] = lambda: secrets.token_hex(8)  # new for each start; rule 39 (duplicate processes)
 

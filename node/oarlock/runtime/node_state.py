@@ -108,7 +108,7 @@ class NodeState:
         self.directory = directory
         self.loop = asyncio.get_running_loop()
         self.metrics = Counters()
-        self.scheduler = Scheduler(self.loop, host.work_clock, self.metrics)
+        self.scheduler = Scheduler(self.loop, host.work_clock, self.metrics, host.run_threads)
         self.memory = MemoryBudget(settings.request_memory_bytes)
         self.load = LoadTable(self.metrics, host.wall_ms)
         self.tokens = ClusterTokens(settings.token, *settings.accepted_tokens)

@@ -259,6 +259,7 @@ class Process:
             peer_client=lambda tokens: Client(self.network, self, tokens),
             verify=verify_in_thread,
             trace_faults=nullcontext,
+            run_threads=lambda: None,
             after_startup=lambda: None,
             process_id=lambda: f"{self.name}.{next(self._starts)}",
         )

@@ -27,6 +27,7 @@ T = TypeVar("T")
 FEW_ITEMS: Final = 32
 STEP_SECONDS: Final = 0.001  # the intended duration of a step, and the smallest budget
 MAX_BUDGET_SECONDS: Final = 0.005
+THREADS_SECONDS: Final = 0.004  # the interval at which continuous work lets other threads run
 MAX_DEBT_SECONDS: Final = 0.003
 
 APPLYING: Final[Flow] = ("applying",)
@@ -39,7 +40,14 @@ WATCHES: Final = "watches"
 
 
 class Scheduler:
-    def __init__(self, loop: asyncio.AbstractEventLoop, clock: Callable[[], float], metrics: Counters) -> None:
+    def __init__(
+        self,
+        loop: asyncio.AbstractEventLoop,
+        clock: Callable[[], float],
+        metrics: Counters,
+        run_threads: Callable[[], None] = lambda: None,
+    ) -> None:
+        self._run_threads, self._threads_due_at = run_threads, -inf
         self._loop, self.clock, self._metrics = loop, clock, metrics
         self._steps: FairQueue[Callable[[], object]] = FairQueue()
         self.is_busy = False  # True while work is queued or running, or if this iteration has already run long work
@@ -114,6 +122,9 @@ class Scheduler:
             credit, now = credit - max(seconds, STEP_SECONDS / 100), now + seconds
         self._step_ends_at = -inf
         if self._steps:
+            if now >= self._threads_due_at:
+                self._threads_due_at = now + THREADS_SECONDS
+                self._run_threads()
             self._credit_seconds, self._previous = credit, (started_at, now)
             self._loop.call_soon(self._run_steps)
         else:
