@@ -356,7 +356,8 @@ class Applier:
             # fails. The failure stops the member, as safety rule 34 (mixed versions) requires.
             if rest := entries[applied_count:]:
                 self._queue.appendleft(rest)
-            if (seconds := self._work_clock() - self._job_started_at) > STEP_SECONDS:
+            seconds = self._work_clock() - self._job_started_at
+            if self._scheduler.is_busy:  # An ordinary batch of writes alone is not worth the scheduler's overhead.
                 self._scheduler.spend(seconds)
             self._on_applied(entries[:applied_count], results, seconds)
 

@@ -203,6 +203,10 @@ class Driver:
         writes, admission, now, seconds = self.replica.writes, self.admission, self.now(), 0.0
         if usage is not None and waiter is not None:
             seconds = usage.write_steps * SECONDS_PER_STEP + usage.request_bytes * SECONDS_PER_BYTE
+            if usage.flow[1] != admission.last_caller:
+                if admission.last_caller is not None:
+                    admission.caller_changed_at = now
+                admission.last_caller = usage.flow[1]
             if not admission.waiting:
                 if now >= admission.next_sample_at and not writes.in_flight_bytes:
                     admission.start_sample(waiter, seconds, now)

@@ -134,7 +134,7 @@ class NodeState:
 
     @property
     def term(self) -> int:
-        return self.driver.core.term if self.driver is not None else 0
+        return self.driver.replica.core.term if self.driver is not None else 0
 
     @property
     def leader(self) -> NodeId:

@@ -27,6 +27,7 @@ class Headers:
 
     def __init__(self, node: Node) -> None:
         self._node = node
+        self._identity: object = None
         self._node_id = ""
         self._cluster: str | None = None
         self._cluster_id = self._member_id = self._highest = 0
@@ -37,7 +38,8 @@ class Headers:
         return self._highest
 
     def of(self, revision: int) -> pb.ResponseHeader:
-        self._follow_identity()
+        if self._node.directory.identity is not self._identity:
+            self._follow_identity()
         if revision > self._highest:
             self._highest = revision
         return pb.ResponseHeader(
@@ -56,7 +58,7 @@ class Headers:
 
         A member that joins another cluster must not wait for a revision of its previous cluster.
         """
-        identity = self._node.directory.identity
+        identity = self._identity = self._node.directory.identity
         if identity.node_id != self._node_id or identity.cluster_id != self._cluster:
             self._node_id, self._cluster, self._highest = identity.node_id, identity.cluster_id, 0
             self._cluster_id, self._member_id = _hash_to_id(identity.cluster_id or ""), member_id(identity.node_id)

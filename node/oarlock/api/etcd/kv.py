@@ -244,7 +244,7 @@ def _is_conditional_put(request: pb.TxnRequest) -> bool:
     for operation in success:
         if not operation.HasField("request_put") or operation.request_put.prev_kv:
             return False
-    return all(operation.HasField("request_range") for operation in failure)
+    return not [operation for operation in failure if not operation.HasField("request_range")]
 
 
 def _is_nested(request: pb.TxnRequest) -> bool:

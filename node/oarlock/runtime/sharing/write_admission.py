@@ -27,7 +27,9 @@ from oarlock.runtime.sharing.usage import RequestUsage
 SECONDS_PER_STEP: Final = 20e-6
 SECONDS_PER_BYTE: Final = 3e-9
 RANGE_STEPS: Final = 32  # the estimate for deleting or comparing a range, whose size is unknown
-WINDOW_SECONDS: Final = 0.004  # The window also includes a round trip, so that a slow disk or network stays busy.
+WINDOW_SECONDS: Final = 0.003  # The window also includes a round trip, so that a slow disk or network stays busy.
+LONE_WINDOW_SECONDS: Final = 0.016  # Larger batches are cheaper, so this window applies while only one caller writes.
+SHARED_SECONDS: Final = 10.0  # how long the small window applies after a write of a different caller
 MAX_ROUND_TRIP_SECONDS: Final = 0.1
 LARGEST_SHARE: Final = 0.6  # A write counts as at most this share of the window, so small writes fit beside it.
 STUCK_SECONDS: Final = 1.0  # While nothing is being applied, an older write does not count, because it may be lost.
@@ -57,7 +59,8 @@ class WriteAdmission:
         self._order: FairQueue[int] = FairQueue()
         self._numbers = count()
         self.sample: tuple[ResultWaiter, float] | None = None
-        self.next_sample_at = -inf
+        self.next_sample_at = self.caller_changed_at = -inf
+        self.last_caller: object = None
         self._round_trips: deque[float] = deque(maxlen=SAMPLES)
 
     def add(
@@ -71,7 +74,8 @@ class WriteAdmission:
     def update(self, now: float) -> None:
         """Computes `free_seconds` exactly."""
         delay_seconds = max(self._round_trip_seconds, self._sync_seconds)
-        self._window_seconds = WINDOW_SECONDS + min(delay_seconds, MAX_ROUND_TRIP_SECONDS)
+        base_seconds = WINDOW_SECONDS if now - self.caller_changed_at < SHARED_SECONDS else LONE_WINDOW_SECONDS
+        self._window_seconds = base_seconds + min(delay_seconds, MAX_ROUND_TRIP_SECONDS)
         since = -inf if self._is_applying() else now - STUCK_SECONDS
         self.free_seconds = self._window_seconds - self._replica.writes.admitted_seconds(since)
 
