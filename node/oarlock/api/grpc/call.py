@@ -123,7 +123,7 @@ class GrpcCall:
             self._end_output()
 
     def send(self, message: bytes) -> None:
-        if self._may_queue(fits=not self._part_bytes):
+        if self._may_queue(len(message), fits=not self._part_bytes):
             if len(message) > SMALL_BYTES:  # Two parts avoid a copy of the message.
                 self._queue(PREFIX.pack(0, len(message)))
                 self._queue(message)
@@ -131,25 +131,29 @@ class GrpcCall:
                 self._queue(PREFIX.pack(0, len(message)) + message)
 
     def begin_response(self, size: int) -> None:
-        if self._may_queue(fits=not self._part_bytes and 0 <= size < 1 << 32):
+        if self._may_queue(PREFIX_BYTES, fits=not self._part_bytes and 0 <= size < 1 << 32):
             self._part_bytes = size
             self._queue(PREFIX.pack(0, size))
 
     def send_part(self, part: bytes) -> None:
-        if part and self._may_queue(fits=len(part) <= self._part_bytes):
+        if part and self._may_queue(len(part), fits=len(part) <= self._part_bytes):
             self._part_bytes -= len(part)
             self._queue(part)
 
-    def _may_queue(self, *, fits: bool) -> bool:
-        """Returns True if the call may queue more output. Otherwise, ends the call with an error."""
+    def _may_queue(self, size: int, *, fits: bool) -> bool:
+        """Returns True if the call may queue `size` more bytes of output. Otherwise, ends the call with an error."""
         if self.ended:
             return False
         if not fits:
             log.error("grpc_response_size_wrong", method=self._method.path)
             self._fail(Code.INTERNAL, "oarlock: the member failed unexpectedly; see its log for the cause")
-        elif self._owner.session.backlog(self._stream) > MAX_BACKLOG_BYTES and not self.account.allows(0):
+        elif self._unreserved_bytes(size) > MAX_BACKLOG_BYTES and not self.account.allows(0):
             self.reject(overloaded("too_many_response_bytes", streams=True))
         return not self.ended
+
+    def _unreserved_bytes(self, size: int) -> int:
+        """A unary procedure has already checked that there is memory for its next part."""
+        return self._owner.session.backlog(self._stream) + (size if self._method.server_streams else 0)
 
     def _queue(self, data: bytes) -> None:
         owner = self._owner

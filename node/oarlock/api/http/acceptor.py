@@ -26,6 +26,7 @@ from oarlock.tls import Mode
 HANDSHAKE: Final = 0x16  # The content type of a TLS handshake record.
 MAX_PENDING: Final = 1024
 ACCEPTS_PER_ITERATION: Final = 128  # The most connections to accept in one event loop iteration.
+HANDSHAKES_PER_ITERATION: Final = 8  # Each TLS handshake takes a few milliseconds of CPU time.
 LOG_INTERVAL_SECONDS: Final = 60.0
 MAX_REASONS: Final = 100
 MAX_READ_BYTES: Final = 64 * 1024
@@ -76,7 +77,7 @@ class Acceptor:
         self._loop = asyncio.get_running_loop()
         self._log_suppressed_until: dict[str, float] = {}
         self._pending: dict[asyncio.Task[None], socket.socket] = {}  # The pending connections, oldest first.
-        self._handshake_order = asyncio.Lock()
+        self._handshake_order = asyncio.Semaphore(HANDSHAKES_PER_ITERATION)
         self._retry_timer: asyncio.TimerHandle | None = None
         self._certified = (
             CertifiedConnections(tls_policy.client_authorities)
@@ -172,7 +173,7 @@ class Acceptor:
     async def _negotiate_tls(self, tls_policy: TlsPolicy, connection: socket.socket) -> None:
         first_byte = await self._peek_first_byte(connection)
         if first_byte == HANDSHAKE:
-            async with self._handshake_order:  # A handshake takes milliseconds, so each iteration starts at most one.
+            async with self._handshake_order:
                 await asyncio.sleep(0)
             # The CAs are read before the context, so a concurrent reload can only cause an unnecessary check.
             authorities = self._certified.authorities() if self._certified is not None else b""

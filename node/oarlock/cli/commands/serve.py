@@ -374,6 +374,7 @@ def serve(
         typer.Option(
             envvar="OARLOCK_REQUEST_MEMORY_MIB",
             min=MIN_BUDGET_BYTES >> 20,
+            max=1 << 20,
             help="Memory that all requests and responses may use together, in MiB. Beyond it, the requests of the"
             " heaviest caller wait or are rejected.",
             show_default="a third of the container's memory limit, or 512 without a limit",

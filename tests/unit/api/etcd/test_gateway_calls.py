@@ -111,7 +111,7 @@ class Server:
             self.counts,
             Scheduler(asyncio.get_running_loop(), itertools.count(step=STEP_SECONDS).__next__, Counters()),
         )
-        self.memory = MemoryBudget(450_000)
+        self.memory = MemoryBudget(512 << 20)
 
     async def __call__(self, scope, receive, send) -> None:
         scope[ACCOUNT] = self.memory.account("client")
@@ -191,6 +191,7 @@ async def test_an_oversized_request_is_rejected(server: Server, path: str, chunk
 
 
 async def test_incomplete_requests_of_streams_share_a_budget_and_time_out(server: Server) -> None:
+    server.memory.limit_bytes = 450_000
     first, _ = await server.call("/v3/lease/keepalive", None)
     second, _ = await server.call("/v3/lease/keepalive", None)
     for connection in (first, second):
@@ -254,6 +255,16 @@ async def test_a_disconnect_cancels_a_call_that_waits_for_its_client(server: Ser
     await connection.head()
     connection.writer.transport.abort()
     await procedure.until("cancel")
+
+
+async def test_a_stream_ends_if_its_output_exceeds_the_memory_budget(server: Server) -> None:
+    server.memory.limit_bytes = len(EVENTS) * 15
+    (_, first), (connection, second) = await server.call("/v3/watch"), await server.call("/v3/watch")
+    for procedure in (first, second):
+        procedure.call.send(EVENTS * 10)
+    assert (first.call.ended, second.call.ended) == (False, True)
+    await second.until("cancel")
+    assert "memory" in (await connection.response())[1]["error"]["message"]
 
 
 async def test_other_tasks_run_while_a_large_response_is_converted(server: Server) -> None:

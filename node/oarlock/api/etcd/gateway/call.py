@@ -11,7 +11,9 @@ from collections import deque
 from collections.abc import Mapping
 from typing import Final
 
-from oarlock.api.rpc import Listener, RpcError
+from oarlock.api.etcd.errors import own_error
+from oarlock.api.rpc import Code, Listener, RpcError
+from oarlock.runtime.sharing.memory import out_of_memory
 from oarlock.runtime.sharing.scheduler import Scheduler
 from oarlock.runtime.sharing.usage import RequestUsage
 
@@ -42,8 +44,6 @@ class GatewayCall:
         return self._queued_bytes < MAX_QUEUED_BYTES
 
     def reply(self, message: bytes) -> None:
-        if not self.ended:  # The response outlives the procedure's own reservation.
-            self.usage.hold(len(message))
         self.send(message)
         self.finish()
 
@@ -55,7 +55,11 @@ class GatewayCall:
         self._append(size)
 
     def send_part(self, part: bytes) -> None:
-        if part:
+        if len(part) > MAX_QUEUED_BYTES and not self.ended and not self.account.allows(len(part)):
+            self.finish(own_error(Code.UNAVAILABLE, f"oarlock: {out_of_memory().message}", "unknown"))
+            if self.listener is not None:
+                asyncio.get_running_loop().call_soon(self.listener.on_cancel)
+        elif part:
             self._append(part)
 
     def finish(self, error: RpcError | None = None) -> None:
@@ -75,6 +79,7 @@ class GatewayCall:
         if not self.ended:
             self._queue.append(entry)
             self._queued_bytes += _weight(entry)
+            self.usage.hold(_weight(entry))
             self._changed.set()
 
     # -- for the gateway --------------------------------------------------------------------------------------------
@@ -127,6 +132,7 @@ class GatewayCall:
         return entry
 
     async def _next(self) -> int | bytes | None:
+        self.usage.hold(self._queued_bytes - self.usage.reserved_bytes)  # The previous entry has been converted.
         await self.wait_for_output()
         if not self._queue:
             return None
