@@ -84,6 +84,7 @@ async def test_state_file_has_space_to_grow_that_no_other_program_can_take(tmp_p
     async with store(tmp_path) as m:
         for key in (b"a", b"b"):
             await m.put(key, bytes(MB))
+            m.node.environment.flush()  # A later commit would use the space that housekeeping has just reserved.
             await m.keep_house()
             status = m.node.environment.path.stat()
             assert status.st_blocks * 512 - status.st_size > MB // 2
@@ -108,7 +109,7 @@ async def test_ballast_is_released_for_a_sweep_that_runs_out_of_space(
 
         monkeypatch.setattr(compaction, "sweep", needs_room)
         await m.keep_house(RETAIN_MS / 1000 + 1)
-        await m.keep_house()
+        assert not m.node.maintain()  # The round may have tried this too, if its compaction was applied in time.
         assert m.revisions() == 2
         await m.keep_house()
         assert m.low
