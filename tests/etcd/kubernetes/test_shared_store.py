@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 
 import httpx
+import pytest
 from tests.etcd.kubernetes.control_plane import (
     CONFIG_MAPS,
     OarlockStore,
@@ -95,6 +96,7 @@ async def use_quietly(client: httpx.AsyncClient, flooding: asyncio.Task[None]) -
     return rounds
 
 
+@pytest.mark.long
 async def test_a_kube_apiserver_is_served_during_the_flood_of_another_and_the_source_is_named(tmp_path: Path) -> None:
     async with oarlock_store(tmp_path, keeps_all_revisions=False) as store:
         admin = await oarlock(store, "auth", "enable")

@@ -67,6 +67,7 @@ CALLS = {
     "history": Call("client", "GET", "/v1/history", DECLARED["GET /v1/history"] - {"key"}, b"key=a&"),
     "locks": Call("client", "GET", "/v1/locks", DECLARED["GET /v1/locks"] | {"name_b64"}),
     "status": Call("client", "GET", "/v1/status", frozenset()),
+    "load": Call("client", "GET", "/v1/load", frozenset({"seconds"})),
     "snapshot": Call("client", "GET", "/v1/snapshot", frozenset({"fresh"})),
     "snapshot's head": Call("client", "HEAD", "/v1/snapshot", frozenset({"fresh"})),
     "take a snapshot": Call("peer", "POST", "/admin/snapshot", frozenset(), headers=BEARER),
