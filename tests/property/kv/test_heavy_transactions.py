@@ -13,12 +13,12 @@ HEAVY = {"if": [{"prefix": f"{number}/", "exists": False} for number in range(12
 
 
 def pause_between_slices(cluster: ScriptedCluster, seconds: float) -> None:
-    """Computing takes no virtual time, so this makes applying slow. HEAVY takes about ten slices on the leader."""
+    """Computing takes no virtual time, so this makes applying slow. HEAVY takes about 60 slices."""
     for member in cluster.members:
         assert member.node is not None
-        loop = member.loop
-        slow = SimpleNamespace(call_soon=partial(loop.call_later, seconds), call_later=loop.call_later)
-        member.node.active_driver()._applier._loop = slow  # type: ignore[assignment]
+        scheduler = member.node.scheduler
+        slow = SimpleNamespace(submit=partial(member.loop.call_later, seconds, scheduler.submit), is_busy=False)
+        member.node.active_driver().applier._scheduler = slow  # type: ignore[assignment]
 
 
 @pytest.mark.parametrize("leader_changes", [False, True])
@@ -31,9 +31,9 @@ def test_heavy_transactions_do_not_evict_lock_holders_or_waiters(seed: int, lead
         cluster.lease_key("abandoned", TTL)
         waiter = cluster.send(follower, "POST", "/v1/locks/job", {"ttl_seconds": TTL, "wait_seconds": 600})
         cluster.sleep(0.5)
-        pause_between_slices(cluster, 1.0)
-        for _ in range(2):
-            cluster.send(follower, "POST", "/v1/txn", HEAVY)
+        pause_between_slices(cluster, 0.15)
+        for member in (follower, successor):  # Each member admits only one such transaction at a time.
+            cluster.send(member, "POST", "/v1/txn", HEAVY)
         cluster.send(first, "PUT", "/v1/kv/kept?ttl_seconds=3", b"competitor", if_none_match="*")
         cluster.sleep(0.2)
         cluster.send(first, "PUT", "/v1/kv/after", b"")
@@ -51,6 +51,6 @@ def test_heavy_transactions_do_not_evict_lock_holders_or_waiters(seed: int, lead
             cluster.sleep(TTL / 3)
         assert cluster.now > began + 12, "applying took longer than a TTL, and than a queue entry lasts"
         assert waiter.status is None
-        pause_between_slices(cluster, 0.0)  # followers take smaller slices, and are still behind
+        pause_between_slices(cluster, 0.0)  # The followers may still be behind.
         cluster.call(follower, "DELETE", "/v1/locks/job", if_match=f'"{held["token"]}"')
         assert cluster.finish(waiter).status == 201
