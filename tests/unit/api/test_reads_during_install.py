@@ -16,6 +16,7 @@ from oarlock.api.client_port import ClientApp
 from oarlock.api.http.asgi import CLIENT_CLOSED, Message
 from oarlock.api.http.counters import HttpCounts
 from oarlock.kv import encode_delete, encode_put, query
+from oarlock.service.reads.selections import Selection
 from oarlock.service.reads.views import PARTS
 
 NDJSON = b"application/x-ndjson"
@@ -120,6 +121,20 @@ async def test_stream_continues_at_its_revision_in_the_new_state(member: Running
     asked = Asked(member, "/v1/kv", newer, accept=NDJSON)
     items = [json.loads(line) for line in (await asked.answer()).splitlines()]
     assert [(item.get("key"), item.get("value")) for item in items] == [(key.decode(), "old") for key in KEYS]
+
+
+async def test_stream_reports_its_own_revision_if_the_store_changes_before_its_first_page(
+    member: RunningMember, newer: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    revision, page = member.node.revision, Selection.page
+
+    def after_a_change(*arguments: Any) -> Any:
+        newer()
+        return page(*arguments)
+
+    monkeypatch.setattr(Selection, "page", after_a_change)
+    response = await member.client.get("/v1/kv", headers={"accept": NDJSON.decode()})
+    assert int(response.headers["oarlock-revision"]) == revision < member.node.revision
 
 
 @pytest.mark.usefixtures("short_pages")

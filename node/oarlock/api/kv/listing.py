@@ -78,19 +78,17 @@ class ListRoutes:
             headers.context, query, freshness, disconnect_of(request.receive), outlasts_pin=True
         )
         with reader:
+            common = app.common_with_cluster(headers)  # The revision may advance before the first page is read.
             if head_only and (streamed or query.count_only):  # No header depends on the keys.
                 kind = _STREAMED if streamed else (JSON, NO_STORE)
-                return await _respond_head(send, [*app.common_with_cluster(headers), *kind])
+                return await _respond_head(send, [*common, *kind])
             page = await selection.page(after, limit, PARTS if streamed or query.count_only else 1)
             if streamed:
-                return await _stream_items(
-                    send, app.common_with_cluster(headers), selection, page, limit, query.keys_only, reader.usage
-                )
+                return await _stream_items(send, common, selection, page, limit, query.keys_only, reader.usage)
             if query.count_only:
                 count = page.count + (await selection.count_after(page.after) if page.more else 0)
                 body = CountResponse(count, page.revision)
-                return await _respond_json(send, app.common_with_cluster(headers), body, reader.usage)
-        common = app.common_with_cluster(headers)
+                return await _respond_json(send, common, body, reader.usage)
         link: OptionalText = UNSET
         if page.more:
             link = _next_link(parameters, page.after, page.revision)
