@@ -119,6 +119,8 @@ class LogTap:
         loop = asyncio._get_running_loop()
         name = loop.name if isinstance(loop, Loop) else "?"
         what = str(event["event"])
+        if what == "request_slow":  # Requests are timed with the real clock, which must not affect a trace.
+            raise structlog.DropEvent
         told = " ".join(f"{k}={v}" for k, v in event.items() if k not in UNTOLD and not isinstance(v, (list, tuple)))
         why = f": {event['why']}" if "why" in event else ""
         self.world.note(name, f"{what} {told}{why}")

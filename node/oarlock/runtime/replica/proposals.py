@@ -216,9 +216,10 @@ class Proposals:
 
     def admitted_seconds(self, since: float) -> float:
         """Adds up the estimates of the queued writes, and of the unfinished writes that were sent in this term."""
-        term, batches = self._core.term, (*self._proposed.values(), *self._forwards)
+        term, batches = self._core.term, [*self._proposed.values(), *self._forwards]
         sent = [batch.pending for batch in batches if batch.term == term and batch.at > since]
-        return sum([pending.seconds for pending in chain(self.queue, *sent)])
+        estimates: list[float] = [pending.seconds for pending in chain(self.queue, *sent)]
+        return sum(estimates)
 
     def commit_wait_seconds(self, now: float) -> float:
         """Returns how long this member's oldest uncommitted proposal has waited for a majority, or 0 if it has none."""
