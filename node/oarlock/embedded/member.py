@@ -73,6 +73,7 @@ class Member(Generic[M]):
       to log entries from before cluster version 3. Pass the same indexes to all members.
     * `command_timeout`: the time in seconds, from 1 to 86,400, after which the leader aborts a command.
     * `hold_cluster_version`: if True, the cluster keeps its version, so that you can undo an upgrade of Oarlock.
+    * `hold_class_version`: if True, a new version of your class is not activated, so that you can roll it back.
     * `retain_snapshots`: whether the member keeps snapshots beside its state, like `oarlock serve --retain-snapshots`.
 
     The constructor raises `ValueError` for an invalid scope, index, `command_timeout` or `retain_snapshots`, or for a
@@ -95,6 +96,7 @@ class Member(Generic[M]):
         skip: Iterable[int] = (),
         command_timeout: float = 30.0,
         hold_cluster_version: bool = False,
+        hold_class_version: bool = False,
         retain_snapshots: Literal["auto", "always", "never"] = "auto",
     ) -> None:
         """Configures the member. The data directory is not opened before `start`."""
@@ -113,6 +115,7 @@ class Member(Generic[M]):
             scope=scope,
             command_timeout_seconds=command_timeout,
             hold_cluster_version=hold_cluster_version,
+            hold_class_version=hold_class_version,
             retain_snapshots=RetainSnapshots(retain_snapshots),
         )
         typed = TypedMachine(machine, _parse_skip(skip))

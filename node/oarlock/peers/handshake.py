@@ -67,6 +67,7 @@ class Handshake(Struct, frozen=True):
     * `scope` is the sender's scope, for safety rule 38 (copy isolation). `process_id` is generated randomly at each
       start, for safety rule 39 (duplicate processes). Older releases send neither.
     * `holds_version` asks the leader not to raise the cluster version.
+    * `holds_class_version` asks the leader not to activate a newer version of a custom state machine.
     """
 
     format_version: int
@@ -85,6 +86,7 @@ class Handshake(Struct, frozen=True):
     scope: str = ""
     process_id: str = ""
     holds_version: bool = False
+    holds_class_version: bool = False
 
     @property
     def process(self) -> Process:
@@ -108,6 +110,7 @@ class LocalIdentity(Struct, frozen=True):
     scope: str = ""
     process_id: str = ""
     holds_version: bool = False
+    holds_class_version: bool = False
 
 
 class HandshakeResult(StrEnum):
@@ -184,6 +187,7 @@ def make_handshake(
         local.scope,
         local.process_id,
         local.holds_version,
+        local.holds_class_version,
     )
 
 

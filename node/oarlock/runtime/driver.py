@@ -316,7 +316,13 @@ class Driver:
         self.wake()
 
     def note_version(self, peer: Handshake) -> None:
-        self.replica.note_version(peer.node_id, peer.version, peer.class_version, holds=peer.holds_version)
+        self.replica.note_version(
+            peer.node_id,
+            peer.version,
+            peer.class_version,
+            holds=peer.holds_version,
+            holds_class=peer.holds_class_version,
+        )
         self.wake()
 
     def wake(self) -> None:
@@ -716,6 +722,7 @@ class Driver:
         )
         replica.supported_version, replica.class_version = self.machine.version, self.machine.class_version
         replica.holds_version = self.settings.hold_cluster_version
+        replica.holds_class_version = self.settings.hold_class_version
         replica.executes_since = self.machine.executes_since
         replica.writes.may_conflict = bool(replica.executes_since)
         replica.declaration = self.machine.declaration

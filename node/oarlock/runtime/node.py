@@ -496,6 +496,7 @@ class Node(NodeState):
             scope=settings.effective_scope,
             process_id=self._process_id,
             holds_version=settings.hold_cluster_version,
+            holds_class_version=settings.hold_class_version,
         )
 
     def _received(self, message: PeerMessage) -> None:

@@ -67,6 +67,7 @@ class NodeSettings:
     # As the leader, the member keeps this many revisions even if they are older than five minutes. None keeps them all.
     keep_revisions: int | None = DEFAULT_KEEP_REVISIONS
     hold_cluster_version: bool = False  # whether the cluster must keep its version; see rule 34 (mixed versions)
+    hold_class_version: bool = False  # whether a custom state machine must keep its active version
     # A member defragments automatically if most of its state file, and at least this much, has been free for this long.
     defragment_min_bytes: int = 256 << 20
     defragment_after_seconds: float = 600.0

@@ -97,6 +97,8 @@ class NodeStatus:
     class_version_failure: str | None = None
     pending_class_version: int = 0
     held_cluster_version: int = 0
+    member_class_version: int = 0
+    held_class_version: int = 0
 
 
 def status_of(node: NodeState) -> NodeStatus:
@@ -169,6 +171,8 @@ def status_of(node: NodeState) -> NodeStatus:
         copied_from=node.participation.copied_from,
         duplicates=node.transport.duplicates.recent if node.participation.copied_from is None else (),
         held_cluster_version=node.machine.version if driver is not None and driver.replica.version_holders else 0,
+        member_class_version=node.machine.class_version,
+        held_class_version=node.machine.class_version if driver and driver.replica.class_version_holders else 0,
         pending_class_version=driver.replica.pending_class_version if driver is not None else 0,
         class_version_failure=(node.machine.activation_failure or None)
         if environment is not None and environment.class_version < node.machine.class_version
@@ -248,7 +252,17 @@ def state_of(node: NodeState) -> tuple[State, str]:
     known_commit = max(core.commit_index, core.known_commit or 0)
     if known_commit - applied > LAG_ENTRIES:
         return "Lagging", f"{known_commit - applied} committed entries are not applied yet"
-    return "Participating", driver.integrity.explanation or why_version_waits(driver)
+    waits = filter(None, (why_version_waits(driver), _why_class_version_waits(driver)))
+    return "Participating", driver.integrity.explanation or "; ".join(waits)
+
+
+def _why_class_version_waits(driver: Driver) -> str:
+    if driver.core.role is not Role.LEADER or not (holders := driver.replica.class_version_holders):
+        return ""
+    return (
+        f"class version {driver.replica.class_version} is held back by {', '.join(holders)}; to activate it, remove"
+        " --hold-class-version or spec.holdClassVersion"
+    )
 
 
 def why_version_waits(driver: Driver) -> str:

@@ -393,6 +393,10 @@ class StatusResponse(_Response):
     class_version_failure: str | None = None
     pending_class_version: int = 0  # The version that this member, as the leader, is trying to activate, or else 0.
     held_cluster_version: int = 0  # The newer cluster version that a member holds back, or else 0.
+    member_class_version: int = 0  # The version of this member's class. Releases up to 0.3.0 report 0.
+    held_class_version: int = 0  # `member_class_version` if a member holds back its activation, or else 0.
+    # The tables on which this member, as the leader, rejects writes because it cannot maintain an active index.
+    restricted_tables: list[str] = []
     access_rights: bool = False  # Whether this member requires client tokens, and will still do so after a restart.
     certificate: CertificateModel | None = None  # None if the member does not use TLS or runs an older version.
     frozen_by: str | None = None  # The ID of the request that froze this member.

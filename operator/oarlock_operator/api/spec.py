@@ -488,6 +488,15 @@ class Spec(Model):
             "make the upgrade final. Images up to 0.3.0 ignore this field. A change starts a rolling update."
         ),
     ] = None
+    hold_class_version: Annotated[
+        bool | None,
+        Usage(variable="OARLOCK_HOLD_CLASS_VERSION", omit=False),
+        Field(
+            description="If true, a new version of the custom state machine is not activated, so that the members can "
+            "return to the previous image. Set this field before or together with the new image, and remove it to "
+            "activate the version. Images with Oarlock up to 0.3.0 ignore this field. A change starts a rolling update."
+        ),
+    ] = None
     console: Annotated[
         bool | None,
         Usage(variable="OARLOCK_CONSOLE", omit=True),

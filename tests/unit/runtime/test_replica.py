@@ -858,6 +858,40 @@ def test_a_class_version_is_raised_once_every_member_runs_it() -> None:
     assert raised() == [2, 3]
 
 
+def announce_class(cluster: ReplicaCluster, active: int, holder: str = "") -> None:
+    for name in "abcd":
+        replica = cluster[name]
+        replica.class_version, replica.active_class_version, replica.holds_class_version = 2, active, name == holder
+        for peer in "abcd":
+            replica.note_version(node_id(peer), 1, 2, holds_class=peer == holder)
+
+
+@pytest.mark.parametrize("holder", "abcd")
+def test_any_member_can_hold_the_class_version(holder: str) -> None:
+    """Rule 34."""
+    cluster = ReplicaCluster("abc", "d")
+    leader = cluster[cluster.elect("abc")]
+    announce_class(cluster, 1, holder)
+    cluster.run(2.0)
+    assert (leader.pending_class_version, leader.class_version_holders) == (0, [node_id(holder)])
+    announce_class(cluster, 1)
+    cluster.run(2.0)
+    assert (leader.pending_class_version, leader.class_version_holders) == (2, [])
+
+
+@pytest.mark.parametrize(("is_replaying", "pending"), [(False, 2), (True, 0)])
+def test_only_a_new_cluster_ignores_a_held_class_version(is_replaying: bool, pending: int) -> None:
+    cluster = ReplicaCluster("abc", "d")
+    leader = cluster[cluster.elect("abc")]
+    announce(cluster, 1)
+    cluster.run(2.0)
+    announce_class(cluster, 0, "a")
+    if is_replaying:
+        leader.applied_index = 0
+    cluster.run(2.0)
+    assert leader.pending_class_version == pending
+
+
 # -- hanging, spinning ---------------------------------------------------------------------------------------------
 
 

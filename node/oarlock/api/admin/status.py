@@ -102,6 +102,8 @@ def status_response(
         class_version=status.class_version,
         class_version_failure=status.class_version_failure,
         held_cluster_version=status.held_cluster_version,
+        member_class_version=status.member_class_version,
+        held_class_version=status.held_class_version,
         pending_class_version=status.pending_class_version,
         access_rights=status.access_rights,
         frozen_by=status.frozen_by,

@@ -369,6 +369,15 @@ def serve(
             " release. The version rises once no member has this option.",
         ),
     ] = SETTINGS.hold_cluster_version,
+    hold_class_version: Annotated[
+        bool,
+        typer.Option(
+            "--hold-class-version",
+            envvar="OARLOCK_HOLD_CLASS_VERSION",
+            help="Do not activate a new version of the --machine class, so that the members can return to the previous"
+            " class. The version is activated once no member has this option.",
+        ),
+    ] = SETTINGS.hold_class_version,
     request_memory_mib: Annotated[
         int | None,
         typer.Option(
@@ -440,6 +449,7 @@ def serve(
             watch_progress_seconds=watch_progress_ms / 1000,
             etcd_metrics=etcd_metrics,
             hold_cluster_version=hold_cluster_version,
+            hold_class_version=hold_class_version,
             admission_seconds=request_timeout_ms / 1000 * SETTINGS.admission_seconds / LIMITS.request_seconds,
             request_memory_bytes=_checked_budget(request_memory_mib),
             console=console,

@@ -38,6 +38,7 @@ class MemberVersions(NamedTuple):
     cluster_version: int = 0
     class_version: int = 0
     holds: bool = False  # whether the member keeps the cluster version from rising
+    holds_class: bool = False  # whether the member keeps the class version from rising
 
 
 class Replica:
@@ -53,10 +54,11 @@ class Replica:
         self.cluster_version = 0
         self.supported_version = 1
         self.holds_version = False  # whether this member keeps the cluster version from rising
+        self.holds_class_version = False  # whether this member keeps the class version from rising
         self.executes_since = 0  # see `StateMachine.executes_since`
         # Versions of a custom state machine class: the one that this member runs, and the one that is active.
         self.class_version = self.active_class_version = 0
-        # on the leader, a class version that is not active yet although every member runs it
+        # on the leader, a class version that is not active yet although every member runs it and none holds it
         self.pending_class_version = 0
         # On the leader, this lists the members whose state hashes are not known to match, which delays
         # `executes_since`.
@@ -122,12 +124,14 @@ class Replica:
             ):
                 self.outputs.reject(waiter, e)
 
-    def note_version(self, peer: NodeId, version: int, class_version: int = 0, *, holds: bool = False) -> None:
+    def note_version(
+        self, peer: NodeId, version: int, class_version: int = 0, *, holds: bool = False, holds_class: bool = False
+    ) -> None:
         """Records the highest cluster version that `peer` supports and the version of its state machine class.
 
         Both come from the peer's handshake. See safety rule 34 (mixed versions).
         """
-        remember(self.peer_versions, peer, MemberVersions(version, class_version, holds))
+        remember(self.peer_versions, peer, MemberVersions(version, class_version, holds, holds_class))
         self.writes.mark_reachable(peer)
 
     def connected(self, peer: NodeId, now: float) -> None:
@@ -244,9 +248,19 @@ class Replica:
             return []
         return [member for member, versions in self._member_versions().items() if versions.holds]
 
+    @property
+    def class_version_holders(self) -> list[NodeId]:
+        """The members that hold back the class version which this member runs.
+
+        The first version of a new cluster is never held, because there is no version to return to.
+        """
+        if not 0 < self.active_class_version < self.class_version:
+            return []
+        return [member for member, versions in self._member_versions().items() if versions.holds_class]
+
     def _member_versions(self) -> dict[NodeId, MemberVersions]:
         configuration = self.core.placed.configuration
-        own = MemberVersions(self.supported_version, self.class_version, self.holds_version)
+        own = MemberVersions(self.supported_version, self.class_version, self.holds_version, self.holds_class_version)
         return {
             member: own if member == self.core.node_id else self.peer_versions.get(member, MemberVersions())
             for member in members_of(configuration.voters, configuration.learners, configuration.outgoing)
@@ -263,6 +277,10 @@ class Replica:
         members = self._member_versions()
         lowest = min((versions.cluster_version for versions in members.values()), default=0)
         lowest_class = min((versions.class_version for versions in members.values()), default=0)
+        if lowest_class > self.active_class_version and any(versions.holds_class for versions in members.values()):
+            # Only a new cluster ignores the hold. A leader that is still replaying may not know the active version yet.
+            is_new_cluster = not self.active_class_version and core.term_at(self.applied_index) == core.term
+            lowest_class = lowest_class if is_new_cluster else 0
         if self.version_holders:
             if core.term_at(self.applied_index) != core.term:
                 return  # The entry with the active version may not be applied yet.
