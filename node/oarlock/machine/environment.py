@@ -209,6 +209,10 @@ class Environment:
         return self._committed.head.class_version
 
     @property
+    def failed_timers(self) -> int:
+        return self._committed.head.failed_timers
+
+    @property
     def origin(self) -> applied_metadata.ClassOrigin:
         return self._committed.origin
 

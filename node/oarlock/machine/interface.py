@@ -89,6 +89,7 @@ class StateSummary(NamedTuple):
     class_version: int = 0  # the latest custom state machine version that was activated or whose migration failed
     commands: int = 0  # the command counter of a custom state machine
     has_failed_migration: bool = False  # whether the migration to `class_version` failed
+    failed_timers: int = 0  # the number of timers that a custom state machine keeps as failed
 
 
 class ContentSummary(NamedTuple):

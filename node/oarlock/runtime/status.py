@@ -96,6 +96,7 @@ class NodeStatus:
     duplicates: tuple[NodeId, ...] = ()
     class_version_failure: str | None = None
     pending_class_version: int = 0
+    failed_timers: int = 0
     held_cluster_version: int = 0
     member_class_version: int = 0
     held_class_version: int = 0
@@ -128,6 +129,7 @@ def status_of(node: NodeState) -> NodeStatus:
         incarnation=identity.node_id.rpartition("-")[2],
         cluster_version=environment.cluster_version if environment is not None else 0,
         class_version=environment.class_version if environment is not None else 0,
+        failed_timers=environment.failed_timers if environment is not None else 0,
         # A halted member's last role would be misleading.
         role=str(active_core.role) if active_core is not None else "follower",
         term=log.term if log is not None else 0,

@@ -14,7 +14,8 @@ from oarlock.machine.checksums import decoded
 from oarlock.machine.interface import StateSummary, Trees
 from oarlock.machine.records import PAGES
 from oarlock.typed.rows.digest import DIGEST_BYTES
-from oarlock.typed.rows.stored import HEAD, HEAD_RECORDS, ROWS
+from oarlock.typed.rows.source import FAILED_TIMERS
+from oarlock.typed.rows.stored import HEAD, HEAD_RECORDS, ROWS, stored_length
 
 TREES = (ROWS, HEAD, PAGES)
 
@@ -57,8 +58,9 @@ def summary(trees: Trees) -> StateSummary:
     if (execution := read_execution(trees)) != (0, 0):
         rest += b" %d %d" % execution
     latest = max(current.version, current.failed)
+    failed_timers = stored_length(trees, FAILED_TIMERS)
     return StateSummary(
-        current.revision, current.digest + rest, latest, current.commands, current.failed > current.version
+        current.revision, current.digest + rest, latest, current.commands, current.failed > current.version, failed_timers
     )
 
 

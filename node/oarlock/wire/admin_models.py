@@ -388,6 +388,7 @@ class StatusResponse(_Response):
     state_bytes: int = 0  # The size of a snapshot taken now. Older versions report 0.
     pod_uid: str | None = None
     volume_uid: str | None = None
+    failed_timers: int = 0  # The number of timers that wait for an administrator to retry or discard them.
     class_version: int = 0  # The active version of a custom state machine, or 0 for the key-value store.
     # The reason why this member, as the leader, failed to activate its newer version of a custom state machine.
     class_version_failure: str | None = None

@@ -99,6 +99,7 @@ def status_response(
         state_bytes=status.state_bytes,
         pod_uid=status.pod_uid,
         volume_uid=status.volume_uid,
+        failed_timers=status.failed_timers,
         class_version=status.class_version,
         class_version_failure=status.class_version_failure,
         held_cluster_version=status.held_cluster_version,

@@ -10,6 +10,7 @@ Change: TypeAlias = tuple[bytes, bytes | None, bytes | None]
 Changes: TypeAlias = list[Change]
 
 INTERNAL: Final = b"!"  # the first byte of the keys that users cannot read
+FAILED_TIMERS: Final = b"!failed-timer\0"  # The summary of the state includes the length of this table.
 
 
 class RowSource(Protocol):

@@ -19,6 +19,10 @@ HEAD_RECORDS: Final = RecordTree(HEAD)
 _LENGTH: Final = b"length "
 
 
+def stored_length(trees: Trees, table: bytes) -> int:
+    return int.from_bytes(HEAD_RECORDS.get(trees, _LENGTH + table) or b"", "big")
+
+
 class StoredRows:
     """A `RowSource` that reads the rows from an LMDB transaction.
 
@@ -49,7 +53,7 @@ class StoredRows:
 
     def length(self, table: bytes) -> int:
         with self._lock:
-            return int.from_bytes(HEAD_RECORDS.get(self._trees, _LENGTH + table) or b"", "big")
+            return stored_length(self._trees, table)
 
 
 class RoundRows(StoredRows):
