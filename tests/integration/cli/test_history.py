@@ -112,6 +112,7 @@ def test_changes_are_unknown_until_the_upgrade_is_final(tmp_path: Path) -> None:
             support.wait_for_startup(member)
 
         def put_and_check(callers: list[str], note: str) -> None:
+            wait_until(lambda: shell.run("list").returncode == 0, "the member does not serve reads")
             shell.output("put", "k", "v")
             rows, notes = history(shell, "k")
             assert [row[2] for row in rows] == callers

@@ -113,8 +113,9 @@ def test_slow_client_pauses_the_conversion_and_a_second_call_is_rejected(
 
 def test_cancellation_ends_the_conversion(member: MemberProcess, client: EtcdClient) -> None:
     stream = start(client)
-    eventually(lambda: any(b"export_child" in Path(f"/proc/{pid}/cmdline").read_bytes() for pid in children(member)))
-    os.kill(children(member)[0], signal.SIGSTOP)  # The member must not depend on the child's cooperation.
+    stream.receive()  # The child that verifies the snapshot has ended, and the conversion waits for this client.
+    (child,) = children(member)
+    os.kill(child, signal.SIGSTOP)  # The member must not depend on the child's cooperation.
     stream.cancel()
     eventually(lambda: not children(member))
     assert is_intact(read_rest(start(client)))
