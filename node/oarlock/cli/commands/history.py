@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import base64
-import time
 from collections.abc import Iterator, Mapping
 from typing import Annotated, Any
 
@@ -18,6 +17,7 @@ from oarlock.cli.safe_text import escaped, json_text, table, text_field
 from oarlock.client.command_client import CommandClient
 from oarlock.client.diagnostics import call_error
 from oarlock.client.encoding import query_of
+from oarlock.times import format_time
 
 PAGE_CHANGES = 100  # A member returns at most this many changes in one response.
 
@@ -96,14 +96,10 @@ def _read_history(client: CommandClient, key: str, before: int | None, limit: in
 
 
 def _row(change: Mapping[str, Any]) -> tuple[object, ...]:
-    when = _utc_time(change["time_ms"]) if "time_ms" in change else _UNKNOWN
+    when = format_time(change["time_ms"]) if "time_ms" in change else _UNKNOWN
     caller = escaped(change.get("caller", "")) or _UNNAMED_CALLERS.get(change.get("caller_type", ""), _UNKNOWN)
     action = "create" if change.get("version") == 1 else change["type"]
     return change["mod_revision"], when, caller, action, change.get("size", "-"), _value_preview(change)
-
-
-def _utc_time(unix_ms: int) -> str:
-    return f"{time.strftime('%Y-%m-%dT%H:%M:%S', time.gmtime(unix_ms // 1000))}.{unix_ms % 1000:03}Z"
 
 
 def _value_preview(change: Mapping[str, Any]) -> str:

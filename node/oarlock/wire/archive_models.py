@@ -1,0 +1,66 @@
+"""Defines the JSON that `oarlock archive` prints and serves. Times are in RFC 3339 format, in UTC.
+
+The writer and the reader may be of different versions, so unknown fields are ignored.
+"""
+
+from __future__ import annotations
+
+from pydantic import BaseModel, ConfigDict
+
+
+class _Model(BaseModel):
+    model_config = ConfigDict(extra="ignore", frozen=True)
+
+
+class ArchiverStatus(_Model):
+    """The response to `GET /status` on an archiver. It describes the timeline that the archiver writes."""
+
+    timeline: str = ""
+    earliest_time: str | None = None  # None until the first base is stored
+    latest_time: str | None = None
+    lag_seconds: float = 0.0  # Every write that was acknowledged this long ago can be restored.
+    gaps: int = 0
+    # NotOwner, StorageFailed, SpoolFull, ClusterUnavailable, BaseFailed, PruneFailed, ClockSkew, or "" for no problem
+    problem: str = ""
+    message: str = ""
+
+
+class PointModel(_Model):
+    revision: int
+    time: str
+
+
+class SpanModel(_Model):
+    start: PointModel
+    end: PointModel
+
+
+class TimelineModel(_Model):
+    timeline: str
+    ranges: tuple[SpanModel, ...]  # Every point from the start to the end of a range can be restored.
+    gaps: tuple[SpanModel, ...]
+    bases: int
+    size_bytes: int
+    encrypted: bool
+    note: str = ""
+
+
+class ArchiveListing(_Model):
+    """The output of `oarlock archive list`. The newest timeline comes last."""
+
+    location: str
+    owner: str = ""
+    timelines: tuple[TimelineModel, ...] = ()
+
+
+class Extracted(_Model):
+    """The output of `oarlock archive extract`."""
+
+    timeline: str
+    index: int
+    revision: int
+    time: str  # a time at which the cluster had this state
+    last_write_time: str | None = None
+    keys: int = 0
+    content_hash: str = ""
+    highest_revision: int = 0  # the highest revision in the whole archive
