@@ -26,6 +26,7 @@ from tests.e2e.shell import Shell
 from tests.operator.kubectl.support import AVAILABLE, SPEC, entry, put
 from tools import helm
 
+from oarlock.stores.interface import StoreError
 from oarlock_kubectl.kubectl import Kubectl
 from oarlock_operator import names
 from oarlock_operator.api.spec import Spec
@@ -33,7 +34,7 @@ from oarlock_operator.backups import listing_format
 from oarlock_operator.backups.job_protocol import JobOrder, JobOutcome
 from oarlock_operator.backups.recorded_spec import record_spec
 from oarlock_operator.backups.worker import listing
-from oarlock_operator.backups.worker.stores import StoreError, open_store
+from oarlock_operator.backups.worker.stores import open_store
 from oarlock_operator.controller import act, observe
 from oarlock_operator.diagnosis.diagnose import diagnose
 from oarlock_operator.planner.children import plan_children

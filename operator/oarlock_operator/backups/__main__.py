@@ -18,6 +18,8 @@ from pathlib import Path
 import httpx
 import structlog
 
+from oarlock.stores.interface import StoreError
+
 from .. import logs, names
 from ..admin_client import MemberClient, MemberError
 from ..api.spec import Spec
@@ -29,7 +31,7 @@ from .worker import listing
 from .worker.run_backup import take_backup
 from .worker.run_restore import restore
 from .worker.stored_backups import AttemptFailed, delete_backup, find_backup
-from .worker.stores import StoreError, open_store
+from .worker.stores import open_store
 
 log = structlog.get_logger(__name__)
 

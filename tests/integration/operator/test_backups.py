@@ -15,13 +15,14 @@ from tests.s3 import server
 from tests.support.etcd_snapshot_files import etcd_snapshot, put
 from tests.support.process_cluster import MemberProcess, ProcessCluster, free_ports
 
+from oarlock.stores.interface import BackupStore, StoreError
 from oarlock_operator.admin_client import MemberClient, MemberError
 from oarlock_operator.api.backup import Destination
 from oarlock_operator.backups.job_protocol import MANIFEST, BackupManifest, BootstrapParameters, JobOrder
 from oarlock_operator.backups.worker.run_backup import AttemptFailed, take_backup
 from oarlock_operator.backups.worker.run_restore import restore
 from oarlock_operator.backups.worker.stored_backups import delete_backup
-from oarlock_operator.backups.worker.stores import BackupStore, StoreError, open_store
+from oarlock_operator.backups.worker.stores import open_store
 from oarlock_operator.state.observed import Endpoint
 
 DIRECTORY = "demo/20260101T000000Z-01234567"

@@ -18,19 +18,13 @@ from tests.s3 import server
 from tests.s3.proxy import Rule, proxying
 from tests.support.process_cluster import free_ports
 
+from oarlock.stores.bucket import PAGE_KEYS, BucketSettings, create_s3_client
+from oarlock.stores.interface import PART_BYTES, BackupStore, ObjectExists, StoreError
 from oarlock_operator.api.destination import Destination, S3Destination
 from oarlock_operator.backups.job_protocol import MANIFEST, BackupManifest, BackupOwner, JobOrder
 from oarlock_operator.backups.worker import listing, stored_backups
 from oarlock_operator.backups.worker.run_backup import take_backup
-from oarlock_operator.backups.worker.stores import (
-    PAGE_KEYS,
-    PART_BYTES,
-    BackupStore,
-    ObjectExists,
-    StoreError,
-    create_s3_client,
-    open_store,
-)
+from oarlock_operator.backups.worker.stores import open_store
 from oarlock_operator.state.observed import Endpoint
 
 pytestmark = pytest.mark.slow
@@ -194,7 +188,7 @@ async def test_a_listing_has_more_than_one_page(s3: server.Server, bucket: str) 
 def test_incomplete_identity_settings_are_rejected(name: str) -> None:
     """No client is created, so none can fall back to the Node's identity."""
     with pytest.raises(StoreError, match=r"no credentials.*Amazon EKS"):
-        create_s3_client(S3Destination(bucket="backups", endpoint="http://127.0.0.1:1"), {name: "set"})
+        open_store(Destination(s3=S3Destination(bucket="backups", endpoint="http://127.0.0.1:1")), "", {name: "set"})
 
 
 @pytest.mark.parametrize(
@@ -209,7 +203,7 @@ def test_incomplete_identity_settings_are_rejected(name: str) -> None:
 )
 def test_a_complete_identity_configures_the_client(identity: dict[str, str]) -> None:
     """The client sends no request."""
-    made = create_s3_client(S3Destination(bucket="backups", endpoint="http://127.0.0.1:1"), identity)
+    made = create_s3_client(BucketSettings(bucket="backups", endpoint="http://127.0.0.1:1"), identity)
     assert set(identity.values()) <= set(made.config.values())
 
 
@@ -217,7 +211,7 @@ def test_a_complete_identity_configures_the_client(identity: dict[str, str]) -> 
 def test_the_bucket_is_in_the_path_or_the_host_name(s3: server.Server, hosted: bool, url: str) -> None:
     """Signing a URL sends no request."""
     made = create_s3_client(
-        S3Destination(bucket="backups", endpoint="https://s3.invalid", virtual_hosted_style=hosted), s3.environment
+        BucketSettings(bucket="backups", endpoint="https://s3.invalid", virtual_hosted_style=hosted), s3.environment
     )
     assert obstore.sign(made, "GET", "a", timedelta(minutes=1)).startswith(f"https://{url}")
 
@@ -277,7 +271,7 @@ async def test_an_archived_backup_of_a_release_blocks_no_lookup(s3: server.Serve
 
 async def test_a_listing_that_an_old_store_cuts_short_is_an_error(s3: server.Server, bucket: str) -> None:
     writer, kept = (
-        create_s3_client(S3Destination(bucket=bucket, endpoint=s3.url), s3.environment),
+        create_s3_client(BucketSettings(bucket=bucket, endpoint=s3.url), s3.environment),
         opened(s3, bucket, directory=""),
     )
     for number in range(PAGE_KEYS):

@@ -12,12 +12,12 @@ from typing import Any
 
 from tests.support.backup_files import intact_backup
 
+from oarlock.stores.interface import BackupStore
 from oarlock.wire.admin_models import PeerModel, Role, State, StatusResponse
 from oarlock_operator.admin_client import MemberError
 from oarlock_operator.api.backup import Destination
 from oarlock_operator.backups.job_protocol import BackupManifest, BackupOwner, JobOrder
 from oarlock_operator.backups.worker.run_backup import take_backup
-from oarlock_operator.backups.worker.stores import BackupStore
 from oarlock_operator.state.observed import Endpoint
 
 PLACE = Destination.model_validate({"persistentVolumeClaim": {"claimName": "backups"}})

@@ -12,6 +12,8 @@ import pytest
 from tests.operator.backups.store_support import PLACE, Members, taken
 from tests.support.backup_files import damaged_backup, intact_backup, newer_backup
 
+from oarlock.stores.folder import Folder
+from oarlock.stores.interface import BackupStore
 from oarlock.wire.admin_models import StatusResponse
 from oarlock_operator import names
 from oarlock_operator.admin_client import MemberError
@@ -29,7 +31,7 @@ from oarlock_operator.backups.job_protocol import (
 from oarlock_operator.backups.worker import verification
 from oarlock_operator.backups.worker.run_backup import AttemptFailed
 from oarlock_operator.backups.worker.run_restore import restore
-from oarlock_operator.backups.worker.stores import BackupStore, Folder, open_store
+from oarlock_operator.backups.worker.stores import open_store
 from oarlock_operator.state.observed import Endpoint
 
 

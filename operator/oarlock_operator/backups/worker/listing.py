@@ -7,10 +7,11 @@ from collections import defaultdict
 from collections.abc import Mapping
 from typing import Any
 
+from oarlock.stores.interface import PARTIAL, BackupStore, StoreError
+
 from ..job_protocol import MANIFEST
 from ..listing_format import CatalogEntry
 from .stored_backups import CONCURRENT_READS, read_manifest
-from .stores import PARTIAL, BackupStore, StoreError
 
 _SNAPSHOT = (".snapshot", f".snapshot{PARTIAL}")
 

@@ -21,13 +21,13 @@ from datetime import datetime
 
 import structlog
 
+from oarlock.stores.interface import BackupStore, ChecksumsRejected, ObjectExists, StoreError
 from oarlock.wire.admin_models import Role, State, StatusResponse
 
 from ...admin_client import MemberClient, MemberError
 from ...state.observed import Endpoint
 from ..job_protocol import MANIFEST, BackupManifest, JobOrder
 from .stored_backups import AttemptFailed, check_owner, find_manifest, list_own_files, snapshot_name
-from .stores import BackupStore, ChecksumsRejected, ObjectExists, StoreError
 from .verification import NOT_RESTORABLE, read_back, verify
 
 __all__ = ["AttemptFailed", "Source", "choose_source", "take_backup"]

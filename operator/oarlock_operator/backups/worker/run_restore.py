@@ -16,6 +16,7 @@ import sys
 import tempfile
 from pathlib import Path
 
+from oarlock.stores.interface import BackupStore, StoreError
 from oarlock.wire.admin_models import BootstrapResponse
 
 from ... import names
@@ -23,7 +24,6 @@ from ...admin_client import MemberClient, url_of
 from ...state.observed import Endpoint
 from ..job_protocol import SECRETS, JobOrder, RestoreResult
 from .stored_backups import AttemptFailed, find_manifest
-from .stores import BackupStore, StoreError
 
 PROGRAM = (sys.executable, "-c", "from oarlock.cli import main; main()")
 

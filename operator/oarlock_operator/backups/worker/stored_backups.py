@@ -14,8 +14,9 @@ import secrets
 
 from pydantic import ValidationError
 
+from oarlock.stores.interface import BackupStore, StoreError
+
 from ..job_protocol import MANIFEST, NOT_OWNER, BackupManifest, BackupOwner, JobOrder, JobOutcome
-from .stores import BackupStore, StoreError
 
 CONCURRENT_READS = 16
 MAX_MANIFEST_BYTES = 1 << 20

@@ -1,79 +1,20 @@
-"""Implements the backup stores: a directory on a volume, or a prefix in an S3 bucket.
-
-Each store instance represents one directory, such as the directory of a single backup.
-
-Invariants:
-* An object appears under its final name only when it is complete and durable.
-* An existing object is never overwritten.
-* Data is streamed, so a snapshot is never held in memory in full.
-"""
+"""Opens the store that the `destination` of a custom resource describes."""
 
 from __future__ import annotations
 
-import asyncio
-import copy
-import os
-from collections.abc import AsyncIterator, Mapping
-from contextlib import suppress
+from collections.abc import Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Protocol
 
-import obstore
-from obstore.exceptions import AlreadyExistsError, BaseError
-from obstore.store import S3Store
-
-from oarlock import system
+from oarlock.stores.bucket import Bucket, BucketSettings
+from oarlock.stores.folder import Folder
+from oarlock.stores.interface import (
+    BackupStore,
+    NoCredentials,
+    StoreError,
+)
 
 from ...api.destination import Destination, S3Destination
 from ..job_protocol import CLAIM, S3_SECRET
-from .s3_errors import parse
-
-if TYPE_CHECKING:
-    from obstore.store import ClientConfig
-
-PART_BYTES = 8 << 20
-MAX_PARTS = 9_000  # S3 allows at most 10,000.
-PAGE_KEYS = 1000  # the number of keys in a full page of an S3 listing
-PARTIAL = ".partial"
-FILE_SYSTEM_DIRECTORIES = ("lost+found", ".snapshot", ".zfs")  # The last two contain older copies of a volume.
-ABORT_SECONDS = 20.0  # less than the grace period of the Job's Pod
-IDENTITIES = (
-    ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"),
-    ("AWS_WEB_IDENTITY_TOKEN_FILE", "AWS_ROLE_ARN"),  # IAM roles for service accounts
-    ("AWS_CONTAINER_CREDENTIALS_FULL_URI", "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE"),  # EKS Pod Identity
-)
-
-
-class StoreError(Exception):
-    """The store rejected a request, failed, or is full. The message is shown to the user."""
-
-
-class ObjectExists(StoreError):
-    """An object with this name already exists."""
-
-
-class ChecksumsRejected(StoreError):
-    """The store rejected an upload because of its checksums. A retry of the write is sent without checksums."""
-
-
-class BackupStore(Protocol):
-    """A directory of stored objects. `size` returns None for a missing object. Every failure raises StoreError.
-
-    `walk` yields the path and size of every object at any depth. If it cannot list a directory, it yields that
-    directory with the size None.
-    """
-
-    location: str
-
-    async def write(self, name: str, chunks: AsyncIterator[bytes], size: int) -> None: ...
-    async def create(self, name: str, data: bytes) -> None: ...
-    async def size(self, name: str) -> int | None: ...
-    def read(self, name: str, size: int) -> AsyncIterator[bytes]: ...
-    async def names(self) -> list[str]: ...
-    async def directories(self) -> list[str]: ...
-    def walk(self) -> AsyncIterator[tuple[str, int | None]]: ...
-    def below(self, directory: str) -> BackupStore: ...
-    async def delete(self, name: str) -> None: ...
 
 
 def open_store(
@@ -81,7 +22,7 @@ def open_store(
 ) -> BackupStore:
     """Returns the store for a directory in the destination. Raises StoreError."""
     if destination.s3 is not None:
-        return Bucket(destination.s3, directory, environment)
+        return _open_bucket(destination.s3, directory, environment)
     if destination.persistent_volume_claim is None:
         raise StoreError("the backup has no destination")
     claim_destination = destination.persistent_volume_claim
@@ -89,322 +30,22 @@ def open_store(
     return Folder(Path(claim) / below, f"pvc://{claim_destination.claim_name}/{below}")
 
 
-class Folder:
-    """A directory on a volume. It is created when its first object is written."""
-
-    def __init__(self, path: Path, location: str):
-        self._path, self.location = path, location
-
-    async def write(self, name: str, chunks: AsyncIterator[bytes], size: int) -> None:
-        try:
-            await asyncio.to_thread(self._path.mkdir, parents=True, exist_ok=True)
-            partial = self._path / f"{name}{PARTIAL}"
-            file = await asyncio.to_thread(partial.open, "xb")
-            try:
-                with file:
-                    async for chunk in chunks:
-                        await asyncio.to_thread(file.write, chunk)
-                    await asyncio.to_thread(_sync, file)
-                await asyncio.to_thread(self._publish, partial, name)
-            finally:
-                partial.unlink(missing_ok=True)
-        except FileExistsError:
-            raise ObjectExists(f"{self.location}/{name} already exists") from None
-        except OSError as error:
-            raise self._convert_error(error) from error
-
-    async def create(self, name: str, data: bytes) -> None:
-        async def once() -> AsyncIterator[bytes]:
-            yield data
-
-        await self.write(name, once(), len(data))
-
-    async def size(self, name: str) -> int | None:
-        try:
-            return (await asyncio.to_thread((self._path / name).stat)).st_size
-        except FileNotFoundError:
-            return None
-        except OSError as error:
-            raise self._convert_error(error) from error
-
-    async def read(self, name: str, size: int) -> AsyncIterator[bytes]:
-        try:
-            with await asyncio.to_thread((self._path / name).open, "rb") as file:
-                while chunk := await asyncio.to_thread(file.read, PART_BYTES):
-                    yield chunk
-        except OSError as error:
-            raise self._convert_error(error) from error
-
-    async def names(self) -> list[str]:
-        try:
-            return sorted(await asyncio.to_thread(os.listdir, self._path))
-        except FileNotFoundError:
-            return []
-        except OSError as error:
-            raise self._convert_error(error) from error
-
-    async def directories(self) -> list[str]:
-        names = await self.names()
-        return await asyncio.to_thread(lambda: [name for name in names if (self._path / name).is_dir()])
-
-    async def walk(self) -> AsyncIterator[tuple[str, int | None]]:
-        await self.names()  # This raises StoreError if the top directory cannot be listed.
-        for file in await asyncio.to_thread(self._list_files):
-            yield file
-
-    def _list_files(self) -> list[tuple[str, int | None]]:
-        errors: list[OSError] = []
-        sized_files: list[tuple[str, int | None]] = []
-        for parent, directories, names in os.walk(self._path, onerror=errors.append):
-            directories[:] = [name for name in directories if name not in FILE_SYSTEM_DIRECTORIES]
-            for file in (Path(parent, name) for name in names):
-                try:
-                    sized_files.append((os.path.relpath(file, self._path), file.stat().st_size))
-                except OSError as error:
-                    errors.append(error)
-        unreadable = [walk_error.filename for walk_error in errors if not isinstance(walk_error, FileNotFoundError)]
-        return sized_files + [(os.path.relpath(path, self._path), None) for path in unreadable]
-
-    def path_of(self, name: str) -> Path:
-        return self._path / name
-
-    def below(self, directory: str) -> Folder:
-        return Folder(self._path / directory, f"{self.location.rstrip('/')}/{directory}")
-
-    async def delete(self, name: str) -> None:
-        try:
-            await asyncio.to_thread((self._path / name).unlink, missing_ok=True)
-            if not await self.names():
-                await asyncio.to_thread(self._path.rmdir)
-        except FileNotFoundError:
-            return
-        except OSError as error:
-            raise self._convert_error(error) from error
-
-    def _publish(self, partial: Path, name: str) -> None:
-        if (self._path / name).exists():
-            raise FileExistsError
-        partial.rename(self._path / name)
-        system.sync_directory(self._path)
-
-    def _convert_error(self, error: OSError) -> StoreError:
-        return StoreError(f"{self.location}: {error.strerror or error}")
-
-
-def _sync(file: Any) -> None:
-    file.flush()
-    system.sync(file.fileno())
-
-
-class Bucket:
-    """The objects under a bucket prefix. A failed or canceled upload is aborted, so that it leaves no parts behind."""
-
-    def __init__(self, destination: S3Destination, directory: str, environment: Mapping[str, str]):
-        self._bucket = destination.bucket
-        self._prefix = "/".join(filter(None, (destination.prefix.strip("/"), directory)))
-        self.location = f"s3://{destination.bucket}/{self._prefix}"
-        self._store = create_s3_client(destination, environment)
-        self._writer = (
-            create_s3_client(destination, environment, checksum_algorithm="SHA256")
-            if destination.checksums
-            else self._store
-        )
-
-    def below(self, directory: str) -> Bucket:
-        """Returns the store for a subdirectory. It shares this store's connections."""
-        inner = copy.copy(self)
-        inner._prefix = self._key(directory)
-        inner.location = f"s3://{self._bucket}/{inner._prefix}"
-        return inner
-
-    def _key(self, name: str) -> str:
-        return f"{self._prefix}/{name}" if self._prefix else name
-
-    async def write(self, name: str, chunks: AsyncIterator[bytes], size: int) -> None:
-        """Uploads an object.
-
-        The obstore library aborts an upload only if the iterator that supplies the data raises an error. To abort the
-        upload when this call is canceled, the method therefore makes the iterator raise an error.
-        """
-        part, source = max(PART_BYTES, -(-size // MAX_PARTS)), _Interruptible(chunks)
-        upload = asyncio.ensure_future(
-            obstore.put_async(
-                self._writer, self._key(name), source, chunk_size=part, max_concurrency=3, use_multipart=True
-            )
-        )
-        try:
-            await asyncio.wait([upload])
-            upload.result()
-        except asyncio.CancelledError:
-            source.interrupt()
-            with suppress(Exception):
-                await asyncio.wait_for(upload, ABORT_SECONDS)
-            raise
-        except (BaseError, OSError) as error:
-            self._check_checksums(error)
-            raise self._convert_error(error) from error
-
-    def _check_checksums(self, error: Exception) -> None:
-        """Raises ChecksumsRejected if the error suggests that the store does not support checksums.
-
-        Later uploads then omit the checksums.
-        """
-        if self._writer is not self._store and parse(error).rejects("checksum"):
-            self._writer = self._store
-            raise ChecksumsRejected(str(self._convert_error(error))) from error
-
-    async def create(self, name: str, data: bytes) -> None:
-        """Creates an object.
-
-        It first checks whether the object exists, because some stores reject or ignore conditional writes.
-        """
-        if await self.size(name) is not None:
-            raise ObjectExists(f"{self.location}/{name} already exists")
-        try:
-            try:
-                await obstore.put_async(self._writer, self._key(name), data, mode="create")
-            except BaseError as error:
-                if not parse(error).rejects("if-none-match", "conditional"):
-                    raise
-                await obstore.put_async(self._writer, self._key(name), data)
-        except AlreadyExistsError:
-            raise ObjectExists(f"{self.location}/{name} already exists") from None
-        except (BaseError, OSError) as error:
-            raise self._convert_error(error) from error
-
-    async def size(self, name: str) -> int | None:
-        """Returns the object's size.
-
-        It sends a GET request for one byte instead of a HEAD request, because a HEAD response has no body that could
-        explain an error.
-        """
-        try:
-            return int((await obstore.get_async(self._store, self._key(name), options={"range": (0, 1)})).meta["size"])
-        except (BaseError, OSError) as error:
-            if parse(error).no_such_object:
-                return None
-            if parse(error).status == 416:  # An empty object has no first byte.
-                return 0
-            raise self._convert_error(error) from error
-
-    async def read(self, name: str, size: int) -> AsyncIterator[bytes]:
-        """Reads the object in parts, with one request each, so that a broken connection affects only one part."""
-        try:
-            for start in range(0, size, PART_BYTES):
-                end = min(size, start + PART_BYTES)
-                yield bytes(await obstore.get_range_async(self._store, self._key(name), start=start, end=end))
-        except (BaseError, OSError) as error:
-            raise self._convert_error(error) from error
-
-    async def walk(self) -> AsyncIterator[tuple[str, int | None]]:
-        keys, last = 0, ""
-        try:
-            async for batch in obstore.list(self._store, self._prefix):
-                for item in batch:
-                    keys, last = keys + 1, item["path"]
-                    if item["path"].startswith(self._key("")):  # Skip the folder marker that some consoles create.
-                        yield item["path"].removeprefix(self._key("")), item["size"]
-            await self._check_paging(keys, last)
-        except (BaseError, OSError) as error:
-            raise self._convert_error(error) from error
-
-    async def names(self) -> list[str]:
-        return sorted([path async for path, _ in self.walk()])
-
-    async def directories(self) -> list[str]:
-        try:
-            listed = await obstore.list_with_delimiter_async(self._store, self._prefix)
-            paths = [*listed["common_prefixes"], *(item["path"] for item in listed["objects"])]
-            await self._check_paging(len(paths), max(paths, default=""))
-        except (BaseError, OSError) as error:
-            raise self._convert_error(error) from error
-        return sorted(prefix.removeprefix(self._key("")) for prefix in listed["common_prefixes"])
-
-    async def _check_paging(self, keys: int, last: str) -> None:
-        """Raises StoreError if a listing of exactly one full page may be incomplete.
-
-        If a store does not support ListObjectsV2, it sends no continuation token. The obstore library then assumes that
-        the listing is complete. This method detects such a store by checking whether the store ignores the parameter
-        `start-after`.
-        """
-        if keys != PAGE_KEYS:
-            return
-        following = await anext(aiter(obstore.list(self._store, self._prefix, offset=last, chunk_size=1)), None)
-        if following and following[0]["path"] < last:
-            raise StoreError(
-                f"{self.location}: the store does not support ListObjectsV2, so only the first {PAGE_KEYS} entries can "
-                "be listed. Use a longer prefix, or specify the directory of a single backup"
-            )
-
-    async def delete(self, name: str) -> None:
-        try:
-            await obstore.delete_async(self._store, self._key(name))
-        except (BaseError, OSError) as error:
-            if not parse(error).no_such_object:
-                raise self._convert_error(error) from error
-
-    def _convert_error(self, error: Exception) -> StoreError:
-        return StoreError(f"{self.location}: {parse(error)}")
-
-
-def create_s3_client(destination: S3Destination, environment: Mapping[str, str], **settings: Any) -> S3Store:
-    """Returns an S3 client.
-
-    Raises StoreError if there is no complete set of credentials. Without this check, obstore would fall back to the
-    cloud identity of the Kubernetes Node.
-    """
-    # The values of a Secret often end in a newline.
-    given = {name: value.strip() for name, value in environment.items() if value.strip()}
-    identity = next((names for names in IDENTITIES if all(name in given for name in names)), None)
-    if identity is None:
-        raise StoreError(
+def _open_bucket(destination: S3Destination, directory: str, environment: Mapping[str, str]) -> Bucket:
+    authority = Path(S3_SECRET) / "ca.crt"
+    settings = BucketSettings(
+        bucket=destination.bucket,
+        prefix=destination.prefix,
+        endpoint=destination.endpoint,
+        region=destination.region,
+        checksums=destination.checksums,
+        virtual_hosted_style=destination.virtual_hosted_style,
+        ca_certificate=authority.read_bytes() if authority.exists() else None,
+    )
+    try:
+        return Bucket(settings, directory, environment)
+    except NoCredentials:
+        raise NoCredentials(
             "there are no credentials: set s3.credentialsSecretName to a Secret with AWS_ACCESS_KEY_ID and "
             "AWS_SECRET_ACCESS_KEY. On Amazon EKS, you can instead set serviceAccountName to a ServiceAccount that has "
             "an IAM role"
-        )
-    for name in ("AWS_ACCESS_KEY_ID", "AWS_SESSION_TOKEN"):  # obstore panics if the value is invalid in a header.
-        if not given.get(name, "").isprintable():
-            raise StoreError(f"{name} contains a line break or another control character: correct it in the Secret")
-    settings |= {name.lower(): given[name] for name in (*identity, "AWS_SESSION_TOKEN") if name in given}
-    options: ClientConfig = {"allow_http": True, "timeout": "10min", "connect_timeout": "10s"}
-    authority = Path(S3_SECRET) / "ca.crt"
-    if authority.exists():
-        options["root_certificate"] = authority.read_bytes()
-    if destination.endpoint is not None:
-        host = f"://{destination.bucket}." if destination.virtual_hosted_style else "://"
-        settings["endpoint"] = destination.endpoint.replace("://", host, 1)
-    try:
-        return S3Store(
-            destination.bucket,
-            region=destination.region,
-            client_options=options,
-            disable_bulk_delete=True,
-            virtual_hosted_style_request=destination.virtual_hosted_style,
-            **settings,
-        )
-    except (BaseError, ValueError) as error:
-        raise StoreError(f"the settings for the bucket {destination.bucket} are not valid: {parse(error)}") from error
-
-
-class _Interruptible:
-    """An iterator over chunks that fails as soon as it is interrupted, even while it waits for the next chunk."""
-
-    def __init__(self, chunks: AsyncIterator[bytes]):
-        self._chunks, self._interrupted = chunks, False
-        self._reading: asyncio.Future[bytes] | None = None
-
-    def interrupt(self) -> None:
-        self._interrupted = True
-        if self._reading is not None:
-            self._reading.cancel()
-
-    def __aiter__(self) -> _Interruptible:
-        return self
-
-    async def __anext__(self) -> bytes:
-        if not self._interrupted:
-            self._reading = asyncio.ensure_future(anext(self._chunks))
-            await asyncio.wait([self._reading])
-            if not self._reading.cancelled():
-                return self._reading.result()
-        raise StoreError("the upload was interrupted")
+        ) from None

@@ -17,9 +17,11 @@ import tempfile
 from pathlib import Path
 from typing import IO
 
+from oarlock.stores.folder import Folder
+from oarlock.stores.interface import BackupStore
+
 from ..job_protocol import EPHEMERAL_VARIABLE, SCRATCH_VARIABLE, BackupManifest
 from .stored_backups import AttemptFailed
-from .stores import BackupStore, Folder
 
 CHECKER = (sys.executable, "-m", "oarlock.cli.backup_check")
 NOT_RESTORABLE = "NotRestorable"
