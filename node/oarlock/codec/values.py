@@ -22,6 +22,7 @@ from oarlock.codec.legacy import schema as legacy_schema
 from oarlock.codec.legacy.encoding import LegacyCodec, pack
 from oarlock.codec.node import STORED, Mismatch, Mode, Node, changed, item_step, too_deep, walk
 from oarlock.codec.records import Record
+from oarlock.codec.scalars import Constants
 from oarlock.codec.wire import MAX_DEPTH
 
 T = TypeVar("T")
@@ -133,6 +134,14 @@ class Codec(Generic[T]):
         self.has_defaults = any(not field.required for node in records for field in node.fields)
         self.has_generated_defaults = any(field.is_volatile for node in records for field in node.fields)
         self._options = canonical.Options(canonical.named_classes(converter.nodes))
+
+    def declared_classes(self) -> dict[type, list[str]]:
+        """Maps each record class and Enum in the type to the names of its fields."""
+        return {
+            node.cls: [field.name for field in node.fields] if isinstance(node, Record) else []
+            for node in self._converter.nodes
+            if isinstance(node, (Record, Constants)) and node.cls is not None
+        }
 
     def encode(self, value: T) -> bytes:
         """Encodes a value, including the fields that have their default value.

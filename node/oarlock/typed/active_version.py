@@ -15,7 +15,7 @@ from typing import Any, Final
 
 from oarlock.codec import same_defaults
 from oarlock.typed.calls import Call
-from oarlock.typed.compatibility import EXECUTED, INHERITED, comparable_schemas, kind_of, stored_types
+from oarlock.typed.compatibility import EXECUTED, FUNCTION, INHERITED, comparable_schemas, kind_of, stored_types
 from oarlock.typed.definition import Machine
 from oarlock.typed.errors import VersionNotActive
 from oarlock.typed.indexes import IndexBuffer, IndexField
@@ -60,6 +60,8 @@ class ActiveVersion:
         self._new_defaults = [field for field in changed if not same_defaults(old[field.name], field.schema)]
         self._indexes: dict[bytes, list[IndexField]] = {}
         self._unusable: dict[str | bytes, Callable[[], Exception]] = {}
+        # The sorted names of the tables that this class cannot write to, because it lacks an active index function.
+        self.restricted_tables: tuple[str, ...] = ()
         self._sort_indexes(source)
 
     def _record_older_types(self, field: Field) -> None:
@@ -77,19 +79,32 @@ class ActiveVersion:
         """Determines which indexes are usable.
 
         The active version may have an index that this class has changed or removed. This class cannot keep such an
-        index up to date, so any change to the indexed table is rejected.
+        index up to date, so any change to the indexed table is rejected. The same applies if the active function has no
+        recorded digest, but such an index can still be read.
         """
         for name, index in self.cls._indexes.items():
-            if self.schema.get(name) == index.schema and _matches_sample(index, source):
+            has_changed = self.is_older and self.schema.get(FUNCTION + name, index.digest) != index.digest
+            if self.schema.get(name) == index.schema and not has_changed and _matches_sample(index, source):
                 self._indexes.setdefault(index.table.prefix, []).append(index)
             elif self.is_older or name not in self.schema:
                 self._unusable[name] = partial(self._not_active_error, f"the index {name} is new or has changed")
             else:
                 self._unusable[name] = index.mismatch
-        for name, schema in self.schema.items():
-            if kind_of(schema) == "index" and (name in self._unusable or name not in self.cls._indexes):
-                removed = partial(self._not_active_error, f"the index {name} is removed")
-                self._unusable[json.loads(schema)["index"].encode() + b"\0"] = self._unusable.get(name, removed)
+        restricted = {
+            json.loads(schema)["index"]: error
+            for name, schema in self.schema.items()
+            if kind_of(schema) == "index" and (error := self._write_error(name)) is not None
+        }
+        self._unusable.update({table.encode() + b"\0": error for table, error in restricted.items()})
+        self.restricted_tables = tuple(sorted(restricted))
+
+    def _write_error(self, index: str) -> Callable[[], Exception] | None:
+        """Returns a function that creates the error for a write, if this class cannot maintain an active index."""
+        if index not in self.cls._indexes:
+            return partial(self._not_active_error, f"the index {index} is removed")
+        if self.is_older and not self.schema.get(FUNCTION + index):
+            return partial(self._not_active_error, f"the index {index} has no recorded function, and may have changed")
+        return self._unusable.get(index)
 
     def index_buffer(self, rows: Rows) -> IndexBuffer | None:
         """Creates the `IndexBuffer` through which one command or query uses the indexes.

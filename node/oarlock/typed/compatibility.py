@@ -1,7 +1,7 @@
 """Decides whether a member's class can work with the version that is active in the cluster.
 
 The active version is described by its schema, which maps each name to a JSON text. If a schema was written under
-cluster version 3 or later, it also has these three kinds of entries:
+cluster version 3 or later, it also has these kinds of entries:
 
 * The entry EXECUTED is always present in such a schema. Its value is INHERITED if the class version was first activated
   before cluster version 3. A schema without this entry dates from before cluster version 3, when every member
@@ -12,6 +12,8 @@ cluster version 3 or later, it also has these three kinds of entries:
 * An entry that starts with EXACT has the exact schema of a table or value, including a removed one. The ordinary entry
   is less precise, because it must keep the format of release 0.2.0. For example, that format does not distinguish `str`
   from `datetime`.
+* An entry that starts with FUNCTION has the digest of an index function. Release 0.3.0 ignores these entries, and does
+  not write them. A leader that runs the active version adds them, or replaces them if its own digests differ.
 """
 
 from __future__ import annotations
@@ -29,6 +31,7 @@ EXECUTED: Final = "!executed"
 INHERITED: Final = "inherited"
 RETIRED: Final = "!retired "
 EXACT: Final = "!exact "
+FUNCTION: Final = "!function "
 
 
 def kind_of(schema: str) -> Literal["table", "value", "index", "other"]:
@@ -69,7 +72,17 @@ def next_schema(cls: type[Machine], version: int, active: Mapping[str, str]) -> 
     }
     exact = {name: type_schema for name, type_schema in active.items() if name.startswith(EXACT)}
     exact |= {EXACT + name: field.exact_schema for name, field in cls._fields.items()}
-    return cls._schema() | retired | exact | {EXECUTED: INHERITED if version == cls.version else ""}
+    executed = active.get(EXECUTED, INHERITED) if version == cls.version else ""
+    return cls._schema() | retired | exact | _function_digests(cls) | {EXECUTED: executed}
+
+
+def _function_digests(cls: type[Machine]) -> dict[str, str]:
+    return {FUNCTION + name: index.digest for name, index in cls._indexes.items()}
+
+
+def is_recorded(cls: type[Machine], schema: Mapping[str, str]) -> bool:
+    """Returns True if a leader that runs the active version as `cls` has nothing to add to the schema."""
+    return EXECUTED in schema and _function_digests(cls).items() <= schema.items()
 
 
 def check_version(cls: type[Machine], version: int, schema: Mapping[str, str]) -> None:

@@ -7,6 +7,7 @@ An index has one entry for each indexed row. The entry is a row with the key
 from __future__ import annotations
 
 import copy
+import functools
 import json
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final, Generic, Self, TypeVar
@@ -14,6 +15,7 @@ from typing import TYPE_CHECKING, Any, Final, Generic, Self, TypeVar
 from oarlock.errors import Rejected
 from oarlock.typed import key_codec
 from oarlock.typed.errors import VersionNotActive
+from oarlock.typed.function_digest import analyze
 from oarlock.typed.rows.buffer import ABSENT, RAW, Rows
 from oarlock.typed.rows.source import Changes, table_of
 from oarlock.typed.tables import Prefix, TableField, keys_between, range_of
@@ -147,6 +149,11 @@ class IndexField:
         self.name, self.declared, self.table, self.unique = name, declared, table, declared._unique
         self.prefix = prefix_of(name)
         self.schema = json.dumps({"index": table.name, "unique": self.unique})
+
+    @functools.cached_property
+    def digest(self) -> str:
+        """The digest of the index function. It is computed late, because helpers may be defined after the class."""
+        return analyze(self.declared._function, self.table.codec.declared_classes()).digest
 
     def __get__(self, machine: Any, owner: type) -> Any:
         if machine is None:

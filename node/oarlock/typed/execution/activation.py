@@ -32,6 +32,8 @@ def activation_changes(active: ActiveVersion, source: RowSource, context: Contex
     Raises CannotActivate, or any exception that the user's code raises.
     """
     cls, changes = active.cls, Overlay(source)
+    if active.is_adopted and not active.is_older:
+        return changes  # Only the digests of the index functions are recorded.
     active.check_defaults(source)
     # Generated defaults are stored first, so that the migration and the indexes see their final values.
     for field in _changed_fields(active):
@@ -43,7 +45,7 @@ def activation_changes(active: ActiveVersion, source: RowSource, context: Contex
     for name, schema in active.schema.items():
         if kind_of(schema) == "index" and name not in cls._indexes:
             changes.write([(key, value, None) for key, value in scan(changes, prefix_of(name))])
-    for index in cls._indexes.values():  # A change to an index function cannot be detected, so all are rebuilt.
+    for index in cls._indexes.values():  # A change to an index function can go undetected, so all are rebuilt.
         changes.write(_rebuild_index(index, changes))
     changes.write(_internal_changes(active, changes))
     return changes

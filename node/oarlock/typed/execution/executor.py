@@ -18,7 +18,7 @@ from oarlock.machine.execution import NEVER_MS, Assignment, Round, Ticket
 from oarlock.machine.thread_reader import ThreadReader
 from oarlock.typed import metadata
 from oarlock.typed.blocked_calls import HELD_THE_GIL, TOO_LONG, Timeout
-from oarlock.typed.compatibility import EXECUTED
+from oarlock.typed.compatibility import is_recorded
 from oarlock.typed.execution.own_work import OwnWork, Postponed
 from oarlock.typed.execution.round_runner import RoundRunner, Running, Unapplied
 from oarlock.typed.execution.round_writer import RoundWriter
@@ -73,7 +73,7 @@ class TypedExecutor:
         self._base: Base | None = None
         self._latest_version = 0  # the latest class version that is active or has failed
         self._schema = b""
-        self._is_adopted = False
+        self._is_recorded = False
         self._plan: _Plan | None = None
         self._clients_first = False
         self._due_ms, self._postponed, self._retry_ms = 0, Postponed(), 0
@@ -112,7 +112,7 @@ class TypedExecutor:
         self.resets += is_broken
         if is_broken or not self._schema or (expected is not None and expected.is_large):
             self._schema = metadata.read_encoded_schema(reader.trees)
-            self._is_adopted = EXECUTED in metadata.decode_schema(self._schema)
+            self._is_recorded = is_recorded(self._machine.cls, metadata.decode_schema(self._schema))
             self._due_ms, self._postponed = 0, Postponed()
             self.waits.wake_all()
 
@@ -140,11 +140,12 @@ class TypedExecutor:
         `class_due` is a class version that every member runs but that is not active yet, or 0. An activation is needed
         if `class_due` is higher than the latest version that was activated or failed to activate. The leader also
         activates its version a second time if the first activation was before cluster version 3. This second activation
-        converts the stored state to the format of cluster version 3.
+        converts the stored state to the format of cluster version 3. An activation without any changes to rows records
+        the digests of the leader's index functions.
         """
         assert self._base is not None, "settle comes first"
         is_own_version = self._base.version == self._machine.cls.version
-        return class_due > self._latest_version or (is_own_version and not self._is_adopted)
+        return class_due > self._latest_version or (is_own_version and not self._is_recorded)
 
     def due_ms(self, class_due: int, *, own_work: bool) -> int:
         due_ms = self._retry_ms if self._needs_activation(class_due) else NEVER_MS
