@@ -1,7 +1,7 @@
 """Serves the peer port (2380), which carries the Raft streams between members and the admin API.
 
 * Every request, including those for `/raft/*`, must carry the cluster token. Otherwise it gets 401 and has no effect.
-* `GET /admin/status`, `GET /admin/events` and `GET /admin/load` are polled, so they are served without FastAPI.
+* The routes `status`, `events`, `load` and `log` below `/admin` are polled, so they are served without FastAPI.
 """
 
 from __future__ import annotations
@@ -22,15 +22,18 @@ from oarlock.api.http.connection import CERTIFICATE, UNTIL_CLOSED
 from oarlock.api.http.counters import HttpCounts
 from oarlock.api.http.errors import ApiError
 from oarlock.api.http.limits import Limits
-from oarlock.api.http.request_values import parse_query
+from oarlock.api.http.request_values import number, parse_query
 from oarlock.api.http.response_writer import WRITER_KEY
 from oarlock.api.load.report import REPORT_PATH, own_report, parse_seconds
 from oarlock.event_logging import log
 from oarlock.peers.handshake import HEADER_NAME, BadHandshake, decode_handshake, split_url
+from oarlock.peers.log_page import LOG_PATH
 from oarlock.peers.outgoing import DIRECT_KEY
+from oarlock.runtime.admin.applied_log import read_page
 from oarlock.runtime.node import Node
 from oarlock.tls import matches_host, peer_names
 
+_MSGPACK: Final = (b"content-type", b"application/vnd.msgpack")
 POLLED: Final[dict[str, Callable[[Node], BaseModel]]] = {
     "/admin/status": member_status,
     "/admin/events": events_response,
@@ -65,7 +68,7 @@ class PeerApp:
 
 
 class _StatusApp:
-    """Serves the member's full status, its recent events and its load. They are available in every state."""
+    """Serves the member's full status, its recent events and its load in every state, and its applied log."""
 
     def __init__(self, node: Node) -> None:
         self._node = node
@@ -75,6 +78,10 @@ class _StatusApp:
         scope["route"] = RouteName(path)
         if scope["method"] != "GET":
             raise ApiError("method_not_allowed", "Method Not Allowed", headers=[(b"allow", b"GET")])
+        if path == LOG_PATH:
+            after = number(parse_query(scope["query_string"], frozenset({"after"})), "after", 0, sys.maxsize)
+            await respond(send, 200, [_MSGPACK], msgspec.msgpack.encode(await read_page(self._node, after)))
+            return
         if path == REPORT_PATH:
             seconds = parse_seconds(parse_query(scope["query_string"], frozenset({"seconds"})))
             body = msgspec.json.encode(await own_report(self._node, seconds))
@@ -120,7 +127,7 @@ class _Router:
             await self._raft(scope, receive, send)
         elif scope["path"].startswith(BACKUPS) and scope["method"] == "PUT":
             await self._backups(scope, receive, send)
-        elif scope["path"].rstrip("/") in (*POLLED, REPORT_PATH):
+        elif scope["path"].rstrip("/") in (*POLLED, REPORT_PATH, LOG_PATH):
             await self._status(scope, receive, send)
         else:
             await self._admin(scope, receive, send)

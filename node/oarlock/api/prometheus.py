@@ -63,7 +63,7 @@ class MemberCollector(Collector):
     def collect(self) -> Iterator[Family]:
         for metric, value in _read_values(Scrape(self._node, self._counts)):
             if value is not None:
-                yield _build_family(metric, value)
+                yield build_family(metric, value)
 
 
 def _read_values(scrape: Scrape) -> Iterator[tuple[Metric[Any], object]]:
@@ -86,7 +86,7 @@ def _read(metric: Metric[Scrape], scrape: Scrape) -> object:
         return None
 
 
-def _build_family(metric: Metric[Any], value: object) -> Family:
+def build_family(metric: Metric[Any], value: object) -> Family:
     by_key: Mapping[Any, Any] = value if isinstance(value, Mapping) else {(): value}
     series = [(list(map(str, key if isinstance(key, tuple) else [key])), by_key[key]) for key in sorted(by_key)]
     if metric.type == "histogram":

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from typing import Annotated
-from urllib.parse import urlsplit
+from urllib.parse import quote, urlsplit
 
 from fastapi import Depends, FastAPI, Query
 from fastapi.responses import Response
@@ -23,6 +23,7 @@ from oarlock.api.http.connection import CERTIFICATE
 from oarlock.api.http.errors import bad_request
 from oarlock.api.http.limits import Limits
 from oarlock.peers.handshake import BadHandshake, split_url
+from oarlock.peers.log_page import CLUSTER_HEADER
 from oarlock.raft.types import Member
 from oarlock.runtime.admin.restore import RestoreSource
 from oarlock.runtime.node import Node
@@ -171,7 +172,8 @@ def admin_app(node: Node, limits: Limits) -> FastAPI:
     async def backup(fresh: Fresh = True) -> Response:
         """Returns an up-to-date snapshot as a file, like `GET /v1/snapshot?fresh=true` on the client port. The
         `Oarlock-Snapshot-Revision` header contains the snapshot's revision."""
-        return await snapshot_response(node, limits, CLUSTER, {}, fresh=fresh, revision=True)
+        headers = {CLUSTER_HEADER: quote(node.cluster_id or "")}
+        return await snapshot_response(node, limits, CLUSTER, headers, fresh=fresh, revision=True)
 
     @app.post(
         "/admin/drain",
