@@ -24,6 +24,11 @@ LEGACY_FROM: Final = 10**15
 LEGACY_PER_SECOND: Final = 1 << 20
 LEGACY_MARGIN: Final = 1 << 40
 
+EXTRACTED_NEEDS_JUMP: Final = (
+    "this file was extracted from an archive, so clients may have seen later revisions; restore it without"
+    " --keep-revision"
+)
+
 
 class RevisionJump(NamedTuple):
     """The user's options for a jump. Zero means that an option is not set."""

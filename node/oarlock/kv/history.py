@@ -14,6 +14,7 @@ from oarlock.kv.compaction import oldest_intact_revision, swept_to
 from oarlock.kv.encoding import (
     META,
     TOMBSTONE,
+    change_record_of,
     escape,
     inverted,
     lease_of,
@@ -27,6 +28,7 @@ from oarlock.kv.metadata import REVISIONS, read_metadata
 from oarlock.kv.query import KeyValue, version_from
 from oarlock.kv.versions import CHANGES, VERSIONS, PlainRecord, check_digest, meta_of
 from oarlock.machine import Trees, interruption
+from oarlock.machine.change_records import ChangeRecord, decode_change_record
 
 PART_BYTES = 1 << 20
 
@@ -96,6 +98,12 @@ def item_of(trees: Trees, change: KeyChange) -> KeyValue:
     flags, create_revision, version, _ = META.unpack_from(meta)
     value = record_value(change.record, change.key)
     return KeyValue(change.key, value, create_revision, change.revision, version, lease_of(meta) if flags else 0)
+
+
+def record_of(trees: Trees, change: KeyChange) -> ChangeRecord | None:
+    """Returns the time and the caller of a change, or None if they were not recorded."""
+    meta = VERSIONS.require(trees, escape(change.key) + inverted(pack_revision(change.revision, change.sub)))
+    return decode_change_record(change_record_of(meta))
 
 
 def previous_version(trees: Trees, change: KeyChange) -> KeyValue | None:

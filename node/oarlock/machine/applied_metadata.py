@@ -36,6 +36,7 @@ _POSITION = b"position"
 _CONFIGURATION = b"placed"
 _RESULT_BYTES = b"kept"
 _ORIGIN = b"origin"
+_EXTRACTED = b"extracted"
 _LAST_WRITE = b"written"
 _LEGACY_CALLS_END = b"old calls end"
 
@@ -78,6 +79,7 @@ EMPTY_CONFIGURATION = PlacedConfiguration(0, 0, Configuration())
 _encoder = msgspec.msgpack.Encoder()
 _position_decoder = msgspec.msgpack.Decoder(StatePosition)
 _placed_decoder = msgspec.msgpack.Decoder(PlacedConfiguration)
+_extracted_decoder = msgspec.msgpack.Decoder(tuple[int, int])
 _origin_decoder = msgspec.msgpack.Decoder(ClassOrigin)
 
 
@@ -198,6 +200,20 @@ def read_legacy_calls_end(txn: lmdb.Transaction[bytes], tree: Tree) -> int:
 
 def write_legacy_calls_end(txn: lmdb.Transaction[bytes], tree: Tree, index: int) -> None:
     state_records.write(txn, tree, _LEGACY_CALLS_END, index.to_bytes(8, "big"))
+
+
+def read_archived_revision(txn: lmdb.Transaction[bytes], tree: Tree) -> int | None:
+    """Returns the highest revision of the archive from which this file was extracted, or None for any other file.
+
+    The record is not part of the state hash. It names the applied index, so a restore by any release invalidates it.
+    """
+    data = state_records.read(txn, tree, _EXTRACTED)
+    index, revision = (None, None) if data is None else decoded(_extracted_decoder, data)
+    return revision if index == read_position(txn, tree).index else None
+
+
+def write_archived_revision(txn: lmdb.Transaction[bytes], tree: Tree, revision: int) -> None:
+    state_records.write(txn, tree, _EXTRACTED, _encoder.encode((read_position(txn, tree).index, revision)))
 
 
 def read_origin(txn: lmdb.Transaction[bytes], tree: Tree) -> ClassOrigin:

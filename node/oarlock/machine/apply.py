@@ -151,6 +151,11 @@ class ApplyJob:
         self._state, self._seconds = "done", now - started_at
         return True
 
+    @property
+    def results(self) -> list[list[Result]]:
+        """What `commit` would return. No client may see these results before the commit."""
+        return self._results
+
     def commit(self) -> list[list[Result]]:
         """Commits the job atomically, and returns one list of results for each applied entry, in order.
 

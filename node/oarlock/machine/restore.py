@@ -25,7 +25,7 @@ from oarlock.machine.read_ahead import bounded_read_ahead
 from oarlock.machine.tree_handles import with_own_trees
 from oarlock.machine.verify import inspect
 from oarlock.raft.types import Configuration, PlacedConfiguration
-from oarlock.revision_jump import DEFAULT_JUMP, MAX_REVISION, RevisionJump, first_revision
+from oarlock.revision_jump import DEFAULT_JUMP, EXTRACTED_NEEDS_JUMP, MAX_REVISION, RevisionJump, first_revision
 
 
 class RestoredState(NamedTuple):
@@ -72,6 +72,10 @@ def restore(
     before = inspect(path, machine, prefix)
     if prefix and not before.content.keys:
         raise CannotRestore(f"no key in the backup begins with {prefix.decode(errors='backslashreplace')!r}")
+    if before.archived_revision is not None:
+        if keep_revision:
+            raise CannotRestore(EXTRACTED_NEEDS_JUMP)
+        jump = jump._replace(minimum=max(jump.minimum, before.archived_revision))
 
     def later(number: int) -> int:
         jumped = first_revision(number, jump, written_seconds=before.written_ms / 1000, now_seconds=wall_seconds)

@@ -55,6 +55,7 @@ class StateReport(NamedTuple):
     head: StateSummary
     access: AuthState
     content: ContentSummary
+    archived_revision: int | None = None  # See `applied_metadata.read_archived_revision`.
 
 
 class Check(msgspec.Struct, frozen=True):
@@ -127,6 +128,14 @@ def inspect_any(path: Path, machine_of: Callable[[str], Inspector], prefix: byte
             return _inspect(Trees(txn, named), own, machine, prefix)
 
 
+def machine_name(path: Path) -> str:
+    """Returns the name of the state machine in a file that has already been verified. Raises WrongState or OSError."""
+    with _open_read_only(path) as env:
+        tree = _open_trees(env, (STATE,))[STATE]
+        with env.begin() as txn:
+            return applied_metadata.machine_of(txn, tree)
+
+
 def summary_of(path: Path, machine: Inspector) -> StateSummary:
     """Returns the `StateSummary` of a snapshot without verifying the file. Use it only for this member's own snapshots.
 
@@ -177,8 +186,9 @@ def _verify_records(trees: Trees, own: Mapping[str, Tree], machine: Inspector, p
     else:
         content = machine.verify_content(trees, prefix or b"")
     written_ms, placed = applied_metadata.read_last_write_ms(txn, tree), applied_metadata.read_configuration(txn, tree)
+    access, archived_revision = read_auth_state(txn, tree), applied_metadata.read_archived_revision(txn, tree)
     return StateReport(
-        machine.name, written_ms, position, placed, machine.head(trees), read_auth_state(txn, tree), content
+        machine.name, written_ms, position, placed, machine.head(trees), access, content, archived_revision
     )
 
 

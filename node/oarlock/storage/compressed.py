@@ -22,9 +22,9 @@ from oarlock.storage.errors import Corrupt
 from oarlock.storage.filesystem import CHUNK_BYTES, FileSystem
 
 if sys.version_info >= (3, 14):
-    from compression import zstd
+    from compression import zstd as zstd
 else:
-    from backports import zstd
+    from backports import zstd as zstd
 
 STEP_BYTES = 4 << 20  # The number of uncompressed bytes in one zstd frame.
 _OPTIONS: dict[int, int] = {zstd.CompressionParameter.compression_level: 1, zstd.CompressionParameter.checksum_flag: 1}

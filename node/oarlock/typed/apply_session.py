@@ -20,7 +20,7 @@ from oarlock.machine.interface import ApplyContext, Trees
 from oarlock.typed import metadata
 from oarlock.typed.compatibility import check_version
 from oarlock.typed.legacy.session import LegacySession
-from oarlock.typed.log_entries import Base, Executed, Part, decode_execution, decode_version_entry
+from oarlock.typed.log_entries import Base, Executed, Part, VersionEntry, decode_execution, decode_version_entry
 from oarlock.typed.parts import StagedParts
 from oarlock.typed.runtime_state import RuntimeState
 
@@ -68,12 +68,15 @@ class TypedSession(LegacySession):
         if context.cluster_version < EXECUTES_SINCE:
             yield from self.apply_legacy_upgrade(entry, context)
         elif entry.migration is not None and self._can_apply(entry.migration):
-            check_version(self._machine.cls, entry.version, entry.schema)
+            self._check_class(entry)
             yield from self._write_in_steps(entry.migration)
             if entry.version != self._version:
                 log.info("class_version_raised", machine=self._machine.cls.__name__, version=entry.version)
             self._version = entry.version
             metadata.write_schema(self._trees, entry.schema)
+
+    def _check_class(self, entry: VersionEntry) -> None:
+        check_version(self._machine.cls, entry.version, entry.schema)
 
     def _can_apply(self, executed: Executed) -> bool:
         """Returns True if the changes in `executed` can be applied.

@@ -60,7 +60,12 @@ def summary(trees: Trees) -> StateSummary:
     latest = max(current.version, current.failed)
     failed_timers = stored_length(trees, FAILED_TIMERS)
     return StateSummary(
-        current.revision, current.digest + rest, latest, current.commands, current.failed > current.version, failed_timers
+        current.revision,
+        current.digest + rest,
+        latest,
+        current.commands,
+        current.failed > current.version,
+        failed_timers,
     )
 
 

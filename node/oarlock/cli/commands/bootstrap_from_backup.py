@@ -16,7 +16,7 @@ from oarlock.cli.output import UNKNOWN, CommandError, print_note
 from oarlock.cli.revision_options import revision_notes
 from oarlock.client.diagnostics import call_error, check_port, connect_failed, no_response, problem_of
 from oarlock.errors import CallError
-from oarlock.revision_jump import DEFAULT_JUMP, RevisionJump, legacy_first_revision
+from oarlock.revision_jump import DEFAULT_JUMP, EXTRACTED_NEEDS_JUMP, RevisionJump, legacy_first_revision
 from oarlock.wire.admin_models import BootstrapResponse, RestoreModel, State, StatusResponse
 
 
@@ -37,6 +37,11 @@ def restore(
     """
     report = backup.report
     print_note(f"verified the backup: {report.content.keys} keys{f' with the prefix {prefix!r}' if prefix else ''}")
+    if report.archived_revision is not None:
+        if keep_revision:  # A member of release 0.3.0 does not check this.
+            raise CommandError(EXTRACTED_NEEDS_JUMP, reason="bad_backup")
+        if keep_tokens:
+            print_note("warning: --keep-tokens also revives the tokens that were revoked after the restored point")
     if keep_tokens and backup.etcd is not None:
         print_note("warning: --keep-tokens has no effect, because a snapshot in etcd's format contains no tokens")
     sent = _supported_jump(admin, url, jump, report.head.revision)
