@@ -11,6 +11,7 @@ from oarlock.api.metrics.etcd import ETCD_METRICS
 from oarlock.api.metrics.machine import MACHINE_METRICS
 from oarlock.api.metrics.member import MEMBER_METRICS
 from oarlock.api.prometheus import COUNTER_CLASSES
+from oarlock.archive.metrics import ARCHIVER_METRICS
 from oarlock.metric_declarations import Metric, Section, exported_fields
 from oarlock_operator.metrics import Metrics
 
@@ -33,6 +34,7 @@ These conventions apply to all tables:
   and `instance`. The `peer` label contains the node ID of another member.
 * A command is a write that goes through the Raft log. The store is the member's key-value store.
 * The operator also exports the `process_*` metrics. It has no memory-mapped store.
+* An [archiver](../guides/continuous-backup.md#monitor-the-archive) serves its metrics at the address in `--listen`.
 * Counters start at 0 when the process starts.
 * Each histogram is exported as three series, with the suffixes `_bucket`, `_sum` and `_count`.
 * The description "Leader only" means that the current leader measures the metric. On other members, the metric is
@@ -67,6 +69,7 @@ def declared_metrics() -> Iterator[tuple[Section, Metric[Any]]]:
         **MEMBER_METRICS,
         Section.MACHINES: MACHINE_METRICS,
         Section.PROCESS: PROCESS_METRICS,
+        Section.ARCHIVER: ARCHIVER_METRICS,
         Section.OPERATOR: Metrics().declarations,
     }
     yield from ((section, metric) for section, metrics in tables.items() for metric in metrics)

@@ -33,6 +33,7 @@ class Section(StrEnum):
     HTTP = "HTTP"
     PEERS = "Peer connections"
     PROCESS = "Member process"
+    ARCHIVER = "Archiver"
     OPERATOR = "Operator"
 
 

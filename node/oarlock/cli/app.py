@@ -32,6 +32,7 @@ COMMANDS = {  # Maps each command or command group to a module, and to the name 
     "cluster": ("cluster", "app"),
     "member": ("member", "app"),
     "snapshot": ("snapshot", "app"),
+    "archive": ("archive", "app"),
 }
 
 

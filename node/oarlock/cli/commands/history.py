@@ -97,9 +97,13 @@ def _read_history(client: CommandClient, key: str, before: int | None, limit: in
 
 def _row(change: Mapping[str, Any]) -> tuple[object, ...]:
     when = format_time(change["time_ms"]) if "time_ms" in change else _UNKNOWN
-    caller = escaped(change.get("caller", "")) or _UNNAMED_CALLERS.get(change.get("caller_type", ""), _UNKNOWN)
+    caller = caller_text(change.get("caller", ""), change.get("caller_type", ""))
     action = "create" if change.get("version") == 1 else change["type"]
     return change["mod_revision"], when, caller, action, change.get("size", "-"), _value_preview(change)
+
+
+def caller_text(token_name: str, caller_type: str) -> str:
+    return escaped(token_name) or _UNNAMED_CALLERS.get(caller_type, _UNKNOWN)
 
 
 def _value_preview(change: Mapping[str, Any]) -> str:

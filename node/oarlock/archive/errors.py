@@ -1,0 +1,11 @@
+"""Defines the errors of an archive. Their messages are shown to the user."""
+
+from __future__ import annotations
+
+
+class ArchiveError(Exception):
+    """An operation on an archive cannot be completed."""
+
+
+class Unusable(ArchiveError):
+    """An object is damaged, missing or cannot be decrypted. Other objects may still lead to the requested point."""

@@ -1,0 +1,106 @@
+"""Defines the names of an archive's objects. This module is pure.
+
+    owner.txt
+    TIMELINE/base/INDEX-REVISION-TIME-DIGEST.zst
+    TIMELINE/log/FIRST-LAST-TERM.CLOCK-REVISION-TIME-DIGEST.zst
+    TIMELINE/note/TIME.txt
+
+A name has everything that listing, retention and a restarted archiver need, because they cannot decrypt an object.
+DIGEST is the first half of the SHA-256 of the uncompressed content. An encrypted object also ends with `.age`.
+"""
+
+from __future__ import annotations
+
+import re
+from datetime import datetime
+from typing import NamedTuple
+
+from oarlock.peers.log_page import EntryId
+from oarlock.times import format_time, unix_ms
+
+OWNER = "owner.txt"
+DIGEST_CHARACTERS = 32
+
+TIME = r"\d{8}T\d{6}\.\d{3}Z"
+_END = rf"(\d+)-({TIME})-([0-9a-f]{{{DIGEST_CHARACTERS}}})\.zst(\.age)?"
+_BASE = re.compile(rf"base/(\d+)-{_END}")
+_CHUNK = re.compile(rf"log/(\d+)-(\d+)-(\d+)\.(\d+)-{_END}")
+
+
+class BaseName(NamedTuple):
+    """A snapshot of the state after the entry `last`. It contains no write from after `time_ms`."""
+
+    last: int
+    revision: int
+    time_ms: int
+    digest: str
+    encrypted: bool
+    size: int = 0  # the stored size, which is not part of the name
+
+    @property
+    def path(self) -> str:
+        return f"base/{self.last:016}-{_end_of(self)}"
+
+
+class ChunkName(NamedTuple):
+    """The entries after the index `after`, up to `last`. A chunk without entries only records a time.
+
+    The log up to `last` contains every write that was acknowledged before `time_ms`, and reaches at least `revision`.
+    """
+
+    after: int
+    last: int
+    term: int  # of the entry `last`
+    cluster_time_ms: int  # of the entry `last`
+    revision: int
+    time_ms: int
+    digest: str
+    encrypted: bool
+    size: int = 0
+
+    @property
+    def path(self) -> str:
+        return f"log/{self.after + 1:016}-{self.last:016}-{self.term}.{self.cluster_time_ms}-{_end_of(self)}"
+
+    @property
+    def last_entry(self) -> EntryId:
+        return EntryId(self.last, self.term, self.cluster_time_ms)
+
+
+def _end_of(name: BaseName | ChunkName) -> str:
+    return f"{name.revision}-{compact_time(name.time_ms)}-{name.digest}.zst{'.age' if name.encrypted else ''}"
+
+
+def compact_time(time_ms: int) -> str:
+    return format_time(time_ms).replace("-", "").replace(":", "")
+
+
+def parse_name(path: str, size: int) -> BaseName | ChunkName | None:
+    """Parses a path within a timeline. Returns None if it names neither a base nor a chunk."""
+    match = _CHUNK.fullmatch(path) or _BASE.fullmatch(path)
+    if match is None:
+        return None
+    *numbers, revision, time, digest, age = match.groups()
+    try:
+        end = int(revision), unix_ms(datetime.fromisoformat(time)), digest, bool(age), size
+    except ValueError:
+        return None
+    if match.re is _BASE:
+        return BaseName(int(numbers[0]), *end)
+    first, last, term, cluster_time_ms = map(int, numbers)
+    return ChunkName(first - 1, last, term, cluster_time_ms, *end)
+
+
+def timeline_name(cluster_id: str, branch: int = 1) -> str:
+    """Returns the directory for a cluster ID, whose random suffix makes the result unique.
+
+    A cluster that was rolled back by restoring its disks keeps its ID, and continues in the next branch.
+    """
+    name = re.sub(r"[^A-Za-z0-9]+", "-", cluster_id)[-100:].strip("-")
+    return name if branch == 1 else f"{name}.{branch}"
+
+
+def split_timeline(timeline: str) -> tuple[str, int]:
+    """Returns the name of the first branch, and the number of this branch."""
+    name, _, branch = timeline.partition(".")
+    return (name, int(branch)) if branch.isdecimal() else (timeline, 1)

@@ -1,0 +1,43 @@
+"""Writes the state at a point of an archive as an ordinary backup file."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from oarlock.archive.machines import machine_named
+from oarlock.archive.reading.reader import Reader
+from oarlock.archive.reading.replay import replay_from_nearest_base
+from oarlock.archive.reading.targets import Target, find_segment, only_timeline
+from oarlock.machine.applied_metadata import write_archived_revision
+from oarlock.machine.read_ahead import is_large
+from oarlock.machine.verify import inspect_any
+from oarlock.times import format_time
+from oarlock.wire.archive_models import Extracted
+
+
+def extract(reader: Reader, target: Target, timeline: str | None, path: Path) -> Extracted:
+    """Creates and verifies the file `path`. Raises ArchiveError, WrongState, StateOutOfSpace or OSError."""
+    segment = find_segment(only_timeline(reader.catalog, timeline), target)
+    with replay_from_nearest_base(reader, segment, target) as replay:
+        point = replay.run(target)
+        for error in replay.unusable:
+            reader.reporter.note(f"warning: {error}; this point does not need it")
+        highest_revision = max(point.revision, reader.catalog.highest_revision)
+        with replay.state.write_offline() as (own, trees):
+            write_archived_revision(trees.txn, own.state, highest_revision)
+        if is_large(replay.state.path):
+            reader.reporter.note("writing the backup")
+        replay.state.copy_to(path)
+    if is_large(path):
+        reader.reporter.note("verifying the backup")
+    report = inspect_any(path, machine_named)
+    return Extracted(
+        timeline=point.timeline,
+        index=point.last,
+        revision=point.revision,
+        time=format_time(point.time_ms if target.revision is None else max(point.time_ms, report.written_ms)),
+        last_write_time=format_time(report.written_ms) if report.written_ms else None,
+        keys=report.content.keys,
+        content_hash=report.content.content_hash,
+        highest_revision=highest_revision,
+    )

@@ -1,0 +1,150 @@
+"""Replays the chunks after a base up to a target.
+
+Invariants (safety rule 54, archives):
+* The result is the state after a prefix of the log. A replay that cannot reach its target raises an error.
+* Every recorded state hash on the way is compared, and so are the entries of overlapping chunks.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, closing, contextmanager
+
+from oarlock.archive.catalog import Point, Segment
+from oarlock.archive.errors import ArchiveError, Unusable
+from oarlock.archive.formats import Chunk, wall_time
+from oarlock.archive.names import BaseName
+from oarlock.archive.reading.reader import Reader
+from oarlock.archive.reading.replayed_state import Observer, apply_entries, opened_base
+from oarlock.archive.reading.targets import LATEST, Target
+from oarlock.machine.environment import Environment
+from oarlock.machine.errors import UnknownEntry
+from oarlock.raft.types import Entry
+from oarlock.times import format_time
+
+MAX_SKEW_MS = 10_000
+
+
+@contextmanager
+def replay_from_nearest_base(reader: Reader, segment: Segment, target: Target) -> Iterator[Replay]:
+    """Opens the newest intact base at or before the target. Raises ArchiveError."""
+    candidates = [base for base in segment.bases if not target.is_before(base)]
+    with ExitStack() as stack:
+        for base in reversed(candidates):
+            try:
+                state = stack.enter_context(opened_base(reader, segment.timeline, base))
+            except Unusable as error:
+                if base is candidates[0]:
+                    raise ArchiveError(f"{error}. {_alternative(reader, segment, candidates)}") from None
+                reader.reporter.note(f"warning: {error}; using an older base")
+            else:
+                yield Replay(reader, segment, base, state)
+                return
+
+
+def _alternative(reader: Reader, segment: Segment, unusable: Sequence[BaseName]) -> str:
+    points = [segment.point_of(base) for base in segment.bases if base not in unusable]
+    points += [point for other in reader.catalog.ranges if other is not segment for point in (other.start, other.end)]
+    nearest = min(points, key=lambda point: abs(point.time_ms - unusable[-1].time_ms), default=None)
+    return f"The nearest point that has another base is {nearest}" if nearest else "The archive has no other base"
+
+
+class Replay:
+    """One pass over the log, which changes `state`."""
+
+    def __init__(self, reader: Reader, segment: Segment, base: BaseName, state: Environment) -> None:
+        self._reader, self._segment, self.state = reader, segment, state
+        self._good = segment.point_of(base)  # the last point that is known to be correct
+        self._recent: dict[int, Entry] = {}  # the entries that later chunks may repeat
+        self._undated: list[Entry] = []  # entries without a wall time, which may be later than the target
+        self.compared_hashes = 0
+        self.unusable: list[Unusable] = []  # A second archiver's chunks can make up for these.
+
+    def run(self, target: Target, observer: Observer | None = None) -> Point:
+        """Returns the point that was reached. Raises ArchiveError."""
+        try:
+            self._run(Target(last=self._segment.last) if target == LATEST else target, observer)
+        except UnknownEntry as error:
+            raise ArchiveError(f"{error}. Upgrade oarlock. The last good point is {self._good}") from None
+        except Unusable as error:
+            following = next((base for base in self._segment.bases if base.last > self._good.last), None)
+            later = f", and the next base is {self._segment.point_of(following)}" if following else ""
+            raise ArchiveError(f"{error}. The last good point is {self._good}{later}") from None
+        time_ms = self._segment.end.time_ms if target == LATEST else target.time_ms or self._good.time_ms
+        return Point(self._segment.timeline, self.state.applied.index, self.state.revision, time_ms)
+
+    def _run(self, target: Target, observer: Observer | None) -> None:
+        state = self.state
+        names = [name for name in self._segment.chunks if name.last >= state.applied.index]
+        if target.last is not None:
+            names = [name for name in names if name.after < target.last or name.last == target.last]
+        elif state.revision == target.revision:
+            return
+        total = sum(name.size for name in names if not target.is_before(self._segment.point_of(name)))
+        report, done = self._reader.reporter.progress("replaying the log"), 0
+        with closing(self._reader.chunks(self._segment.timeline, names)) as chunks:
+            for name, chunk in zip(names, chunks, strict=True):
+                if name.after > state.applied.index + len(self._undated):
+                    break
+                if isinstance(chunk, Unusable):
+                    self.unusable.append(chunk)
+                elif self._apply(chunk, target, observer):
+                    return
+                done += name.size
+                report(min(done, total), total)
+        if state.applied.index != target.last:
+            raise self.unusable[-1] if self.unusable else Unusable(f"the log ends before {target}")
+
+    def _apply(self, chunk: Chunk, target: Target, observer: Observer | None) -> bool:
+        """Returns True if the target's time or revision has been reached."""
+        state, is_reached = self.state, False
+        entries = self._undated + self._new_entries(chunk)
+        if target.time_ms is not None:
+            count, is_reached = _count_until(target.time_ms, entries, chunk)
+            entries, self._undated = entries[:count], entries[count:]
+        elif target.last is not None:
+            entries = entries[: target.last - state.applied.index]
+        apply_entries(state, entries, target.revision, observer)
+        if target.revision is not None and state.revision >= target.revision:
+            if state.revision > target.revision:
+                raise Unusable(f"revision {target.revision} is part of a change that ends at revision {state.revision}")
+            return True  # The last entry may have been cut, so no hash applies to it.
+        if chunk.state_hash and chunk.last.index == state.applied.index:
+            if chunk.state_hash != state.state_hash:
+                raise Unusable(f"the replayed state at log index {chunk.last.index} differs from the cluster's state")
+            self.compared_hashes += 1
+        if chunk.last.index <= state.applied.index:
+            self._good = Point(
+                chunk.timeline, state.applied.index, state.revision, max(self._good.time_ms, chunk.time_ms)
+            )
+        return is_reached
+
+    def _new_entries(self, chunk: Chunk) -> list[Entry]:
+        after = chunk.last.index - len(chunk.entries)
+        self._recent = {index: entry for index, entry in self._recent.items() if index > after}
+        for entry in chunk.entries:
+            if self._recent.setdefault(entry.index, entry) != entry:
+                raise Unusable(
+                    f"two chunks disagree about log entry {entry.index}, so two clusters wrote this timeline"
+                )
+        return chunk.entries[self.state.applied.index + len(self._undated) - after :]
+
+
+def _count_until(time_ms: int, entries: Sequence[Entry], chunk: Chunk) -> tuple[int, bool]:
+    """Returns how many entries are known to be from `time_ms` or earlier, and whether no later chunk can add any.
+
+    An entry without a wall time, such as a migration, counts only if something after it is early enough.
+    """
+    count = 0
+    for position, entry in enumerate(entries, 1):
+        if (wall_ms := wall_time(entry)) is None:
+            continue
+        if wall_ms > time_ms:
+            if chunk.received_ms + MAX_SKEW_MS < time_ms:
+                raise Unusable(
+                    f"a write is dated {format_time(wall_ms)}, but was archived at {format_time(chunk.received_ms)},"
+                    " so a clock was wrong: find the point with `oarlock archive log`, and use --revision"
+                )
+            return count, True
+        count = position
+    return len(entries) if chunk.received_ms <= time_ms else count, chunk.time_ms >= time_ms

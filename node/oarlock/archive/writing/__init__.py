@@ -1,0 +1,1 @@
+"""The archiver, which `oarlock archive run` starts."""

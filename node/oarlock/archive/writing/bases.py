@@ -1,0 +1,70 @@
+"""Takes a base through the ordinary backup route, and stores it. A base is verified before and after its upload."""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import sys
+from contextlib import suppress
+from pathlib import Path
+
+from oarlock.archive.errors import ArchiveError
+from oarlock.archive.names import BaseName, parse_name
+from oarlock.archive.objects import locate
+from oarlock.archive.writing.members import Members
+from oarlock.errors import CallError
+from oarlock.stores.folder import Folder
+from oarlock.stores.interface import BackupStore, StoreError
+
+_PACK = (sys.executable, "-P", "-m", "oarlock.archive.writing.pack_base")
+
+
+async def choose_member(members: Members, *, prefer_follower: bool) -> str:
+    """Returns an up-to-date member. Consecutive calls return different members if possible. Raises CallError."""
+    candidates = []
+    for url in members.urls:
+        with suppress(CallError):
+            if (page := await members.page(url)).is_confirmed:
+                candidates.append((url, prefer_follower and page.is_leader))
+    if not candidates:
+        raise CallError("no member that has a quorum responds")
+    url, _ = min(candidates, key=lambda candidate: candidate[1])
+    members.demote(url)
+    return url
+
+
+async def prepare_base(members: Members, url: str, timeline: str, path: Path, recipients: tuple[str, ...]) -> BaseName:
+    """Writes a base to `path`, in the form in which it is stored. Raises ArchiveError, CallError or OSError."""
+    time_ms = await members.download(url, timeline, path)
+    pipe = asyncio.subprocess.PIPE
+    child = await asyncio.create_subprocess_exec(*_PACK, path, str(time_ms), *recipients, stdout=pipe, stderr=pipe)
+    try:
+        output, errors = await child.communicate()
+    finally:
+        if child.returncode is None:
+            child.kill()
+            await child.wait()
+    if child.returncode:
+        reason = errors.decode(errors="replace").strip().rpartition("\n")[2] or f"exit status {child.returncode}"
+        raise ArchiveError(f"the backup from {url} could not be verified and compressed: {reason}")
+    name = parse_name(output.decode().strip(), (await asyncio.to_thread(path.stat)).st_size)
+    assert isinstance(name, BaseName)
+    return name
+
+
+async def store_base(store: BackupStore, timeline: str, base: BaseName, path: Path) -> None:
+    """Uploads a base and reads it back. It can be called again after a StoreError."""
+    local, (directory, name) = Folder(path.parent, str(path.parent)), locate(store, f"{timeline}/{base.path}")
+    if await directory.size(name) is None:
+        await directory.write(name, local.read(path.name, base.size), base.size)
+    is_complete = await directory.size(name) == base.size
+    if not is_complete or await _digest(directory, name, base.size) != await _digest(local, path.name, base.size):
+        await directory.delete(name)
+        raise StoreError(f"{directory.location}/{name} does not match the data that was written")
+
+
+async def _digest(store: BackupStore, name: str, size: int) -> bytes:
+    digest = hashlib.sha256()
+    async for part in store.read(name, size):
+        await asyncio.to_thread(digest.update, part)
+    return digest.digest()

@@ -1,0 +1,120 @@
+"""Reads the log from any member, and passes it to the spool in chunks.
+
+Invariants (safety rule 54, archives):
+* Only a member that has a quorum can make the archiver change its timeline, or skip entries.
+* Entries are skipped only if no member that responds still has them.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from contextlib import suppress
+
+from oarlock.archive.catalog import Catalog
+from oarlock.archive.formats import pack_chunk
+from oarlock.archive.names import split_timeline, timeline_name
+from oarlock.archive.writing.members import Members
+from oarlock.archive.writing.position import Position, stored_positions
+from oarlock.archive.writing.settings import ArchiverSettings
+from oarlock.archive.writing.spool import Spool
+from oarlock.archive.writing.state import ArchiverState, now_ms
+from oarlock.errors import CallError
+from oarlock.event_logging import log
+from oarlock.peers.log_page import LogPage
+
+MAX_SKEW_MS = 5000
+
+
+class Follower:
+    def __init__(
+        self, members: Members, catalog: Catalog, spool: Spool, settings: ArchiverSettings, state: ArchiverState
+    ) -> None:
+        self._members, self._spool, self._settings, self._state = members, spool, settings, state
+        self._positions = stored_positions(catalog)
+        # Without a quorum, a surviving member can still complete the newest timeline.
+        self._position = max(self._positions.values(), key=lambda position: position.time_ms, default=None)
+        self._sealed_at = time.monotonic()
+
+    async def run(self, stop: asyncio.Event) -> None:
+        """Follows the log until `stop` is set. Then reads the remaining entries, and passes them to the spool."""
+        while not stop.is_set():
+            if not await self.poll():
+                with suppress(TimeoutError):
+                    await asyncio.wait_for(stop.wait(), self._settings.poll_seconds)
+        await self._seal()
+        while await self.poll():
+            pass
+        await self._seal()
+
+    async def poll(self) -> bool:
+        """Asks the members in turn until one is up to date. Returns True if more entries may be ready."""
+        if self._spool.is_full:
+            self._state.report("SpoolFull", "the log is not read until the store accepts the waiting chunks")
+            return False
+        self._state.resolve("SpoolFull")
+        reasons: dict[str, str] = {}
+        after_gap: Position | None = None
+        for url in self._members.urls:
+            position, requested_ms = self._position, now_ms()
+            try:
+                page = await self._members.page(url, position.last.index if position else None)
+            except CallError as error:
+                reasons[url] = str(error)
+            else:
+                reasons[url] = f"{url} has no quorum, or is behind the other members"
+                if position is None or not position.is_cluster_of(page) or position.contradicts(page):
+                    if page.is_confirmed:
+                        await self._continue_at(self._next_timeline(page, requested_ms))
+                        return True
+                elif page.entries is not None:
+                    position.advance(page, requested_ms)
+                    has_more = position.last.index < page.applied.index
+                    if page.is_confirmed or has_more:
+                        await self._on_progress(url, position, page, requested_ms)
+                        return has_more
+                elif page.is_confirmed:
+                    after_gap = Position.at_end_of(page, position.timeline, requested_ms)
+            self._members.demote(url)
+            await self._seal()  # The cluster may be failing, and the next request may take seconds.
+        if after_gap is None:
+            self._state.report("ClusterUnavailable", "; ".join(reasons[url] for url in sorted(reasons)))
+            return False
+        log.error("archive_gap", timeline=after_gap.timeline, continues_after=after_gap.last.index)
+        await self._continue_at(after_gap)
+        return True
+
+    def _next_timeline(self, page: LogPage, requested_ms: int) -> Position:
+        position, name = self._position, timeline_name(page.cluster_id)
+        if position is not None and position.is_cluster_of(page):
+            name = timeline_name(page.cluster_id, split_timeline(position.timeline)[1] + 1)
+        log.info("archive_timeline_changed", timeline=name)
+        return self._positions.get(name) or Position.at_end_of(page, name, requested_ms)
+
+    async def _continue_at(self, position: Position) -> None:
+        await self._seal()
+        self._position = self._positions[split_timeline(position.timeline)[0]] = position
+
+    async def _on_progress(self, url: str, position: Position, page: LogPage, requested_ms: int) -> None:
+        state, settings = self._state, self._settings
+        state.resolve("ClusterUnavailable")
+        if requested_ms - MAX_SKEW_MS <= page.wall_ms <= now_ms() + MAX_SKEW_MS:
+            state.resolve("ClockSkew")
+        else:
+            seconds = round(abs(page.wall_ms - requested_ms) / 1000)
+            state.report("ClockSkew", f"the clocks of {url} and the archiver differ by {seconds} s: synchronize them")
+        if 0 < state.wanted_ms <= position.time_ms:
+            position.is_urgent, state.wanted_ms = True, 0
+        is_idle = not position.entries
+        is_due = time.monotonic() - self._sealed_at >= (settings.idle_seconds if is_idle else settings.interval_seconds)
+        if is_due or position.is_urgent or position.memory_bytes >= settings.chunk_bytes:
+            await self._seal()
+        elif is_idle and state.is_restorable and self._spool.empty.is_set():
+            state.protected_ms = position.time_ms
+
+    async def _seal(self) -> None:
+        if self._position is not None and self._position.has_news:
+            chunk, self._sealed_at = self._position.take_chunk(now_ms()), time.monotonic()
+            await self._spool.add(
+                chunk.timeline, *await asyncio.to_thread(pack_chunk, chunk, self._settings.recipients)
+            )

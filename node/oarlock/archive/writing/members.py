@@ -1,0 +1,116 @@
+"""Requests log entries and backups from the peer ports of the members. Every request may raise CallError."""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import hashlib
+import shutil
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import asynccontextmanager
+from pathlib import Path
+from urllib.parse import unquote
+
+import httpx
+import msgspec
+
+from oarlock.archive.names import split_timeline, timeline_name
+from oarlock.archive.writing.state import now_ms
+from oarlock.client.diagnostics import (
+    call_error,
+    check_port,
+    connect_failed,
+    foreign_server,
+    no_response,
+    problem_of,
+    trusted_context,
+)
+from oarlock.errors import CallError, WrongEndpoint
+from oarlock.peers.log_page import CLUSTER_HEADER, LOG_PATH, LogPage
+from oarlock.version import __version__
+from oarlock.wire.copy_time import copy_seconds
+
+PAGE_SECONDS = 3.0
+PIECE_BYTES = 1 << 20
+
+
+class Members:
+    """A client for one task. It reads the token for each request, and the CA after a failure, so both can rotate."""
+
+    def __init__(self, urls: Sequence[str], read_token: Callable[[], str]) -> None:
+        self.urls = list(dict.fromkeys(urls))
+        self._read_token = read_token
+        self._client: httpx.AsyncClient | None = None
+
+    def demote(self, url: str) -> None:
+        """Makes a member the last one to be asked."""
+        self.urls = sorted(self.urls, key=lambda other: other == url)
+
+    async def close(self) -> None:
+        client, self._client = self._client, None
+        if client is not None:
+            await client.aclose()
+
+    async def page(self, url: str, after: int | None = None) -> LogPage:
+        async with self._get(url, LOG_PATH + ("" if after is None else f"?after={after}"), PAGE_SECONDS) as response:
+            try:
+                page = msgspec.msgpack.decode(await response.aread(), type=LogPage)
+            except msgspec.DecodeError:
+                raise foreign_server(url, response, write=False) from None
+        if page.needs_class:
+            raise CallError(
+                f"{url}: the archive of a custom state machine needs cluster version 3; upgrade all members"
+            )
+        return page
+
+    async def download(self, url: str, timeline: str, path: Path) -> int:
+        """Saves a new backup of the cluster of `timeline`, and returns a time at which it existed. Raises OSError."""
+        async with self._get(url, "/admin/status", PAGE_SECONDS) as response:
+            state_bytes = msgspec.json.decode(await response.aread())["state_bytes"]
+        async with self._get(url, "/admin/snapshot", copy_seconds(state_bytes)) as response:
+            time_ms, digest = now_ms(), hashlib.sha256()
+            if timeline_name(unquote(response.headers.get(CLUSTER_HEADER, ""))) != split_timeline(timeline)[0]:
+                raise CallError(f"{url} belongs to a different cluster than the timeline {timeline}")
+            needed = 2 * int(response.headers.get("content-length", 0))
+            if (free := shutil.disk_usage(path.parent).free) < needed:
+                raise CallError(f"a base needs {needed} bytes in TMPDIR, but only {free} are free: provide more space")
+            with await asyncio.to_thread(path.open, "wb") as file:
+                async for piece in response.aiter_bytes(PIECE_BYTES):
+                    digest.update(piece)
+                    await asyncio.to_thread(file.write, piece)
+        if response.headers.get("repr-digest") != f"sha-256=:{base64.b64encode(digest.digest()).decode()}:":
+            raise CallError(f"the backup from {url} does not match its digest")
+        return time_ms
+
+    @asynccontextmanager
+    async def _get(self, url: str, path: str, seconds: float) -> AsyncIterator[httpx.Response]:
+        if self._client is None:
+            self._client = httpx.AsyncClient(trust_env=False, verify=await asyncio.to_thread(trusted_context))
+        headers = {"authorization": f"Bearer {self._read_token()}", "user-agent": f"oarlock/{__version__}"}
+        timeout = httpx.Timeout(seconds, connect=PAGE_SECONDS)
+        try:
+            async with self._client.stream("GET", url + path, headers=headers, timeout=timeout) as response:
+                if response.status_code != 200:
+                    await response.aread()
+                    raise _rejection(url, response)
+                yield response
+        except (httpx.ConnectError, httpx.ConnectTimeout) as error:
+            explained = await asyncio.to_thread(connect_failed, url, error)
+            if isinstance(explained, WrongEndpoint):
+                await self.close()
+            raise explained from None
+        except httpx.HTTPError as error:
+            raise await asyncio.to_thread(no_response, url, error) from None
+
+
+def _rejection(url: str, response: httpx.Response) -> CallError:
+    code = problem_of(response)["code"]
+    if code == "unauthorized":
+        return CallError(f"{url} rejected the token: use the cluster token that this member was started with")
+    if code in ("no_such_route", "unauthenticated"):
+        return CallError(
+            f"{url} does not serve the log: give a member's peer URL (port 2380 by default), and upgrade any member"
+            " that runs release 0.3.0 or earlier"
+        )
+    check_port(url, response, admin=True)
+    return call_error(response, write=False, url=url)

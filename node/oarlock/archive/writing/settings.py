@@ -1,0 +1,28 @@
+"""Defines the settings of an archiver."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+
+@dataclass(frozen=True, slots=True)
+class ArchiverSettings:
+    interval_seconds: float = 5.0
+    keep_seconds: float = 7 * 86_400.0
+    base_seconds: float = 86_400.0
+    recipients: tuple[str, ...] = ()
+    owner: str = ""
+    note: str = ""
+    chunk_bytes: int = 8 << 20  # A chunk of this size is uploaded without waiting for the interval.
+    base_log_bytes: int = 64 << 20  # A base is due when the stored log after the last one exceeds it and this size.
+    spool_memory_bytes: int = 32 << 20
+    spool_bytes: int = 1 << 30
+
+    @property
+    def poll_seconds(self) -> float:
+        return min(1.0, self.interval_seconds)
+
+    @property
+    def idle_seconds(self) -> float:
+        """How often the archive of an idle cluster gets a chunk, which only records the time."""
+        return max(self.interval_seconds, min(60.0, 12 * self.interval_seconds))

@@ -1,0 +1,66 @@
+"""Holds what an archiver knows about its progress and its problems."""
+
+from __future__ import annotations
+
+import time
+from dataclasses import dataclass, field
+from typing import Literal, get_args
+
+from oarlock.event_logging import log
+from oarlock.times import format_time
+from oarlock.wire.archive_models import ArchiverStatus
+
+Problem = Literal[
+    "NotOwner", "StorageFailed", "SpoolFull", "ClusterUnavailable", "BaseFailed", "PruneFailed", "ClockSkew"
+]
+"""The problems, in order of importance."""
+
+
+def now_ms() -> int:
+    return time.time_ns() // 1_000_000
+
+
+@dataclass(slots=True)
+class ArchiverState:
+    """Times are in Unix milliseconds, and are 0 while they are unknown."""
+
+    timeline: str = ""  # that of the last uploaded chunk
+    is_restorable: bool = False  # whether a base and an unbroken log lead to that chunk
+    earliest_ms: int = 0
+    latest_ms: int = 0
+    protected_ms: int = field(default_factory=now_ms)  # The writes before this time can be restored.
+    base_ms: int = 0
+    wanted_ms: int = 0  # A new base waits for a chunk that reaches this time.
+    gaps: int = 0
+    last_gap_ms: int = 0
+    spool_bytes: int = 0
+    uploaded_bytes: int = 0
+    failures: int = 0
+    problems: dict[Problem, str] = field(default_factory=dict)
+
+    @property
+    def lag_seconds(self) -> float:
+        return max(0, now_ms() - self.protected_ms) / 1000
+
+    def report(self, problem: Problem, message: str) -> None:
+        self.failures += 1
+        if problem not in self.problems:
+            log.warning("archive_problem", problem=problem, why=message)
+        self.problems[problem] = message
+
+    def resolve(self, problem: Problem) -> None:
+        if self.problems.pop(problem, None) is not None:
+            log.info("archive_problem_resolved", problem=problem)
+
+    def status(self) -> ArchiverStatus:
+        problems = ((problem, self.problems[problem]) for problem in get_args(Problem) if problem in self.problems)
+        problem, message = next(problems, ("", ""))
+        return ArchiverStatus(
+            timeline=self.timeline,
+            earliest_time=format_time(self.earliest_ms) if self.earliest_ms else None,
+            latest_time=format_time(self.latest_ms) if self.latest_ms else None,
+            lag_seconds=self.lag_seconds,
+            gaps=self.gaps,
+            problem=problem,
+            message=message,
+        )

@@ -1,0 +1,141 @@
+"""Runs `oarlock archive` against real members. Rule 54 (archives)."""
+
+from __future__ import annotations
+
+import json
+import shutil
+import time
+from datetime import datetime, timedelta, timezone
+
+import pyrage
+import pytest
+from tests.integration.cli import support
+from tests.support.archives import archiving
+from tests.support.waiting import wait_until
+
+FAST = ("--interval", "50ms")
+
+
+@pytest.fixture
+def member(tmp_path):
+    with support.running(tmp_path, 1) as (member,):
+        yield member
+
+
+@pytest.fixture
+def shell(tmp_path, member):
+    shell = support.Shell(tmp_path, [member])
+    shell.environment["OARLOCK_ARCHIVE"] = str(tmp_path / "archive")
+    shell("cluster", "bootstrap")
+    wait_for_reads(shell)
+    return shell
+
+
+def wait_for_reads(shell):
+    wait_until(lambda: shell.fails("list")[0] == 0, "the member does not serve reads")
+
+
+def replace_disk(member, copy=None):
+    member.kill()
+    member.wipe()
+    if copy:
+        shutil.copytree(copy, member.directory)
+    member.start()
+    support.wait_for_startup(member)
+
+
+def timelines(shell):
+    return json.loads(shell("archive", "list", "--json"))["timelines"]
+
+
+def extracted(shell, *options):
+    archive = shell.environment["OARLOCK_ARCHIVE"]
+    return json.loads(shell("archive", "extract", archive, f"{archive}.snapshot", "--json", *options))
+
+
+def test_a_deletion_is_found_and_the_time_before_it_is_restored(tmp_path, member, shell):
+    identity, backup = pyrage.x25519.Identity.generate(), str(tmp_path / "archive.snapshot")
+    (tmp_path / "key").write_bytes(f"\ufeff# a comment\r\n\r\n{identity}\r\n".encode())
+    options = (*FAST, "--encrypt-to", str(identity.to_public()), "--note", "a note")
+    with archiving(tmp_path / "archive", tmp_path, shell.environment, *options) as archiver:
+        first = archiver.catch_up()
+        shell("put", "app/\x1b[2J", "a secret")
+        before = datetime.now(timezone(timedelta(hours=-3))).isoformat()
+        time.sleep(0.002)  # The log's times have a resolution of one millisecond.
+        shell("delete", "app/\x1b[2J")
+        archiver.catch_up()
+        assert "oarlock_archive_gaps 0.0" in archiver.get("/metrics").text
+
+        assert "--identity" in shell.fails("archive", "log")[1]
+        shell.environment["OARLOCK_ARCHIVE_IDENTITY"] = str(tmp_path / "key")
+        revision, _, *rest = shell("archive", "log", "--deleted", "--prefix", "app/").split("\t")
+        assert rest == ["(anonymous)", "delete", "app/\\x1b[2J"]
+        assert extracted(shell, "--time", before)["revision"] == int(revision) - 1
+
+        replace_disk(member)
+        assert (
+            "extracted from an archive" in shell.fails("cluster", "bootstrap", "--from", backup, "--keep-revision")[1]
+        )
+        restored = json.loads(shell("cluster", "bootstrap", "--from", backup, "--bump-revision", "1", "--json"))
+        assert restored["restored"]["revision"] > int(revision)
+        wait_for_reads(shell)
+        assert shell("get", "app/\x1b[2J") == "a secret"
+
+        second = archiver.catch_up()
+        shell("put", "last", "write")
+        assert archiver.stop() == 0
+    assert [(one["timeline"], one["note"]) for one in timelines(shell)] == [
+        (s["timeline"], "a note") for s in (first, second)
+    ]
+    assert extracted(shell, "--latest")["keys"] == 2
+    assert json.loads(shell("archive", "verify", "--json"))["bases"] == 2
+    assert not list((tmp_path / "archive").rglob("*.zst"))
+    assert not list(tmp_path.glob("oarlock-archive-scratch-*"))
+
+
+def test_an_archiver_resumes_and_another_owner_changes_nothing(tmp_path, shell):
+    archive = tmp_path / "archive"
+    with archiving(archive, tmp_path, shell.environment, *FAST, "--owner", "prod") as archiver:
+        archiver.catch_up()
+        archiver.kill()
+        shell("put", "during", "the outage")
+        files = set(archive.rglob("*"))
+        with archiving(archive, tmp_path, shell.environment, *FAST, "--owner", "copy", "--keep", "1s") as copy:
+            copy.wait_for(lambda status: status["problem"] == "NotOwner")
+            assert copy.stop() == 1
+        assert set(archive.rglob("*")) == files
+        archiver.start()
+        archiver.catch_up()
+    assert [(one["bases"], one["gaps"]) for one in timelines(shell)] == [(1, [])]
+    assert extracted(shell, "--latest")["keys"] == 1
+
+
+def test_a_cluster_whose_disk_was_rolled_back_gets_a_new_timeline(tmp_path, member, shell):
+    member.stop()
+    shutil.copytree(member.directory, tmp_path / "old-disk")
+    replace_disk(member, tmp_path / "old-disk")
+    with archiving(tmp_path / "archive", tmp_path, shell.environment, *FAST) as archiver:
+        archiver.catch_up()
+        shell("put", "lost", "write")
+        name = archiver.catch_up()["timeline"]
+        archiver.kill()
+        replace_disk(member, tmp_path / "old-disk")
+        wait_for_reads(shell)
+        for key in "abc":
+            shell("put", key, "value")
+        archiver.start()
+        assert archiver.catch_up()["timeline"] == f"{name}.2"
+    assert [extracted(shell, "--latest", "--timeline", one)["keys"] for one in (name, f"{name}.2")] == [1, 3]
+
+
+def test_retention_keeps_the_latest_point_restorable(tmp_path, shell):
+    options = (*FAST, "--keep", "50ms", "--base-interval", "1s")
+    with archiving(tmp_path / "archive", tmp_path, shell.environment, *options) as archiver:
+        earliest = archiver.catch_up()["earliest_time"]
+        shell("put", "key", "value")
+        archiver.wait_for(lambda status: status["earliest_time"] > earliest)
+        assert archiver.stop() == 0
+    code, error = shell.fails("archive", "extract", str(tmp_path / "archive"), str(tmp_path / "f"), "--time", earliest)
+    assert (code, "The nearest restorable point is" in error, (tmp_path / "f").exists()) == (1, True, False)
+    assert extracted(shell, "--latest")["keys"] == 1
+    shell("archive", "verify")
