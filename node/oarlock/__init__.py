@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     from oarlock.errors import Rejected as Rejected
     from oarlock.typed import Index as Index
     from oarlock.typed import Machine as Machine
+    from oarlock.typed import Page as Page
     from oarlock.typed import Table as Table
     from oarlock.typed import Value as Value
     from oarlock.typed import command as command
@@ -27,7 +28,7 @@ if TYPE_CHECKING:
 _PUBLIC = {
     **dict.fromkeys(("Error", "MachineError", "NotYet", "Rejected"), "oarlock.errors"),
     **dict.fromkeys(("Member", "problem"), "oarlock.embedded"),
-    **dict.fromkeys(("Index", "Machine", "Table", "Value", "command", "query"), "oarlock.typed"),
+    **dict.fromkeys(("Index", "Machine", "Page", "Table", "Value", "command", "query"), "oarlock.typed"),
 }
 
 __all__ = [
@@ -37,6 +38,7 @@ __all__ = [
     "MachineError",
     "Member",
     "NotYet",
+    "Page",
     "Rejected",
     "Table",
     "Value",

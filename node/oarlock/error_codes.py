@@ -82,6 +82,7 @@ CLIENT_ERRORS: Final = (
     ErrorCode(409, "rejected", "A [custom state machine](../guides/state-machines.md) rejected the call."),
     ErrorCode(409, "not_yet", "A command raised `NotYet`, and did not succeed within `wait_seconds`."),
     ErrorCode(409, "unique_violation", "A command would give two rows the same key in a unique index."),
+    ErrorCode(409, "invalid_page", "The cursor or the limit for a page of an index is not valid."),
     ErrorCode(409, "too_many_timers", "A command would exceed the limit on pending timers."),
     ErrorCode(409, "nothing_applied", "A snapshot was requested before any entry had been applied."),
     ErrorCode(

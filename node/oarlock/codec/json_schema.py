@@ -126,7 +126,9 @@ class Generator:
 
     def _definition(self, node: Node, mode: Mode) -> Schema:
         schema: Schema = {"title": node.name}
-        text = inspect.cleandoc(vars(node.classes[0]).get("__doc__") or "") if not isinstance(node, Union) else ""
+        # From Python 3.15 on, a dataclass without a docstring has a descriptor in its place.
+        docstring = None if isinstance(node, Union) else vars(node.classes[0]).get("__doc__")
+        text = inspect.cleandoc(docstring) if isinstance(docstring, str) else ""
         if text and not text.startswith((f"{node.classes[0].__name__}(", "An enumeration.", "dict()")):
             schema["description"] = text
         if isinstance(node, Union):

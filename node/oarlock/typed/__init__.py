@@ -9,6 +9,7 @@ from oarlock.typed.calls import command, query
 from oarlock.typed.command_context import Context
 from oarlock.typed.definition import Machine
 from oarlock.typed.indexes import Index
+from oarlock.typed.pages import Page
 from oarlock.typed.tables import Table, Value
 
-__all__ = ["Context", "Index", "Machine", "Table", "TypedMachine", "Value", "command", "query"]
+__all__ = ["Context", "Index", "Machine", "Page", "Table", "TypedMachine", "Value", "command", "query"]

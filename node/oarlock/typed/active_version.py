@@ -8,6 +8,7 @@ retryable error.
 
 from __future__ import annotations
 
+import decimal
 import json
 from collections.abc import Callable, Mapping
 from functools import partial
@@ -62,7 +63,8 @@ class ActiveVersion:
         self._unusable: dict[str | bytes, Callable[[], Exception]] = {}
         # The sorted names of the tables that this class cannot write to, because it lacks an active index function.
         self.restricted_tables: tuple[str, ...] = ()
-        self._sort_indexes(source)
+        with decimal.localcontext(cls._decimal_context):
+            self._sort_indexes(source)
 
     def _record_older_types(self, field: Field) -> None:
         """If this member's class has changed the types of a table or `Value`, records the types of the active version.

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import decimal
 import functools
 import inspect
 import typing
@@ -95,7 +96,8 @@ class Call:
     def run_query(self, state: Any, arguments: dict[str, Any]) -> Any:
         """Runs the query on a view of the state. Raises a storage error even if the query's code has caught it."""
         try:
-            return self.signature.run(state, arguments)
+            with decimal.localcontext(state._decimal_context):
+                return self.signature.run(state, arguments)
         finally:
             state._rows.raise_failure()
 

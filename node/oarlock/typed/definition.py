@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import decimal
 import sys
 from typing import Any, ClassVar, Self
 
@@ -36,6 +37,8 @@ class Machine:
     _queries: ClassVar[dict[str, Call]] = {}
     _guarded: ClassVar[dict[str, GuardedAttribute]] = {}
     _legacy_declarations: ClassVar[LegacyDeclarations] = LegacyDeclarations({}, {})
+    # `decimal` has a context for each thread. The code of the class runs in a copy of this one on every thread.
+    _decimal_context: ClassVar[decimal.Context] = decimal.DefaultContext
     _rows: Rows
     _index_buffer: IndexBuffer | None
 
@@ -46,6 +49,7 @@ class Machine:
             raise TypeError(f"{cls.__name__}: a Machine cannot define __init__; declare its state as tables and values")
         if not isinstance(cls.version, int) or cls.version < 1:
             raise TypeError(f"{cls.__name__}.version must be a positive integer, not {cls.version!r}")
+        cls._decimal_context = decimal.getcontext()  # It is not copied, because the module may configure it later.
         cls._own = own_declarations(cls, scope, in_mixin=False)
         cls._legacy_declarations = cls._legacy_declarations.extended(cls._own)
         layers = [

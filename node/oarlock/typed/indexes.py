@@ -9,13 +9,15 @@ from __future__ import annotations
 import copy
 import functools
 import json
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final, Generic, Self, TypeVar
 
 from oarlock.errors import Rejected
 from oarlock.typed import key_codec
 from oarlock.typed.errors import VersionNotActive
 from oarlock.typed.function_digest import analyze
+from oarlock.typed.pages import Page, decode_cursor, encode_cursor
 from oarlock.typed.rows.buffer import ABSENT, RAW, Rows
 from oarlock.typed.rows.source import Changes, table_of
 from oarlock.typed.tables import Prefix, TableField, keys_between, range_of
@@ -30,6 +32,10 @@ else:
 
 ENTRY_VALUE: Final = b"\xc0"
 MAX_ENTRY_BYTES: Final = 1970  # LMDB's limit is 1,978.
+# Finding changes that were made in place takes one check for each loaded row at each read of an index. After this many
+# checks in one command, a read checks only the rows that were accessed since the previous read or shortly before it.
+MAX_ROW_CHECKS: Final = 1_000_000
+RECENT_ACCESSES: Final = 16
 
 
 def prefix_of(name: str) -> bytes:
@@ -46,10 +52,9 @@ class Index(Generic[K, V]):
     code `unique_violation` if two rows have the same index key when the command ends.
 
     The methods of an index select rows by their index key, and return the keys and values of the table. Rows with the
-    same index key are ordered by their table key. When a command assigns a row, the index reflects the new value
-    immediately. When a command modifies a value in place, the index is updated only when the command ends. A new index,
-    or a change to the function, needs a higher `Machine.version`. For type checkers, you can annotate the attribute
-    with the table's types, as `Index[int, Job]`.
+    same index key are ordered by their table key. A command that reads an index sees its own changes, including the
+    values that it has modified in place. A new index, or a change to the function, needs a higher `Machine.version`.
+    For type checkers, you can annotate the attribute with the table's types, as `Index[int, Job]`.
     """
 
     def __init__(self, table: str, key: Callable[[V], object], *, unique: bool = False) -> None:
@@ -72,16 +77,44 @@ class Index(Generic[K, V]):
     ) -> Iterator[tuple[K, V]]:
         """Yields the table's `(key, value)` pairs in the order of the index. The arguments work as in `Table.items`.
 
-        `prefix`, `start` and `stop` refer to the index key. If the command changes a row's index key during the
-        iteration, the row can be yielded again at its new position.
+        `prefix`, `start` and `stop` refer to the index key. If the command assigns a row with a different index key
+        during the iteration, the row can be yielded again at its new position. A row that is modified in place is not
+        yielded again.
         """
-        field = self._field
-        low, high = range_of(field.prefix, prefix)
-        if start is not None:
-            low = max(low, field.prefix + key_codec.encode(start))
-        if stop is not None:
-            high = min(high, field.prefix + key_codec.encode(stop))
-        return self._rows_between(low, high, limit, reverse=reverse)
+        return self._rows_between(*self._range(prefix, start, stop), limit, reverse=reverse)
+
+    def page(
+        self,
+        *,
+        limit: int,
+        after: str | None = None,
+        matching: object = None,
+        prefix: Prefix | None = None,
+        start: object = None,
+        stop: object = None,
+        reverse: bool = False,
+    ) -> Page[K, V]:
+        """Returns up to `limit` rows, and a cursor. To get the next page, repeat the call with the cursor as `after`.
+
+        `matching` selects the rows with exactly this index key, unless it is None. The other arguments work as in
+        `items`. A cursor is a URL-safe string that names a position in the index. It works on every member, and stays
+        valid if its row is deleted. Raises `Rejected` with the code `invalid_page` if `limit` is less than 1, or if the
+        cursor is not from this index.
+        """
+        if limit < 1:
+            raise Rejected(f"the limit of a page must be at least 1, not {limit}", code="invalid_page")
+        field, (low, high) = self._field, self._range(prefix, start, stop)
+        if matching is not None:
+            exact = field.prefix + key_codec.encode(matching)
+            if len(exact) >= MAX_ENTRY_BYTES:
+                return Page([], None)
+            low, high = max(low, exact), min(high, exact + b"\xff")
+        if after is not None:
+            last = decode_cursor(field.prefix, after, MAX_ENTRY_BYTES)
+            low, high = (low, min(high, last)) if reverse else (max(low, last + b"\0"), high)
+        entries = list(_limited(self._buffer.scan(field, low, high, reverse=reverse), limit + 1))
+        cursor = encode_cursor(field.prefix, entries[limit - 1]) if len(entries) > limit else None
+        return Page([self._row(entry) for entry in entries[:limit]], cursor)
 
     def first(self, *, prefix: Prefix | None = None, start: object = None, stop: object = None) -> tuple[K, V] | None:
         """Returns the table's `(key, value)` pair with the lowest index key in the range, or None."""
@@ -125,21 +158,40 @@ class Index(Generic[K, V]):
         return (key for key, _ in self.items(reverse=True))
 
     def __len__(self) -> int:
+        self._buffer.refresh(self._field)
         return self._buffer.entries.length(self._field.prefix)
 
+    def _range(self, prefix: Prefix | None, start: object, stop: object) -> tuple[bytes, bytes]:
+        field = self._field
+        low, high = range_of(field.prefix, prefix)
+        if start is not None:
+            low = max(low, field.prefix + key_codec.encode(start))
+        if stop is not None:
+            high = min(high, field.prefix + key_codec.encode(stop))
+        return low, high
+
     def _rows_between(self, low: bytes, high: bytes, limit: int | None, *, reverse: bool) -> Iterator[tuple[K, V]]:
-        table = self._field.table
-        for entry in keys_between(self._buffer.entries, low, high, limit, reverse=reverse):
-            key = self._field.table_key(entry)
-            value = self._buffer.rows.get(table.prefix + key, table.codec)
-            if value is ABSENT:
-                raise self._field.mismatch()
-            yield table.decode_key(key), value
+        for entry in _limited(self._buffer.scan(self._field, low, high, reverse=reverse), limit):
+            yield self._row(entry)
+
+    def _row(self, entry: bytes) -> tuple[K, V]:
+        table, key = self._field.table, self._field.table_key(entry)
+        value = self._buffer.rows.get(table.prefix + key, table.codec)
+        if value is ABSENT:
+            raise self._field.mismatch()
+        return table.decode_key(key), value
 
     def _bound(self, field: IndexField, buffer: IndexBuffer) -> Self:
         bound = copy.copy(self)
         bound._field, bound._buffer = field, buffer
         return bound
+
+
+def _limited(entries: Iterator[bytes], limit: int | None) -> Iterator[bytes]:
+    count = 0
+    while (limit is None or count < limit) and (entry := next(entries, None)) is not None:
+        yield entry
+        count += 1
 
 
 class IndexField:
@@ -214,10 +266,78 @@ class IndexBuffer:
         self.rows, self._indexes, self._unusable = rows, indexes, unusable
         self.entries = rows.sibling()
         self._current: dict[bytes, list[bytes | None]] = {}  # the entries of each row that has been indexed again
+        self._accessed: list[bytes] = []
+        if rows.writable:
+            rows.accessed = self._accessed
+        self._positions: dict[IndexField, int] = {}  # the length of `_accessed` at the last read of each index
+        self._checked_keys: defaultdict[IndexField, dict[bytes, object]] = defaultdict(dict)  # index keys by row
+        self._moved: set[bytes] = set()  # the entries that resulted from a change in place
+        self._checks_left = MAX_ROW_CHECKS
 
     def check(self, index: IndexField) -> None:
         if index.name in self._unusable:
             raise self._unusable[index.name]()
+
+    def scan(self, index: IndexField, low: bytes, high: bytes, *, reverse: bool) -> Iterator[bytes]:
+        """Yields the entries from `low` up to, but not including, `high` that match the present value of their row."""
+        entries = keys_between(self.entries, low, high, None, reverse=reverse)
+        if not self.rows.writable or not index.table.codec.mutable:
+            yield from entries
+            return
+        self.refresh(index)
+        visited: set[bytes] = set()
+        for entry in entries:
+            row = index.table.prefix + index.table_key(entry)
+            if row in self.rows.cells:
+                self._check_rows(index, [row])
+                # A loop that moves each row forward in place must not meet those rows again.
+                if not self.entries.has(entry) or (row in visited and entry in self._moved):
+                    continue
+            visited.add(row)
+            yield entry
+
+    def refresh(self, index: IndexField) -> None:
+        """Updates the entries of the rows that the command has modified in place."""
+        if not self._accessed or not index.table.codec.mutable:
+            return
+        accessed = self._accessed[max(0, self._positions.get(index, 0) - RECENT_ACCESSES) :]
+        self._positions[index] = len(self._accessed)
+        rows = [row for row in dict.fromkeys(accessed) if row.startswith(index.table.prefix) and row in self.rows.cells]
+        if self._checks_left > 0:
+            self._checks_left -= len(self._checked_keys[index])
+            rows += self._checked_keys[index]
+        self._check_rows(index, rows)
+
+    def _check_rows(self, index: IndexField, rows: Iterable[bytes]) -> None:
+        cells, function, keys = self.rows.cells, index.declared._function, self._checked_keys[index]
+        for row in rows:
+            if (value := cells[row].value) is ABSENT:
+                continue
+            try:
+                if (key := function(value)) == keys.get(row, ABSENT):
+                    continue
+                entry = index.entry(row, value)
+            except Exception:  # The command may be halfway through a change. `finish` reports an error that remains.
+                keys[row] = ABSENT
+                continue
+            if entry is None or not self.entries.has(entry):
+                self._move(index, row, entry)
+            keys[row] = key
+
+    def _move(self, index: IndexField, row: bytes, entry: bytes | None) -> None:
+        indexes = self._indexes[index.table.prefix]
+        current, position = self._current.get(row) or self._stored(indexes, row), indexes.index(index)
+        if current[position] != entry:
+            self._replace(index, current[position], entry)
+            current[position], self._current[row] = entry, current
+            if entry is not None:
+                self._moved.add(entry)
+
+    def _replace(self, index: IndexField, before: bytes | None, after: bytes | None) -> None:
+        if before is not None:
+            self.entries.put(index.prefix, before, ABSENT, RAW)
+        if after is not None:
+            self.entries.put(index.prefix, after, ENTRY_VALUE, RAW)
 
     def update(self, table: bytes, row: bytes, value: Any) -> None:
         """Updates every index of `table` after the row with the key `row` has been set to `value`."""
@@ -231,11 +351,10 @@ class IndexBuffer:
             indexes, self._current.get(row) or self._stored(indexes, row), new, strict=True
         ):
             if before != after:
-                if before is not None:
-                    self.entries.put(index.prefix, before, ABSENT, RAW)
-                if after is not None:
-                    self.entries.put(index.prefix, after, ENTRY_VALUE, RAW)
+                self._replace(index, before, after)
+                self._checked_keys[index].pop(row, None)
         self._current[row] = new
+        self._accessed.append(row)
 
     def _stored(self, indexes: Sequence[IndexField], row: bytes) -> list[bytes | None]:
         data = self.rows.stored(row)

@@ -14,6 +14,7 @@ from typing import Any, Generic, TypeAlias, TypeVar, overload
 from oarlock.codec import Codec, exact_schema_of, schema_of
 from oarlock.codec.legacy.fallback import LegacyFallbackCodec
 from oarlock.typed import key_codec
+from oarlock.typed.key_prefixes import prefix_checker
 from oarlock.typed.rows.buffer import ABSENT, RowCodec, Rows
 from oarlock.typed.rows.source import end_of_table
 
@@ -134,7 +135,8 @@ class Table(MutableMapping[K, V]):
     ) -> Iterator[tuple[K, V]]:
         """Yields `(key, value)` pairs in ascending key order. Rows may be changed or deleted during the iteration.
 
-        * `prefix`: yields only the keys that start with this string, these bytes, or these tuple elements.
+        * `prefix`: yields only the keys that start with this string, these bytes, or these tuple elements. A
+          prefix of the wrong type raises `TypeError`.
         * `start`: the lowest key to include.
         * `stop`: the key at which to stop, which is not included.
         * `limit`: the maximum number of rows.
@@ -151,6 +153,8 @@ class Table(MutableMapping[K, V]):
         if rows.legacy and isinstance(prefix, tuple) and not key_codec.is_legacy(prefix):
             raise key_codec.legacy_error(prefix)
         low, high = range_of(field.prefix, prefix)
+        if prefix is not None and not rows.legacy:  # A replayed call must give the same result as in release 0.2.0.
+            field.check_prefix(prefix)
         if start is not None:
             low = max(low, self._key(start))
         if stop is not None:
@@ -289,6 +293,7 @@ class TableField(Field):
     def __init__(self, name: str, declared: Any, *, in_mixin: bool = False) -> None:
         key_type, value_type = typing.get_args(declared) or (Any, Any)
         self._fits = key_codec.checker(key_type)
+        self._prefix_fits = prefix_checker(key_type)
         super().__init__(name, value_type, in_mixin=in_mixin)
         self.schema = json.dumps({"keys": json.loads(schema_of(key_type)), "values": json.loads(self.codec.schema)})
         keys, values = json.loads(exact_schema_of(key_type)), json.loads(exact_schema_of(value_type))
@@ -303,9 +308,7 @@ class TableField(Field):
         into its stored result. If `legacy` is True, the messages must therefore keep the wording of release 0.2.0.
         """
         if not self._fits(key):
-            type_name = type(key).__name__
-            if type(key) is tuple and not legacy:
-                type_name = f"tuple[{', '.join(type(element).__name__ for element in key) or '()'}]"
+            type_name = type(key).__name__ if legacy else _type_name(key)
             raise TypeError(f"{self.name} has keys of type {format_type(self._key_type)}, not {type_name}")
         if legacy and not key_codec.is_legacy(key):
             raise key_codec.legacy_error(key)
@@ -315,6 +318,16 @@ class TableField(Field):
                 f"a key of {self.name} has at most {key_codec.MAX_BYTES - len(self.prefix)} bytes"
             )
         return row_key
+
+    def check_prefix(self, prefix: Prefix) -> None:
+        """Raises TypeError if no key of the declared type can start with a prefix of this type."""
+        if not self._prefix_fits(prefix):
+            needs_tuple = self._prefix_fits((prefix,))
+            remedy = "pass a tuple, as in prefix=(value,)" if needs_tuple else "pass the leading part of a key"
+            raise TypeError(
+                f"{self.name} has keys of type {format_type(self._key_type)}, which cannot start with a prefix of type"
+                f" {_type_name(prefix)}; {remedy}"
+            )
 
     def key_fits(self, row: bytes, schema: str) -> bool:
         """Returns True if an older version of the class can decode the LMDB key `row`.
@@ -350,6 +363,12 @@ class ValueField(Field):
         value: Value[Any] = Value(None)
         value._field, value._rows = self, rows
         return value
+
+
+def _type_name(key: object) -> str:
+    if type(key) is tuple:
+        return f"tuple[{', '.join(type(element).__name__ for element in key) or '()'}]"
+    return type(key).__name__
 
 
 def format_type(declared: Any) -> str:

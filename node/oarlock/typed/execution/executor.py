@@ -9,6 +9,7 @@ discards all changes that it holds in memory, and continues from the applied sta
 
 from __future__ import annotations
 
+import decimal
 import itertools
 from collections import deque
 from typing import Final, NamedTuple
@@ -158,6 +159,10 @@ class TypedExecutor:
         )
 
     def run(self, reader: ThreadReader, assignment: Assignment) -> Round:
+        with decimal.localcontext(self._machine.cls._decimal_context):  # Migrations and index functions need it too.
+            return self._run_round(reader, assignment)
+
+    def _run_round(self, reader: ThreadReader, assignment: Assignment) -> Round:
         assert self._base is not None, "settle comes first"
         machine, stored = self._machine, RoundRows(reader.trees, reader.lock)
         active = machine.active_versions.for_version(self._base.version, self._schema, stored)

@@ -6,6 +6,7 @@
 
 from __future__ import annotations
 
+import decimal
 from collections.abc import Callable
 from typing import Any
 
@@ -49,7 +50,8 @@ def invoke(
 ) -> Outcome:
     rows = Rows(source, writable=True)
     try:
-        body, changes = _run(active, rows, call, arguments, context)
+        with decimal.localcontext(active.cls._decimal_context):
+            body, changes = _run(active, rows, call, arguments, context)
         if keyed and len(body) > KEPT_RESULT_BYTES:
             reason = f"the result of a command with an idempotency key can have at most {KEPT_RESULT_BYTES >> 10} KiB"
             raise Rejected(reason, code="result_too_large")

@@ -69,6 +69,7 @@ class Rows:
         "_added",
         "_length_changes",
         "_owner",
+        "accessed",
         "cells",
         "closed_reason",
         "failure",
@@ -87,6 +88,8 @@ class Rows:
         # This callback receives the table, the key and the new value of each assignment.
         self.on_assign: Callable[[bytes, bytes, Any], None] | None = None
         self.cells: dict[bytes, Cell] = {}
+        # If this is a list, `get` appends the key of each row whose value the command could then modify in place.
+        self.accessed: list[bytes] | None = None
         self._added: AddedKeys | None = None
         self._length_changes: dict[bytes, int] = {}  # the command's change to the row count of each table
         self._owner: Rows | None = None
@@ -109,6 +112,8 @@ class Rows:
 
         If the row does not exist, decodes and returns `default`. If `default` is None too, returns ABSENT.
         """
+        if self.accessed is not None and codec.mutable:
+            self.accessed.append(key)
         cell = self.cells.get(key)
         if cell is not None:
             return cell.value
