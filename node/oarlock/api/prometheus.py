@@ -72,7 +72,7 @@ def _read_values(scrape: Scrape) -> Iterator[tuple[Metric[Any], object]]:
     for cls, instance_of in COUNTER_CLASSES.items():
         yield from ((metric, getattr(instance_of(scrape), name)) for name, _, metric in exported_fields(cls))
     if isinstance(scrape.node.machine, TypedMachine):
-        machine_scrape = MachineScrape(scrape.node.machine, scrape.driver)
+        machine_scrape = MachineScrape(scrape.node.machine, scrape.driver, scrape.status)
         yield from ((metric, metric.read(machine_scrape)) for metric in MACHINE_METRICS)
     if scrape.node.settings.etcd_metrics:
         yield from ((metric, _read(metric, scrape)) for metric in ETCD_METRICS)

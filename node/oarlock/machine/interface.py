@@ -226,6 +226,9 @@ class StateMachine(Inspector, Protocol):
     def declaration(self, version: int) -> bytes:
         """Returns the content of the log entry that activates `version` of a custom state machine's class."""
 
+    def restricted_tables(self, trees: Trees) -> tuple[str, ...]:
+        """Returns the tables on which this member, as the leader, may reject writes until its class is active."""
+
     def dry_run_migration(self, trees: Trees, time_ms: int) -> Iterator[None]:
         """Performs a dry run of the migration of a custom state machine to `class_version`, and writes nothing.
 
@@ -285,6 +288,9 @@ class WithoutVersions:
 
     def declaration(self, version: int) -> bytes:
         raise AssertionError("this state machine has no class version to declare")
+
+    def restricted_tables(self, trees: Trees) -> tuple[str, ...]:
+        return ()
 
     def dry_run_migration(self, trees: Trees, time_ms: int) -> Iterator[None]:
         raise AssertionError("this state machine has no class version to migrate to")

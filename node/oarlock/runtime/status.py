@@ -12,6 +12,7 @@ from oarlock.raft.core import Core
 from oarlock.raft.state import Role
 from oarlock.raft.types import NodeId, PlacedConfiguration, SnapshotMeta
 from oarlock.runtime.driver import Driver
+from oarlock.runtime.errors import DamagedState
 from oarlock.runtime.node_state import NodeState, Participation
 from oarlock.runtime.startup.log_summary import LogSummary
 from oarlock.storage.quarantine import Quarantine
@@ -100,6 +101,7 @@ class NodeStatus:
     held_cluster_version: int = 0
     member_class_version: int = 0
     held_class_version: int = 0
+    restricted_tables: tuple[str, ...] = ()
 
 
 def status_of(node: NodeState) -> NodeStatus:
@@ -175,11 +177,22 @@ def status_of(node: NodeState) -> NodeStatus:
         held_cluster_version=node.machine.version if driver is not None and driver.replica.version_holders else 0,
         member_class_version=node.machine.class_version,
         held_class_version=node.machine.class_version if driver and driver.replica.class_version_holders else 0,
+        restricted_tables=_restricted_tables(driver),
         pending_class_version=driver.replica.pending_class_version if driver is not None else 0,
         class_version_failure=(node.machine.activation_failure or None)
         if environment is not None and environment.class_version < node.machine.class_version
         else None,
     )
+
+
+def _restricted_tables(driver: Driver | None) -> tuple[str, ...]:
+    if driver is None or driver.halted or not 0 < driver.environment.class_version < driver.machine.class_version:
+        return ()
+    try:
+        with driver.environment.reader() as trees:
+            return driver.machine.restricted_tables(trees)
+    except DamagedState:  # The status must stay available, because it reports the damage.
+        return ()
 
 
 def _latest_configuration(core: Core | None, summary: LogSummary | None) -> tuple[PlacedConfiguration | None, bool]:

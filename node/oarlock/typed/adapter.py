@@ -76,6 +76,11 @@ class TypedMachine(RuntimeState):
         if active_version := metadata.read_metadata(trees).version:
             check_version(self.cls, active_version, metadata.read_schema(trees))
 
+    def restricted_tables(self, trees: Trees) -> tuple[str, ...]:
+        """Returns the tables on which this member, as the leader, may reject writes until its class is active."""
+        active = self.active_version(trees)
+        return active.restricted_tables if active.is_older else ()
+
     def dry_run_migration(self, trees: Trees, time_ms: int) -> Iterator[None]:
         """Tests the migration to `class_version` without writing its changes. It is used only before cluster version 3.
 

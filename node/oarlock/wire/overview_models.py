@@ -10,6 +10,8 @@ from typing import Literal
 
 from pydantic import BaseModel, ConfigDict
 
+from oarlock.wire.machine_summary import MachineSummary
+
 Level = Literal["healthy", "warning", "critical"]
 Severity = Literal["notice", "warning", "critical"]
 
@@ -60,6 +62,13 @@ class OverviewMember(_Response):
     apply_lag: int | None = None  # The number of entries up to `commit_index` that the member has not applied.
     free_bytes: int | None = None
     certificate_expires_ms: int | None = None
+    class_version: int | None = None  # The version of the state machine class that the member runs.
+
+
+class OverviewMachine(MachineSummary):
+    """The status of a custom state machine. `text` describes the other fields in sentences."""
+
+    text: str
 
 
 class OverviewEvent(_Response):
@@ -95,3 +104,4 @@ class OverviewResponse(_Response):
     members: list[OverviewMember]  # Sorted by name.
     events: list[OverviewEvent]  # The newest event is first.
     samples: list[OverviewSample]  # The oldest sample is first.
+    machine: OverviewMachine | None = None  # None for the key-value store.

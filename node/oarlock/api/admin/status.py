@@ -105,6 +105,7 @@ def status_response(
         held_cluster_version=status.held_cluster_version,
         member_class_version=status.member_class_version,
         held_class_version=status.held_class_version,
+        restricted_tables=list(status.restricted_tables),
         pending_class_version=status.pending_class_version,
         access_rights=status.access_rights,
         frozen_by=status.frozen_by,

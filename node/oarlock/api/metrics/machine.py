@@ -14,17 +14,20 @@ from oarlock.api.metrics.scrape import NO_SERIES
 from oarlock.metric_declarations import Metric
 from oarlock.runtime.driver import Driver
 from oarlock.runtime.errors import DamagedState
+from oarlock.runtime.status import NodeStatus
 from oarlock.typed import TypedMachine
 from oarlock.typed.rows.source import end_of_table
 from oarlock.typed.rows.stored import StoredRows
 from oarlock.typed.timers import TIMERS, due_ms_of
+from oarlock.wire.admin_models import Role
 
 
 class MachineScrape:
     """The sources of one scrape. The metrics of the applied state have no series while that state is unavailable."""
 
-    def __init__(self, machine: TypedMachine, driver: Driver | None) -> None:
-        self.machine, self.driver = machine, driver
+    def __init__(self, machine: TypedMachine, driver: Driver | None, status: NodeStatus) -> None:
+        self.machine, self.driver, self.status = machine, driver, status
+        self.is_leader = status.role == Role.LEADER
         self.timings = machine.times.copy()
         self.timers: object = NO_SERIES
         self.timer_lag_seconds: object = NO_SERIES
@@ -125,6 +128,42 @@ MACHINE_METRICS: Sequence[Metric[MachineScrape]] = (
         unit="entries",
         labels=("index",),
         read=lambda scrape: scrape.index_entries,
+    ),
+    Metric(
+        "oarlock_machine_class_version",
+        "gauge",
+        "Version of the class that the member runs.",
+        unit="version",
+        read=lambda scrape: scrape.status.member_class_version,
+    ),
+    Metric(
+        "oarlock_machine_active_class_version",
+        "gauge",
+        "Active version of the class, or 0 if the member does not know one yet.",
+        unit="version",
+        read=lambda scrape: scrape.status.class_version,
+    ),
+    Metric(
+        "oarlock_machine_held_class_version",
+        "gauge",
+        "Version of the member's class if `--hold-class-version` holds back its activation, and otherwise 0.",
+        unit="version",
+        read=lambda scrape: scrape.status.held_class_version,
+    ),
+    Metric(
+        "oarlock_machine_restricted_tables",
+        "gauge",
+        "Number of tables on which the leader may reject writes, because its class changes or removes an index of the "
+        "active version. Other members report 0.",
+        unit="tables",
+        read=lambda scrape: len(scrape.status.restricted_tables) if scrape.is_leader else 0,
+    ),
+    Metric(
+        "oarlock_machine_activation_failing",
+        "gauge",
+        "1 if the member is the leader and its last attempt to activate its class version failed, and otherwise 0.",
+        unit="0 or 1",
+        read=lambda scrape: int(scrape.is_leader and bool(scrape.status.class_version_failure)),
     ),
     Metric(
         "oarlock_machine_activation_failures_total",

@@ -10,6 +10,7 @@ from datetime import datetime
 from functools import cached_property
 
 from oarlock.wire.admin_models import ConfigurationModel, PeerModel, Role, State, StatusResponse
+from oarlock.wire.machine_summary import MachineSummary, summarize_machine
 
 VOTING_STATES = (State.PARTICIPATING, State.ISOLATED, State.LAGGING)
 
@@ -50,6 +51,10 @@ class Observation:
     def statuses(self) -> dict[str, StatusResponse]:
         """The statuses of the members that responded, by node ID."""
         return {report.id: report.current for report in self.reports if report.current is not None}
+
+    @cached_property
+    def machine(self) -> MachineSummary | None:
+        return summarize_machine(self.statuses.values())
 
     @property
     def configuration(self) -> ConfigurationModel:

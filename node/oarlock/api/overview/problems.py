@@ -11,6 +11,7 @@ from typing import Final
 from oarlock.api.overview.observation import MemberReport, Observation, apply_lag, certificate_expiry_ms, name_of
 from oarlock.api.overview.wording import format_duration, sentence
 from oarlock.wire.admin_models import State, StatusResponse
+from oarlock.wire.machine_summary import describe_failed_timers, describe_restriction
 from oarlock.wire.overview_models import OverviewEvent, OverviewProblem, OverviewSample, Severity
 
 LAG_ENTRIES: Final = 1000
@@ -36,6 +37,10 @@ RUNBOOK_SECTIONS: Final = {
     "snapshot_failing": "OarlockSnapshotFailing",
     "status_unavailable": "OarlockMemberDown",
     "quorum_at_risk": "OarlockQuorumAtRisk",
+    "migration_failed": "OarlockMigrationFailed",
+    "tables_restricted": "OarlockTablesRestricted",
+    "timers_failed": "OarlockTimersFailed",
+    "activation_held": "OarlockActivationHeld",
     "slow_commits": "OarlockCommitLag",
     "leader_changes": "OarlockLeaderChanges",
 }
@@ -58,6 +63,7 @@ def find_problems(
 ) -> list[OverviewProblem]:
     """Returns the problems, with the most severe problem first."""
     problems = [*_quorum_problems(observation), *_notices(observation.time_ms, events, samples)]
+    problems += _machine_problems(observation)
     for report in observation.reports:
         if (status := report.current) is None:
             problems.append(_missing_status(observation, report))
@@ -91,6 +97,25 @@ def _quorum_problems(observation: Observation) -> Iterator[OverviewProblem]:
     ):
         detail = "Do not restart or update members until the unavailable voters are back."
         yield _problem("quorum_at_risk", "warning", None, "One more failure would stop the cluster", detail)
+
+
+def _machine_problems(observation: Observation) -> Iterator[OverviewProblem]:
+    machine, leader = observation.machine, observation.leader_status
+    if machine is None:
+        return
+    active = f"Class version {machine.active_version} stays active, and calls that need the new version are rejected."
+    if leader is not None and machine.migration_failed:
+        detail = f"{active} The log event migration_failed on {leader.name} has the cause."
+        yield _problem("migration_failed", "warning", None, "The migration to the new class version has failed", detail)
+    if leader is not None and leader.restricted_tables:
+        summary = f"The leader may reject writes to {', '.join(leader.restricted_tables)}"
+        yield _problem("tables_restricted", "warning", None, summary, describe_restriction(leader.restricted_tables))
+    if machine.failed_timers:
+        detail = "A failed timer is kept until an administrator retries or discards it."
+        yield _problem("timers_failed", "warning", None, describe_failed_timers(machine.failed_timers), detail)
+    if machine.held_version:
+        summary = f"The activation of class version {machine.held_version} is held"
+        yield _problem("activation_held", "notice", None, summary, active)
 
 
 def _notices(

@@ -8,9 +8,11 @@ from oarlock.api.overview.observation import VOTING_STATES, MemberReport, Observ
 from oarlock.api.overview.problems import find_problems
 from oarlock.api.overview.verdict import verdict_of
 from oarlock.wire.admin_models import Role, State
+from oarlock.wire.machine_summary import describe_machine
 from oarlock.wire.overview_models import (
     Level,
     OverviewEvent,
+    OverviewMachine,
     OverviewMember,
     OverviewProblem,
     OverviewResponse,
@@ -22,7 +24,7 @@ def overview_response(
     observation: Observation, events: list[OverviewEvent], samples: list[OverviewSample]
 ) -> OverviewResponse:
     problems = find_problems(observation, events, samples)
-    leaderless = observation.leaderless_seconds
+    leaderless, machine = observation.leaderless_seconds, observation.machine
     return OverviewResponse(
         time_ms=observation.time_ms,
         seen_by=observation.own.node_id,
@@ -38,6 +40,7 @@ def overview_response(
         ],
         events=events,
         samples=samples,
+        machine=OverviewMachine(**machine.model_dump(), text=describe_machine(machine)) if machine else None,
     )
 
 
@@ -61,6 +64,7 @@ def _member(observation: Observation, report: MemberReport, problems: Sequence[O
         apply_lag=apply_lag(status) if status else None,
         free_bytes=status.storage.free_bytes if status else None,
         certificate_expires_ms=certificate_expiry_ms(status) if status else None,
+        class_version=(status.member_class_version or None) if status else None,
     )
 
 

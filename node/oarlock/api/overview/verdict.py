@@ -19,9 +19,9 @@ def verdict_of(observation: Observation, problems: Sequence[OverviewProblem]) ->
     The verdict's `level` is `critical` only if the cluster cannot accept writes, if its members may return different
     data, or if the cluster's status is unknown.
     """
-    level, text = _assess(
-        observation, [problem for problem in problems if problem.severity != "notice" and problem.member is not None]
-    )
+    # The verdict describes the quorum itself, so it does not repeat that problem.
+    relevant = [problem for problem in problems if problem.severity != "notice" and problem.code != "quorum_at_risk"]
+    level, text = _assess(observation, relevant)
     return Verdict(
         level=level, text=text, tolerated_failures=max(0, observation.spare_voters) if observation.leader else 0
     )

@@ -42,6 +42,7 @@ from oarlock.wire.admin_models import (
     StatusResponse,
     TransferResponse,
 )
+from oarlock.wire.machine_summary import describe_machine, summarize_machine
 
 app = typer.Typer(help="Show and change the members of a cluster.", no_args_is_help=True)
 
@@ -95,6 +96,9 @@ def status(
 ) -> None:
     """Show the state, role, term and log position of every member. This works without a leader.
 
+    For a custom state machine, the column CLASS shows the version of each member's class. A note shows the active
+    version, a held or failed activation, and the number of failed timers.
+
     Example:
 
       oarlock member status --token-file token
@@ -110,18 +114,24 @@ def status(
         print_result(json.dumps(statuses, separators=(",", ":")))
         return
     header = ("PEER URL", "ID", "STATE", "ROLE", "TERM", "COMMIT", "APPLIED", "REVISION", "VERSION")
-    print_result(
-        table([header, *((without_credentials(url), *_status_cells(reply)) for url, reply in replies.items())])
-    )
+    rows: list[Sequence[object]] = [
+        header,
+        *((without_credentials(url), *_status_cells(reply)) for url, reply in replies.items()),
+    ]
+    classes = [reply.member_class_version if isinstance(reply, StatusResponse) else 0 for reply in replies.values()]
+    if any(classes):
+        rows = [(*row, cell or "") for row, cell in zip(rows, ["CLASS", *classes], strict=True)]
+    print_result(table(rows))
+    responses = [reply for reply in replies.values() if isinstance(reply, StatusResponse)]
+    if (machine := summarize_machine(responses)) is not None:
+        print_note(describe_machine(machine))
     for url, reply in replies.items():
         if isinstance(reply, CallError):
             print_note(str(reply))
         else:
             for remark in _remarks(reply):
                 print_note(f"{url}: {remark}")
-    for warning in _disagreements(
-        [member_status for member_status in replies.values() if isinstance(member_status, StatusResponse)]
-    ):
+    for warning in _disagreements(responses):
         print_note(f"warning: {warning}")
 
 
@@ -155,6 +165,8 @@ def _missing_scope(node_id: str, scope: str) -> str:
 
 def _remarks(status: StatusResponse) -> list[str]:
     remarks = [status.reason] if status.reason else []
+    if status.class_version_failure:
+        remarks.append(status.class_version_failure)
     if status.copied_from is not None and status.state is not State.COPIED:
         remarks.append(f"its data directory is a copy from {status.copied_from}")
     if status.duplicates:

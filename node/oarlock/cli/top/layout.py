@@ -22,7 +22,7 @@ SAMPLES_SHOWN: Final = 40
 _BARS: Final = "▁▂▃▄▅▆▇█"
 _COLUMNS: Final = ("MEMBER", "ROLE", "STATE", "VERSION", "TERM", "COMMIT LAG", "APPLY LAG", "DISK FREE", "CERT", "AGE")
 # A narrow terminal omits columns in this order.
-_OPTIONAL_COLUMNS: Final = ("CERT", "VERSION", "TERM", "DISK FREE", "APPLY LAG", "COMMIT LAG", "AGE")
+_OPTIONAL_COLUMNS: Final = ("CERT", "VERSION", "TERM", "DISK FREE", "APPLY LAG", "COMMIT LAG", "CLASS", "AGE")
 _CHART_LABEL_WIDTH: Final = 28  # the title and the latest value
 _CHARTS: Final[tuple[tuple[str, str, Callable[[OverviewSample], float | None]], ...]] = (
     ("Write rate", "/s", lambda sample: sample.writes_per_second),
@@ -50,6 +50,8 @@ def _lines(overview: OverviewResponse, *, charts: bool, width: int) -> Iterator[
     yield Line(overview.verdict.text, overview.verdict.level)
     seen_by = names.get(overview.seen_by, overview.seen_by)
     yield Line(f"Cluster {overview.cluster_id or '-'}, as seen by {seen_by} at {format_time(overview.time_ms)}")
+    if overview.machine is not None:
+        yield Line(overview.machine.text)
     yield Line("")
     heading, *rows = _member_table(overview, width)
     yield Line(heading, "heading")
@@ -78,6 +80,9 @@ def _lines(overview: OverviewResponse, *, charts: bool, width: int) -> Iterator[
 
 def _member_table(overview: OverviewResponse, width: int) -> list[str]:
     rows: list[Sequence[object]] = [_COLUMNS, *(_row(member, overview.time_ms) for member in overview.members)]
+    if overview.machine is not None:
+        cells = ["CLASS", *(member.class_version or "-" for member in overview.members)]
+        rows = [[*row, cell] for row, cell in zip(rows, cells, strict=True)]
     return fitted_table(rows, _OPTIONAL_COLUMNS, width)
 
 

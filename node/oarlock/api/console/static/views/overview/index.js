@@ -3,6 +3,7 @@
 import { h, update } from "../../lib/dom.js";
 import { charts } from "./charts.js";
 import { followOverview } from "./feed.js";
+import { machineSummary } from "./machine.js";
 import { memberTable } from "./members.js";
 import { problemList } from "./problems.js";
 import { runbookDialog } from "./runbook.js";
@@ -22,9 +23,10 @@ export function mount(root, { signal, params, onNavigate }) {
   const cluster = h("span", { class: "muted overview-cluster" });
   const verdict = verdictBanner();
   const runbook = runbookDialog(signal);
-  const parts = [problemList(), memberTable(), timeline(), charts()];
-  const [problems, members, ...history] = parts.map((part) => part.element);
-  const details = h("div", { class: "stack", hidden: true }, problems, members, h("div", { class: "grid" }, history));
+  const parts = [problemList(), machineSummary(), memberTable(), timeline(), charts()];
+  const [problems, machine, members, ...history] = parts.map((part) => part.element);
+  const grid = h("div", { class: "grid" }, history);
+  const details = h("div", { class: "stack", hidden: true }, problems, machine, members, grid);
   root.append(
     h("div", { class: "toolbar" }, h("h1", {}, "Overview"), cluster),
     ...verdict.elements,

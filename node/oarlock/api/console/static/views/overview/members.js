@@ -48,7 +48,7 @@ function cellsOf(member, overview) {
     ],
     member.role === "leader" ? badge("info", role) : role,
     badge(TONES[member.health], member.state),
-    member.version ?? UNKNOWN,
+    member.class_version ? `${member.version}, class ${member.class_version}` : (member.version ?? UNKNOWN),
     known(member.term, formatNumber),
     known(member.commit_lag, formatNumber),
     known(member.apply_lag, formatNumber),

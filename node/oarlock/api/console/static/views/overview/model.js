@@ -16,6 +16,7 @@
  * @property {Member[]} members
  * @property {TimelineEvent[]} events
  * @property {Sample[]} samples
+ * @property {{text: string} | null} [machine]
  */
 
 /**
@@ -46,6 +47,7 @@
  * @property {number | null} apply_lag
  * @property {number | null} free_bytes
  * @property {number | null} certificate_expires_ms
+ * @property {number | null} [class_version]
  */
 
 /** @typedef {{time_ms: number, kind: string, text: string}} TimelineEvent */

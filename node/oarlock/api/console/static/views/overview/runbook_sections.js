@@ -109,9 +109,21 @@ export const SECTIONS = {
   ]},
   oarlockmigrationfailed: {title: "OarlockMigrationFailed", blocks: [
     {"paragraph": ["Every member runs a new version of the custom state machine, but the leader cannot activate that version. The data is unchanged. Commands that need the new version fail with status 503."]},
-    {"paragraph": [{"strong": "Diagnose:"}, " The ", {"code": "Stalled"}, " condition names the leader's Pod. Its log event ", {"code": "migration_failed"}, " has the traceback."]},
+    {"paragraph": [{"strong": "Diagnose:"}, " The ", {"code": "Stalled"}, " condition names the leader's Pod. Without Kubernetes, run ", {"code": "oarlock member status"}, ". The leader's log event ", {"code": "migration_failed"}, " has the traceback. To reproduce the failure and test a correction, run ", {"link": "oarlock machine check", "target": "guides/state-machine-upgrades.md#check-a-release-against-a-backup"}, " on a backup."]},
     {"code": "kubectl describe raft/NAME\nkubectl logs POD --since=10m"},
     {"paragraph": [{"strong": "Fix:"}, " Deploy an image with a ", {"link": "corrected migration", "target": "guides/state-machine-upgrades.md"}, ", or return to the previous image. Returning is safe because the new version was never active."]},
+  ]},
+  oarlocktablesrestricted: {title: "OarlockTablesRestricted", blocks: [
+    {"paragraph": ["The leader runs a class version that is not active, and that changes or removes an index. The leader cannot maintain the active version's index, so commands that write to the indexed table may fail with status 503."]},
+    {"paragraph": [{"strong": "Diagnose:"}, " The status names the tables, and shows whether the activation is held, has failed, or is waiting for a member with the older class. Without Kubernetes, run ", {"code": "oarlock member status"}, "."]},
+    {"code": "kubectl raft status NAME"},
+    {"paragraph": [{"strong": "Fix:"}, " Finish the rollout and remove any ", {"link": "hold", "target": "guides/state-machine-upgrades.md#hold-the-activation"}, ", or return to the previous class. If a member still runs the active version, you can also transfer leadership to that member."]},
+  ]},
+  oarlockactivationheld: {title: "OarlockActivationHeld", blocks: [
+    {"paragraph": ["A member ", {"link": "holds back", "target": "guides/state-machine-upgrades.md#hold-the-activation"}, " a new version of the custom state machine. The migration has not run, and calls that need the new version fail with status 503."]},
+    {"paragraph": [{"strong": "Diagnose:"}, " The leader's status names the members that hold the version. Without Kubernetes, run ", {"code": "oarlock member status"}, "."]},
+    {"code": "kubectl raft status NAME"},
+    {"paragraph": [{"strong": "Fix:"}, " To activate the version, which is final, remove ", {"code": "spec.holdClassVersion"}, " or ", {"code": "--hold-class-version"}, ". To abandon the release, deploy the previous class. If the trial should continue, silence the alert."]},
   ]},
   oarlockclusterdegraded: {title: "OarlockClusterDegraded", blocks: [
     {"paragraph": ["The cluster tolerates fewer failures than it should, or a part of its spec is not met. For example, most voters may run on one Node."]},
