@@ -138,3 +138,23 @@ async def test_markup_in_the_overview_stays_text(console: Console, store: Served
     await expect(verdict(page)).to_contain_text(MARKUP)
     await expect(page.get_by_role("link", name="Runbook")).to_have_attribute("href", re.compile(r"^#/overview\?"))
     await expect(page.get_by_role("main").locator("img, b")).to_have_count(0)
+
+
+async def test_the_overview_shows_class_versions_and_a_failed_migration(
+    console: Console, tmp_path: pathlib.Path
+) -> None:
+    console.allow_disconnects()
+    console.allow_statuses(503)
+    releases = pathlib.Path(__file__).parents[1] / "integration/support/releases_machine.py"
+    async with serve(tmp_path, "a", options=["--machine", f"{releases}:V1"]) as served:
+        member = served.cluster.members["a"]
+        page = await console.open(member.client_url)
+        summary = page.get_by_role("region", name="State machine")
+        await expect(summary).to_contain_text("Class version 1 is active.")
+        member.kill()
+        member.options = ["--machine", f"{releases}:RAISES"]
+        member.start()
+        await expect(summary).to_contain_text("The migration to version 2 has failed.")
+        await expect(verdict(page)).to_contain_text("Degraded: The migration")
+        await expect(row(page, "a")).to_contain_text("class 2")
+        await console.check_accessibility()

@@ -31,6 +31,7 @@ COMMANDS = {  # Maps each command or command group to a module, and to the name 
     "top": ("top", "top"),
     "cluster": ("cluster", "app"),
     "member": ("member", "app"),
+    "machine": ("machine", "app"),
     "snapshot": ("snapshot", "app"),
     "archive": ("archive", "app"),
 }

@@ -121,6 +121,7 @@ PLACES = [
     *("cluster bootstrap --cluster-id {}", "cluster bootstrap --request-id {}", "cluster bootstrap --from {}"),
     *("cluster recover --gone {}", "snapshot save {}/absent/file", "snapshot inspect {}"),
     *("snapshot export {} -", "snapshot export - {}/absent/file", "top -e {}", "top --token {}"),
+    *("machine check /absent/file --machine {}", "machine check {} --machine oarlock:Machine"),
     *("top --callers -e {}", "top --callers --seconds {}"),
     *("snapshot salvage {} /absent/file", "member defragment {}"),
 ]

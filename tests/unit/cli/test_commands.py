@@ -24,6 +24,7 @@ from oarlock.tls import Mode
 WANTED = {
     "serve",
     "dev",
+    "machine check",
     "top",
     "usage",
     "history",

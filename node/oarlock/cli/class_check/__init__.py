@@ -1,0 +1,1 @@
+"""Checks a state machine class against a backup, for `oarlock machine check`."""
