@@ -73,7 +73,7 @@ def true_condition(matchers: str, *labels: str) -> str:
 # These reasons of the condition Degraded have their own alerts, or are a normal part of a long operation.
 COVERED_REASONS = (
     "NoLeader|MembersUnhealthy|StatesDiffer|DuplicateMember|CertificateExpires|SnapshotFailed|RolledBack"
-    "|MigrationFailed|StorageClassDiffers|StateDamaged"
+    "|MigrationFailed|StorageClassDiffers|StateDamaged|TablesRestricted|TimersFailed"
 )
 APPLY_LAG = bridged(by_member, "oarlock_raft_apply_lag_entries")
 FREE_BYTES = bridged(by_member, "oarlock_storage_free_bytes")
@@ -89,6 +89,12 @@ SNAPSHOT_FAILING = f"""\
 {by_member("max", "increase(oarlock_snapshot_failures_total[5m])")} > 0
 # A new Pod's failures can precede its first scrape.
 or {by_member("max", "oarlock_snapshot_failures_total unless oarlock_snapshot_failures_total offset 5m")} > 0"""
+
+MIGRATION_FAILED = f"""\
+{true_condition('kind="RaftCluster",type="Stalled",reason="MigrationFailed"')}
+# The leader reports the same failure without an operator. The labels are equal, so only one alert fires.
+or label_replace({bridged(by_cluster, "oarlock_machine_activation_failing")} > 0,
+  "reason", "MigrationFailed", "", "")"""
 
 NO_LEADER = f"""\
 # Members are running but have no contact with a leader. Members with an empty disk (term 0) do not expect a leader.
@@ -269,9 +275,25 @@ ALERTS = (
         "OarlockMigrationFailed",
         "warning",
         5,
-        true_condition('kind="RaftCluster",type="Stalled",reason="MigrationFailed"'),
+        MIGRATION_FAILED,
         f"Cluster {CLUSTER} cannot activate the new version of its state machine, so new commands are rejected.",
-        "The migration of a RaftCluster's custom state machine keeps failing.",
+        "The migration of a custom state machine keeps failing.",
+    ),
+    Alert(
+        "OarlockTablesRestricted",
+        "warning",
+        5,
+        f"{bridged(by_cluster, 'oarlock_machine_restricted_tables')} > 0",
+        f"The leader of cluster {CLUSTER} may reject writes to some tables until its class version is active.",
+        "The leader runs a class version that is not active, and that changes or removes an index.",
+    ),
+    Alert(
+        "OarlockActivationHeld",
+        "warning",
+        24 * 60,
+        f"{bridged(by_cluster, 'oarlock_machine_held_class_version')} > 0",
+        f"Cluster {CLUSTER} has held back version {{{{ $value }}}} of its state machine for a day.",
+        "The activation of a new class version has been held for a day.",
     ),
     Alert(
         "OarlockClusterDegraded",

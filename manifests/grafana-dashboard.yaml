@@ -4456,6 +4456,171 @@ data:
           "type": "prometheus",
           "uid": "${datasource}"
          },
+         "description": "The version of the state machine class that each member runs, and the version that is active. Normal: all series are equal, except during a release.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 8,
+            "lineWidth": 1,
+            "showPoints": "auto"
+           },
+           "unit": "none"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 8,
+          "w": 12,
+          "x": 0,
+          "y": 179
+         },
+         "id": 76,
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "max by (pod) (oarlock_machine_class_version{namespace=\"$namespace\",pod=~\"$pod\"})",
+           "instant": false,
+           "legendFormat": "{{pod}} runs",
+           "range": true,
+           "refId": "A"
+          },
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "max by (pod) (oarlock_machine_active_class_version{namespace=\"$namespace\",pod=~\"$pod\"})",
+           "instant": false,
+           "legendFormat": "{{pod}} active",
+           "range": true,
+           "refId": "B"
+          }
+         ],
+         "title": "Class versions",
+         "transparent": false,
+         "type": "timeseries"
+        },
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "description": "The class version whose activation is held, whether the leader's migration fails, and the number of tables on which the leader may reject writes until the activation. Normal: all series are 0, except while you try a release.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 8,
+            "lineWidth": 1,
+            "showPoints": "auto"
+           },
+           "unit": "none"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 8,
+          "w": 12,
+          "x": 12,
+          "y": 179
+         },
+         "id": 77,
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "max by (pod) (oarlock_machine_held_class_version{namespace=\"$namespace\",pod=~\"$pod\"})",
+           "instant": false,
+           "legendFormat": "{{pod}} held version",
+           "range": true,
+           "refId": "A"
+          },
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "max by (pod) (oarlock_machine_activation_failing{namespace=\"$namespace\",pod=~\"$pod\"})",
+           "instant": false,
+           "legendFormat": "{{pod}} migration fails",
+           "range": true,
+           "refId": "B"
+          },
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "max by (pod) (oarlock_machine_restricted_tables{namespace=\"$namespace\",pod=~\"$pod\"})",
+           "instant": false,
+           "legendFormat": "{{pod}} restricted tables",
+           "range": true,
+           "refId": "C"
+          }
+         ],
+         "title": "Held and failing activations",
+         "transparent": false,
+         "type": "timeseries"
+        }
+       ],
+       "title": "State machine releases",
+       "type": "row"
+      },
+      {
+       "collapsed": true,
+       "gridPos": {
+        "h": 1,
+        "w": 24,
+        "x": 0,
+        "y": 187
+       },
+       "id": 78,
+       "panels": [
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
          "description": "Timers of a custom state machine that have not fired yet, excluding periodic commands. Normal: the number depends on your state machine, and is the same on all members. The limit is 1,000,000.",
          "fieldConfig": {
           "defaults": {
@@ -4474,9 +4639,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 179
+          "y": 188
          },
-         "id": 76,
+         "id": 79,
          "options": {
           "legend": {
            "calcs": [
@@ -4533,9 +4698,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 8,
-          "y": 179
+          "y": 188
          },
-         "id": 77,
+         "id": 80,
          "options": {
           "legend": {
            "calcs": [
@@ -4592,9 +4757,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 16,
-          "y": 179
+          "y": 188
          },
-         "id": 78,
+         "id": 81,
          "interval": "1m",
          "options": {
           "legend": {
@@ -4685,9 +4850,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 187
+          "y": 196
          },
-         "id": 79,
+         "id": 82,
          "options": {
           "legend": {
            "calcs": [
@@ -4755,9 +4920,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 8,
-          "y": 187
+          "y": 196
          },
-         "id": 80,
+         "id": 83,
          "options": {
           "legend": {
            "calcs": [
@@ -4814,9 +4979,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 16,
-          "y": 187
+          "y": 196
          },
-         "id": 81,
+         "id": 84,
          "options": {
           "legend": {
            "calcs": [
@@ -4860,9 +5025,9 @@ data:
         "h": 1,
         "w": 24,
         "x": 0,
-        "y": 195
+        "y": 204
        },
-       "id": 82,
+       "id": 85,
        "panels": [
         {
          "datasource": {
@@ -4887,9 +5052,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 196
+          "y": 205
          },
-         "id": 83,
+         "id": 86,
          "interval": "1m",
          "options": {
           "legend": {
@@ -4969,9 +5134,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 8,
-          "y": 196
+          "y": 205
          },
-         "id": 84,
+         "id": 87,
          "options": {
           "legend": {
            "calcs": [
@@ -5039,9 +5204,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 16,
-          "y": 196
+          "y": 205
          },
-         "id": 85,
+         "id": 88,
          "options": {
           "legend": {
            "calcs": [
@@ -5085,9 +5250,9 @@ data:
         "h": 1,
         "w": 24,
         "x": 0,
-        "y": 204
+        "y": 213
        },
-       "id": 86,
+       "id": 89,
        "panels": [
         {
          "datasource": {
@@ -5112,9 +5277,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 205
+          "y": 214
          },
-         "id": 87,
+         "id": 90,
          "options": {
           "legend": {
            "calcs": [
@@ -5171,9 +5336,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 8,
-          "y": 205
+          "y": 214
          },
-         "id": 88,
+         "id": 91,
          "options": {
           "legend": {
            "calcs": [
@@ -5230,9 +5395,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 16,
-          "y": 205
+          "y": 214
          },
-         "id": 89,
+         "id": 92,
          "interval": "1m",
          "options": {
           "legend": {
@@ -5323,9 +5488,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 213
+          "y": 222
          },
-         "id": 90,
+         "id": 93,
          "interval": "1m",
          "options": {
           "legend": {
@@ -5383,9 +5548,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 8,
-          "y": 213
+          "y": 222
          },
-         "id": 91,
+         "id": 94,
          "interval": "1m",
          "options": {
           "legend": {
@@ -5454,9 +5619,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 16,
-          "y": 213
+          "y": 222
          },
-         "id": 92,
+         "id": 95,
          "interval": "1m",
          "options": {
           "legend": {
@@ -5514,9 +5679,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 221
+          "y": 230
          },
-         "id": 93,
+         "id": 96,
          "options": {
           "legend": {
            "calcs": [
@@ -5560,9 +5725,9 @@ data:
         "h": 1,
         "w": 24,
         "x": 0,
-        "y": 229
+        "y": 238
        },
-       "id": 94,
+       "id": 97,
        "panels": [
         {
          "datasource": {
@@ -5587,9 +5752,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 230
+          "y": 239
          },
-         "id": 95,
+         "id": 98,
          "options": {
           "legend": {
            "calcs": [
@@ -5646,9 +5811,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 8,
-          "y": 230
+          "y": 239
          },
-         "id": 96,
+         "id": 99,
          "options": {
           "legend": {
            "calcs": [
@@ -5705,9 +5870,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 16,
-          "y": 230
+          "y": 239
          },
-         "id": 97,
+         "id": 100,
          "options": {
           "legend": {
            "calcs": [
@@ -5775,9 +5940,9 @@ data:
           "h": 8,
           "w": 16,
           "x": 0,
-          "y": 238
+          "y": 247
          },
-         "id": 98,
+         "id": 101,
          "options": {
           "legend": {
            "calcs": [
@@ -5834,9 +5999,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 16,
-          "y": 238
+          "y": 247
          },
-         "id": 99,
+         "id": 102,
          "interval": "1m",
          "options": {
           "legend": {
@@ -5881,9 +6046,9 @@ data:
         "h": 1,
         "w": 24,
         "x": 0,
-        "y": 246
+        "y": 255
        },
-       "id": 100,
+       "id": 103,
        "panels": [
         {
          "datasource": {
@@ -5908,9 +6073,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 247
+          "y": 256
          },
-         "id": 101,
+         "id": 104,
          "options": {
           "legend": {
            "calcs": [
@@ -5967,9 +6132,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 8,
-          "y": 247
+          "y": 256
          },
-         "id": 102,
+         "id": 105,
          "options": {
           "legend": {
            "calcs": [
@@ -6037,9 +6202,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 16,
-          "y": 247
+          "y": 256
          },
-         "id": 103,
+         "id": 106,
          "interval": "1m",
          "options": {
           "legend": {
@@ -6097,9 +6262,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 255
+          "y": 264
          },
-         "id": 104,
+         "id": 107,
          "options": {
           "legend": {
            "calcs": [
@@ -6167,9 +6332,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 8,
-          "y": 255
+          "y": 264
          },
-         "id": 105,
+         "id": 108,
          "interval": "1m",
          "options": {
           "legend": {
@@ -6227,9 +6392,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 16,
-          "y": 255
+          "y": 264
          },
-         "id": 106,
+         "id": 109,
          "interval": "1m",
          "options": {
           "legend": {
@@ -6287,9 +6452,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 263
+          "y": 272
          },
-         "id": 107,
+         "id": 110,
          "options": {
           "legend": {
            "calcs": [
@@ -6346,9 +6511,9 @@ data:
           "h": 8,
           "w": 16,
           "x": 8,
-          "y": 263
+          "y": 272
          },
-         "id": 108,
+         "id": 111,
          "interval": "1m",
          "options": {
           "legend": {

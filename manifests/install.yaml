@@ -435,6 +435,13 @@ spec:
                   volumes, Secrets and Services. Set it to false to resume the cluster
                   with the same members.
                 type: boolean
+              holdClassVersion:
+                description: If true, a new version of the custom state machine is
+                  not activated, so that the members can return to the previous image.
+                  Set this field before or together with the new image, and remove
+                  it to activate the version. Images with Oarlock up to 0.3.0 ignore
+                  this field. A change starts a rolling update.
+                type: boolean
               holdClusterVersion:
                 description: If true, the cluster keeps its active cluster version
                   after an upgrade, so that the members can return to the previous
@@ -1578,6 +1585,11 @@ spec:
                 x-kubernetes-list-map-keys:
                 - type
                 x-kubernetes-list-type: map
+              failedTimers:
+                description: Number of failed timers of the custom state machine.
+                  It is unset if there are none.
+                format: int64
+                type: integer
               finalBackup:
                 description: Progress of the final backup while the RaftCluster is
                   being deleted.
@@ -1597,6 +1609,11 @@ spec:
                 required:
                 - reason
                 type: object
+              heldClassVersion:
+                description: Newer version of the custom state machine that `spec.holdClassVersion`
+                  holds back.
+                format: int64
+                type: integer
               heldClusterVersion:
                 description: Newer cluster version that `spec.holdClusterVersion`
                   holds back, if there is one.
@@ -1649,6 +1666,11 @@ spec:
                       - Snapshotting
                       - Unknown
                       type: string
+                    classVersion:
+                      description: Version of the custom state machine's class that
+                        the member runs.
+                      format: int64
+                      type: integer
                     lastRestart:
                       default: ""
                       description: Cause and time of the container's last termination.
@@ -1850,6 +1872,13 @@ spec:
                 required:
                 - reason
                 type: object
+              restrictedTables:
+                description: Tables with an index that the new version of the custom
+                  state machine changes or removes. Until that version is active,
+                  a leader that runs it may reject writes to these tables.
+                items:
+                  type: string
+                type: array
               rollout:
                 description: 'Rollback information for rolling updates: the last working
                   Pod template and the last template that failed.'

@@ -9,6 +9,31 @@ from charts.dashboards.kit import Panel, Query, graph
 from charts.dashboards.promql import gauge, m, rate, rise
 
 
+def class_versions() -> list[Panel]:
+    return [
+        graph(
+            "Class versions",
+            "The version of the state machine class that each member runs, and the version that is active. Normal: "
+            "all series are equal, except during a release.",
+            "none",
+            Query(gauge("oarlock_machine_class_version"), "{{pod}} runs"),
+            Query(gauge("oarlock_machine_active_class_version"), "{{pod}} active"),
+            span=12,
+        ),
+        graph(
+            "Held and failing activations",
+            "The class version whose activation is held, whether the leader's migration fails, and the number of "
+            "tables on which the leader may reject writes until the activation. Normal: all series are 0, except "
+            "while you try a release.",
+            "none",
+            Query(gauge("oarlock_machine_held_class_version"), "{{pod}} held version"),
+            Query(gauge("oarlock_machine_activation_failing"), "{{pod}} migration fails"),
+            Query(gauge("oarlock_machine_restricted_tables"), "{{pod}} restricted tables"),
+            span=12,
+        ),
+    ]
+
+
 def commands_and_timers() -> list[Panel]:
     executions = rate(m("oarlock_machine_executions_total"), "command")
     return [

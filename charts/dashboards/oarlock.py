@@ -45,6 +45,7 @@ ROWS = {
     "HTTP": service.http,
     "etcd API": clients.etcd_api,
     "Overload": clients.overload,
+    "State machine releases": machines.class_versions,
     "Commands and timers": machines.commands_and_timers,
     "Live queries": clients.live_queries,
     "Peer connections": service.peers,

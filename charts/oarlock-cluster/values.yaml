@@ -73,6 +73,11 @@ retainSnapshots: null
 # 0.3.0 ignore this field. A change starts a rolling update.
 holdClusterVersion: null
 
+# If true, a new version of the custom state machine is not activated, so that the members can return to the previous
+# image. Set this field before or together with the new image, and remove it to activate the version. Images with
+# Oarlock up to 0.3.0 ignore this field. A change starts a rolling update.
+holdClassVersion: null
+
 # Whether the members serve the web console at /console on the client port. If unset, the console is enabled. Older
 # images have no console, and ignore this field. Disabling or re-enabling the console starts a rolling update.
 console: null

@@ -32,6 +32,7 @@ from oarlock.cli.redaction import redacted
 from oarlock.cli.safe_text import table
 from oarlock.stdio import printable
 from oarlock.version import __version__
+from oarlock.wire.machine_summary import describe_machine
 from oarlock_kubectl.console.command import open_console
 from oarlock_kubectl.create_backup import backup
 from oarlock_kubectl.doctor.finding import Finding
@@ -44,7 +45,7 @@ from oarlock_kubectl.observe import find_cluster, observe_cluster
 from oarlock_kubectl.observed_state import ObservedCluster
 from oarlock_kubectl.options import ContextOption, KubeconfigOption, NameArgument, NamespaceOption, connect, object_name
 from oarlock_kubectl.recover import detach, recover
-from oarlock_kubectl.render import format_member_rows, render_tree, summarize_cluster, summarize_members
+from oarlock_kubectl.render import find_machine, format_member_rows, render_tree, summarize_cluster, summarize_members
 from oarlock_kubectl.restore.command import restore
 from oarlock_operator import names
 
@@ -320,6 +321,8 @@ def doctor(
         )
     else:
         print_result("\n\n".join(map(_format_finding, findings)) or f"{observed.name}: no problems were found")
+        if machine := find_machine(observed):
+            print_note(f"state machine: {describe_machine(machine)}")
         for denial in unseen:
             print_note(f"not examined: {denial}")
     if findings:

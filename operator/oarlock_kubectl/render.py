@@ -11,9 +11,11 @@ from rich.tree import Tree
 
 from oarlock.stdio import printable
 from oarlock.wire.admin_models import Role
+from oarlock.wire.machine_summary import MachineSummary, describe_machine, summarize_machine
 from oarlock_kubectl.observed_state import EXEC, ObservedCluster, count_lag, explain_pod_absence
 from oarlock_operator import names
 from oarlock_operator.api.base import ReadOnlyManifest
+from oarlock_operator.api.status import read_machine
 from oarlock_operator.state.pod_status import split_status
 
 COLORS = {
@@ -38,6 +40,7 @@ def summarize_cluster(observed: ObservedCluster) -> dict[str, Any]:
         "term": leader.term if leader else None if was_queried else observed.status.term,
         "failures_tolerated": count_tolerated_failures(observed),
         "paused": observed.paused,
+        "machine": machine.model_dump() if (machine := find_machine(observed)) else None,
         "operator_renewed": _format_timestamp(observed.renewed),
         "conditions": [
             condition.model_dump(mode="json", include={"type", "status", "reason", "message"})
@@ -51,6 +54,11 @@ def summarize_cluster(observed: ObservedCluster) -> dict[str, Any]:
     }
 
 
+def find_machine(observed: ObservedCluster) -> MachineSummary | None:
+    """Returns the summary of a custom state machine. It comes from the RaftCluster if no member can be queried."""
+    return summarize_machine(observed.statuses.values()) or read_machine(observed.status)
+
+
 def summarize_member(observed: ObservedCluster, pod: str) -> dict[str, Any]:
     """Returns the summary of one Pod, its volume, and the member that runs in the Pod."""
     status, pod_manifest, claim = observed.statuses.get(pod), observed.pod(pod), observed.claim(pod)
@@ -60,10 +68,11 @@ def summarize_member(observed: ObservedCluster, pod: str) -> dict[str, Any]:
     if EXEC in observed.denied and (
         member := next((candidate for candidate in observed.status.members if candidate.pod == pod), None)
     ):
-        recorded_fields = {
+        recorded_fields: dict[str, object] = {
             "role": member.role or None,
             "state": member.state,
             "version": member.version,
+            "class_version": member.class_version,
             "reason": why or None,
         }
     else:
@@ -71,6 +80,7 @@ def summarize_member(observed: ObservedCluster, pod: str) -> dict[str, Any]:
             "role": status.role.value if status else None,
             "state": status.state.value if status else "Unreachable",
             "version": status.version if status else None,
+            "class_version": (status.member_class_version or None) if status else None,
             "reason": reason or None,
         }
     return {
@@ -155,6 +165,8 @@ def render_tree(observed: ObservedCluster) -> Tree:
     cluster_summary = summarize_cluster(observed)
     root = Tree(_render_plain(_format_headline(observed, cluster_summary)), guide_style="dim")
     root.add(_render_members(cluster_summary["members"]))
+    if machine := find_machine(observed):
+        root.add(_render_plain(f"state machine: {describe_machine(machine)}"))
     conditions = root.add(
         "conditions" if observed.managed else "conditions (may be stale, because no operator is active)"
     )
@@ -211,7 +223,7 @@ def _render_members(members: list[dict[str, Any]]) -> Table:
             role,
             state,
             member["lag"],
-            member["version"],
+            f"{member['version']}, class {member['class_version']}" if member["class_version"] else member["version"],
             member["node"],
             member["volume"],
             free,

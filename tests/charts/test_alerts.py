@@ -198,6 +198,18 @@ CASES = {
         {None: {condition("Stalled", "MigrationFailed"): APPEARS}},
         {**CLUSTER, "reason": "MigrationFailed"},
     ),
+    "a migration fails outside Kubernetes": Case(
+        *("MigrationFailed", "warning", 5),
+        "Cluster db cannot activate the new version of its state machine, so new commands are rejected.",
+        {0: {"oarlock_machine_activation_failing": "1"}},
+        {"cluster": "db", "reason": "MigrationFailed"},
+        kubernetes=False,
+    ),
+    "the leader cannot maintain an index": Case(
+        *("TablesRestricted", "warning", 5),
+        "The leader of cluster shop/db may reject writes to some tables until its class version is active.",
+        {0: {"oarlock_machine_restricted_tables": "1"}},
+    ),
     "voters share a Node": Case(
         *("ClusterDegraded", "warning", 30),
         "Cluster shop/db has been degraded for 30 minutes (SharedNode).",
@@ -248,10 +260,20 @@ def test_snapshot_failures_before_the_first_scrape_of_each_pod_fire_the_alert(tm
     assert fires_once(tmp_path, FILE, Scenario({2: pods}), "OarlockSnapshotFailing", 16) == ""
 
 
+def test_a_failure_that_the_leader_and_the_operator_report_fires_one_alert(tmp_path: pathlib.Path) -> None:
+    changes = {**CASES["a migration fails"].changes, 0: {"oarlock_machine_activation_failing": "1"}}
+    assert fires_once(tmp_path, FILE, Scenario(changes), "OarlockMigrationFailed", 6) == ""
+
+
+def test_an_activation_that_is_held_for_a_day_fires_the_alert(tmp_path: pathlib.Path) -> None:
+    held = Scenario({0: {"oarlock_machine_held_class_version": "2x3000"}})
+    assert fires_once(tmp_path, FILE, held, "OarlockActivationHeld", 24 * 60) == ""
+
+
 def test_every_alert_has_a_case() -> None:
     tested = {(f"Oarlock{case.alert}", case.severity) for case in CASES.values()}
     missing = {(alert.name, alert.severity) for alert in alerts.ALERTS} - tested
-    assert missing == {("OarlockCertificateExpires", "critical")}, "it is the first one's with another number"
+    assert missing == {("OarlockCertificateExpires", "critical"), ("OarlockActivationHeld", "warning")}  # tested apart
 
 
 def rolling_update() -> Changes:
@@ -282,6 +304,7 @@ THREE_CHANGES = " ".join("_" if t % 3 else "3" if t < 30 else "6" for t in range
 FOUNDING = {name: GONE for name in OPERATOR if name.endswith("available")}
 INTENDED = {
     "nothing happens": {},
+    "a release is held for an hour": {n: {"oarlock_machine_held_class_version": "2"} for n in NUMBERS},
     "a long operation beside an old stalled backup": {
         None: {
             condition("Reconciling", "ChangeStorageClass"): "1",
@@ -333,6 +356,27 @@ async def test_certificate_alert_fires_for_a_real_member_until_renewal(tmp_path:
             prometheus.until(firing, lambda told: told == {"warning": 1, "critical": 1}, by="severity")
             authority.issue("db-0", ["127.0.0.1"], days=100)
             prometheus.until(firing, lambda told: told == {}, by="severity")
+
+
+async def test_release_alerts_fire_for_a_real_member_until_the_release_succeeds(tmp_path: pathlib.Path) -> None:
+    firing = 'ALERTS{alertname=~"Oarlock(ActivationHeld|TablesRestricted|MigrationFailed)",alertstate="firing"}'
+    rules = tmp_path / "alerts.yaml"
+    rules.write_text(alerts.rules(faster=DAY))
+    releases = ROOT / "tests/integration/support/releases_machine.py"
+    async with cluster(tmp_path, "db-0", options=["--machine", f"{releases}:V1"]) as running:
+        member = running.members["db-0"]
+        targets = {"db-0": member.ops_url.removeprefix("http://")}
+        with scraping(tmp_path, {"members": targets}, rules=[rules]) as prometheus:
+            prometheus.until("oarlock_machine_active_class_version", lambda found: found == {"db-0": 1}, by="pod")
+            for release, options, expected in (
+                ("NO_INDEX", ["--hold-class-version"], {"OarlockActivationHeld", "OarlockTablesRestricted"}),
+                ("RAISES", [], {"OarlockMigrationFailed"}),
+                ("V2", [], set()),
+            ):
+                member.kill()
+                member.options = ["--machine", f"{releases}:{release}", *options]
+                member.start()
+                prometheus.until(firing, lambda found, expected=expected: set(found) == expected, by="alertname")
 
 
 async def test_alerts_use_only_exported_metrics(tmp_path: pathlib.Path) -> None:

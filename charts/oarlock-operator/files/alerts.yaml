@@ -190,15 +190,37 @@ groups:
         expr: |-
           (max by (namespace, cluster, reason) (oarlock_operator_condition{status="True",kind="RaftCluster",type="Stalled",reason="MigrationFailed"})
             or max by (namespace, cluster, reason) (last_over_time(oarlock_operator_condition{status="True",kind="RaftCluster",type="Stalled",reason="MigrationFailed"}[3m])))
+          # The leader reports the same failure without an operator. The labels are equal, so only one alert fires.
+          or label_replace((max by (namespace, cluster) (label_replace(label_replace(oarlock_machine_activation_failing, "cluster", "$1", "job", "(.+)"), "cluster", "$1", "pod", "(.+)-[0-9]+"))
+            or max by (namespace, cluster) (label_replace(label_replace(last_over_time(oarlock_machine_activation_failing[3m]), "cluster", "$1", "job", "(.+)"), "cluster", "$1", "pod", "(.+)-[0-9]+"))) > 0,
+            "reason", "MigrationFailed", "", "")
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }} cannot activate the new version of its state machine, so new commands are rejected."
           runbook_url: docs/runbook.md#oarlockmigrationfailed
+      - alert: OarlockTablesRestricted
+        expr: |-
+          (max by (namespace, cluster) (label_replace(label_replace(oarlock_machine_restricted_tables, "cluster", "$1", "job", "(.+)"), "cluster", "$1", "pod", "(.+)-[0-9]+"))
+            or max by (namespace, cluster) (label_replace(label_replace(last_over_time(oarlock_machine_restricted_tables[3m]), "cluster", "$1", "job", "(.+)"), "cluster", "$1", "pod", "(.+)-[0-9]+"))) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The leader of cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }} may reject writes to some tables until its class version is active."
+          runbook_url: docs/runbook.md#oarlocktablesrestricted
+      - alert: OarlockActivationHeld
+        expr: |-
+          (max by (namespace, cluster) (label_replace(label_replace(oarlock_machine_held_class_version, "cluster", "$1", "job", "(.+)"), "cluster", "$1", "pod", "(.+)-[0-9]+"))
+            or max by (namespace, cluster) (label_replace(label_replace(last_over_time(oarlock_machine_held_class_version[3m]), "cluster", "$1", "job", "(.+)"), "cluster", "$1", "pod", "(.+)-[0-9]+"))) > 0
+        for: 1440m
+        labels: {severity: warning}
+        annotations:
+          summary: "Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }} has held back version {{ $value }} of its state machine for a day."
+          runbook_url: docs/runbook.md#oarlockactivationheld
       - alert: OarlockClusterDegraded
         expr: |-
-          (max by (namespace, cluster, reason) (oarlock_operator_condition{status="True",kind="RaftCluster",type="Degraded",reason!~"NoLeader|MembersUnhealthy|StatesDiffer|DuplicateMember|CertificateExpires|SnapshotFailed|RolledBack|MigrationFailed|StorageClassDiffers|StateDamaged"})
-            or max by (namespace, cluster, reason) (last_over_time(oarlock_operator_condition{status="True",kind="RaftCluster",type="Degraded",reason!~"NoLeader|MembersUnhealthy|StatesDiffer|DuplicateMember|CertificateExpires|SnapshotFailed|RolledBack|MigrationFailed|StorageClassDiffers|StateDamaged"}[3m])))
+          (max by (namespace, cluster, reason) (oarlock_operator_condition{status="True",kind="RaftCluster",type="Degraded",reason!~"NoLeader|MembersUnhealthy|StatesDiffer|DuplicateMember|CertificateExpires|SnapshotFailed|RolledBack|MigrationFailed|StorageClassDiffers|StateDamaged|TablesRestricted|TimersFailed"})
+            or max by (namespace, cluster, reason) (last_over_time(oarlock_operator_condition{status="True",kind="RaftCluster",type="Degraded",reason!~"NoLeader|MembersUnhealthy|StatesDiffer|DuplicateMember|CertificateExpires|SnapshotFailed|RolledBack|MigrationFailed|StorageClassDiffers|StateDamaged|TablesRestricted|TimersFailed"}[3m])))
         for: 30m
         labels: {severity: warning}
         annotations:

@@ -229,6 +229,11 @@ spec:
                 description: If true, the cluster keeps its active cluster version after an upgrade, so that the members can
                   return to the previous image. Set this field before or together with the new image, and remove it to make
                   the upgrade final. Images up to 0.3.0 ignore this field. A change starts a rolling update.
+              holdClassVersion:
+                type: boolean
+                description: If true, a new version of the custom state machine is not activated, so that the members can
+                  return to the previous image. Set this field before or together with the new image, and remove it to activate
+                  the version. Images with Oarlock up to 0.3.0 ignore this field. A change starts a rolling update.
               console:
                 type: boolean
                 description: Whether the members serve the web console at /console on the client port. If unset, the console
@@ -1311,6 +1316,20 @@ spec:
                 type: integer
                 description: Active version of the custom state machine. It is unset for the key-value store.
                 format: int64
+              heldClassVersion:
+                type: integer
+                description: Newer version of the custom state machine that `spec.holdClassVersion` holds back.
+                format: int64
+              restrictedTables:
+                items:
+                  type: string
+                type: array
+                description: Tables with an index that the new version of the custom state machine changes or removes. Until
+                  that version is active, a leader that runs it may reject writes to these tables.
+              failedTimers:
+                type: integer
+                description: Number of failed timers of the custom state machine. It is unset if there are none.
+                format: int64
               clusterID:
                 description: Current cluster ID.
                 type: string
@@ -1619,6 +1638,10 @@ spec:
                       default: ''
                       description: Oarlock version that the member runs.
                       type: string
+                    classVersion:
+                      type: integer
+                      description: Version of the custom state machine's class that the member runs.
+                      format: int64
                     lastSnapshot:
                       properties:
                         index:

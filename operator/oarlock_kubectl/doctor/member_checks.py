@@ -7,6 +7,7 @@ from datetime import datetime, timedelta
 from decimal import Decimal
 
 from oarlock.wire.admin_models import State
+from oarlock.wire.machine_summary import describe_failed_timers, describe_restriction
 from oarlock_kubectl.doctor.finding import Finding, format_kubectl, format_kubectl_raft
 from oarlock_kubectl.member_commands import TOKEN_FILE, own_url
 from oarlock_kubectl.observed_state import EXEC, ObservedCluster, explain_pod_absence, is_ready
@@ -222,6 +223,28 @@ def check_class_version(observed: ObservedCluster) -> Iterator[Finding]:
             failures[pod],
             (format_kubectl(observed, f"logs {pod} --since=10m"),),
             "docs/reference/log-events.md#custom-state-machines",
+        )
+
+
+def check_machine(observed: ObservedCluster) -> Iterator[Finding]:
+    """Reports the restricted tables and the failed timers of a custom state machine."""
+    if (leader := observed.leader) is None:
+        return
+    if leader.restricted_tables:
+        yield Finding(
+            "TablesRestricted",
+            f"The leader may reject writes to {', '.join(leader.restricted_tables)}.",
+            describe_restriction(leader.restricted_tables),
+            (format_kubectl_raft(observed, "status"),),
+            "docs/runbook.md#oarlocktablesrestricted",
+        )
+    if leader.failed_timers:
+        yield Finding(
+            "TimersFailed",
+            f"{describe_failed_timers(leader.failed_timers)}.",
+            "A failed timer is kept until an administrator retries or discards it.",
+            (format_kubectl_raft(observed, "console"),),
+            "docs/runbook.md#oarlocktimersfailed",
         )
 
 

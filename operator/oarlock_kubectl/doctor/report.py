@@ -20,6 +20,7 @@ CHECKS: tuple[Check, ...] = (
     member_checks.check_contact,
     member_checks.check_disks,
     member_checks.check_class_version,
+    member_checks.check_machine,
     operator_checks.check_presence,
     operator_checks.check_definition,
     operator_checks.check_pause,
@@ -53,6 +54,8 @@ NEEDS_HELP = (
 FINDING_BY_REASON = {
     "AuthLeftEnabled": "AuthLeftEnabled",
     "MigrationFailed": "ClassVersionFailed",
+    "TablesRestricted": "TablesRestricted",
+    "TimersFailed": "TimersFailed",
     "DuplicateMember": "DuplicateMember",
     "VolumesRestored": "VolumesRestored",
     "DataLost": "DataLost",

@@ -15,6 +15,8 @@ from typing import Annotated, Literal
 
 from pydantic import Field
 
+from oarlock.wire.machine_summary import MachineSummary
+
 from .base import Model
 from .spec import Resources
 
@@ -80,6 +82,13 @@ class MemberStatus(Model):
         default=CatchUp.UNKNOWN, description="Replication progress of the member, as reported by the leader."
     )
     version: str = Field(default="", description="Oarlock version that the member runs.")
+    class_version: Annotated[
+        int | None,
+        Field(
+            description="Version of the custom state machine's class that the member runs.",
+            json_schema_extra={"format": "int64"},
+        ),
+    ] = None
     last_snapshot: Annotated[LastSnapshot | None, Field(description="The member's most recent snapshot.")] = None
     updated: bool = Field(default=False, description="Whether the member's Pod uses the current Pod template.")
     restarts: Annotated[
@@ -311,6 +320,27 @@ class Status(Model):
             json_schema_extra={"format": "int64"},
         ),
     ] = None
+    held_class_version: Annotated[
+        int | None,
+        Field(
+            description="Newer version of the custom state machine that `spec.holdClassVersion` holds back.",
+            json_schema_extra={"format": "int64"},
+        ),
+    ] = None
+    restricted_tables: Annotated[
+        tuple[str, ...] | None,
+        Field(
+            description="Tables with an index that the new version of the custom state machine changes or removes. "
+            "Until that version is active, a leader that runs it may reject writes to these tables."
+        ),
+    ] = None
+    failed_timers: Annotated[
+        int | None,
+        Field(
+            description="Number of failed timers of the custom state machine. It is unset if there are none.",
+            json_schema_extra={"format": "int64"},
+        ),
+    ] = None
     cluster_id: str = Field(default="", description="Current cluster ID.")
     leader: str = Field(
         default="", description="Name of the leader's Pod. It is empty if the operator has found no leader."
@@ -407,3 +437,16 @@ AUTH_LEFT_ENABLED_MESSAGE = (
     "disable authentication, set spec.auth.enabled to false (with Helm, auth.enabled=false). To keep it, set that "
     "field to true. Until then, the operator issues no tokens and renews no client certificates."
 )
+
+
+def read_machine(status: Status) -> MachineSummary | None:
+    """Returns the last known summary of the custom state machine, for use when no member reports one."""
+    if status.machine_version is None:
+        return None
+    return MachineSummary(
+        active_version=status.machine_version,
+        held_version=status.held_class_version,
+        migration_failed=any(condition.reason == "MigrationFailed" for condition in status.conditions),
+        restricted_tables=list(status.restricted_tables or ()),
+        failed_timers=status.failed_timers or 0,
+    )

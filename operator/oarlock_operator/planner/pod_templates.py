@@ -161,7 +161,9 @@ def _find_last_good(world: ObservedState) -> Manifest:
         return _strip_creation_time(live["spec"]["template"])
     if world.good_template is not None and can_reach_peers(world, stage_of_template(world.good_template)):
         return world.good_template
-    changes = {"image": rollout.good_image, "resources": rollout.good_resources}
+    changes: dict[str, object] = {"image": rollout.good_image, "resources": rollout.good_resources}
+    if world.cluster.status.held_class_version:  # A rollback must not activate the version that the user is leaving.
+        changes["hold_class_version"] = True
     return build_template(
         world.cluster.with_spec(**changes),
         world.default_image,

@@ -15,6 +15,7 @@ from dataclasses import dataclass
 from datetime import datetime
 
 from oarlock.wire.admin_models import ConfigurationModel
+from oarlock.wire.machine_summary import summarize_machine
 
 from .. import names
 from ..api.status import (
@@ -25,9 +26,10 @@ from ..api.status import (
     MemberStatus,
     Status,
     TlsStatus,
+    read_machine,
 )
 from ..diagnosis import auth_left_enabled, snapshots
-from ..diagnosis.diagnose import ClusterHealth, Diagnosis
+from ..diagnosis.diagnose import ClusterHealth, Diagnosis, iter_statuses
 from ..diagnosis.known_revision import compute_known_revision
 from ..planner import certificates, pod_templates
 from ..planner.actions import Decision
@@ -69,6 +71,7 @@ def build_status(
     outcome = convergence.assess(world, diagnosis, decision, available, progressing)
     before = {condition.type: condition for condition in cluster.status.conditions}
     leading = leader.status if leader is not None else None
+    machine = summarize_machine(status for _, status in iter_statuses(world)) or read_machine(cluster.status)
     return Status(
         observed_generation=cluster.generation,
         selector=",".join(f"{key}={value}" for key, value in names.selector(cluster.name).items()),
@@ -78,7 +81,10 @@ def build_status(
         version=min(versions, key=_version_key, default=cluster.status.version),
         cluster_version=(leading or cluster.status).cluster_version or None,
         held_cluster_version=(leading or cluster.status).held_cluster_version or None,
-        machine_version=(leading.class_version or None) if leading is not None else cluster.status.machine_version,
+        machine_version=machine.active_version if machine else None,
+        held_class_version=machine.held_version if machine else None,
+        restricted_tables=(tuple(machine.restricted_tables) or None) if machine else None,
+        failed_timers=(machine.failed_timers or None) if machine else None,
         cluster_id=diagnosis.cluster_id,
         leader=leader.pod.name if leader is not None else "",
         term=leading.term if leading is not None else cluster.status.term,
@@ -165,6 +171,7 @@ def _build_members(world: ObservedState, diagnosis: Diagnosis) -> Iterator[Membe
             state=_describe_state(node_id, observation, diagnosis),
             catch_up=_describe_catch_up(node_id, diagnosis),
             version=status.version if status is not None else "",
+            class_version=(status.member_class_version or None) if status is not None else None,
             updated=_is_updated(world, observation, before.get(node_id, False)),
             last_snapshot=last_snapshots.get(node_id),
             restarts=pod.crash.restarts if pod is not None and pod.crash is not None else 0,

@@ -7,6 +7,7 @@ from datetime import UTC, datetime
 from functools import partial
 
 from oarlock.wire.admin_models import State
+from oarlock.wire.machine_summary import describe_failed_timers, describe_restriction
 
 from .. import names
 from ..api.status import AUTH_LEFT_ENABLED, AUTH_LEFT_ENABLED_MESSAGE
@@ -155,6 +156,9 @@ def report_progressing(world: ObservedState, diagnosis: Diagnosis, decision: Dec
     leading = diagnosis.leader.status if diagnosis.leader is not None else None
     if leading is not None and (version := leading.pending_class_version):
         return make_condition(True, "Migrating", f"The leader is activating version {version} of the state machine.")
+    if leading is not None and (version := leading.held_class_version):
+        held = f"Version {version} of the state machine is held. To activate it, remove spec.holdClassVersion."
+        return make_condition(False, "Idle", f"{decision.message} {held}")
     return make_condition(False, "Idle", decision.message)
 
 
@@ -255,11 +259,24 @@ def report_degraded(world: ObservedState, diagnosis: Diagnosis) -> ConditionValu
         )
     if kept := _explain_class_kept(world, diagnosis):
         return make_condition(True, "StorageClassKept", kept)
+    if problem := _find_machine_problem(diagnosis):
+        return make_condition(True, *problem)
     if len(voters) % 2 == 0:
         return make_condition(
             False, "EvenSize", f"All {len(voters)} voters participate. {_explain_even_voters(len(voters))}"
         )
     return make_condition(False, "AllHealthy", f"All {len(voters)} voters participate.")
+
+
+def _find_machine_problem(diagnosis: Diagnosis) -> tuple[str, str] | None:
+    """Returns a reason and a message if the leader may reject writes to some tables, or if timers have failed."""
+    leading = diagnosis.leader.status if diagnosis.leader is not None else None
+    if leading is not None and leading.restricted_tables:
+        return "TablesRestricted", describe_restriction(leading.restricted_tables)
+    if leading is not None and leading.failed_timers:
+        failed = describe_failed_timers(leading.failed_timers)
+        return "TimersFailed", f"{failed}. A failed timer is kept until an administrator retries or discards it."
+    return None
 
 
 def _explain_failed_migration(diagnosis: Diagnosis) -> str:

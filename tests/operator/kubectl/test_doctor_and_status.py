@@ -126,6 +126,8 @@ CASES: dict[str, tuple[ObservedCluster, str, str]] = {  # the code, words of the
         replace(HEALTHY, statuses=away(class_version_failure="version 2 of Jobs could not be activated")),
         *("ClassVersionFailed", f"logs {NAME}-0"),
     ),
+    "restricted tables": (replace(HEALTHY, statuses=away(restricted_tables=["users"])), "TablesRestricted", "status"),
+    "failed timers": (replace(HEALTHY, statuses=away(failed_timers=2)), "TimersFailed", "console"),
     "no operator": (replace(around(operators=()), **STALE), "NoOperator", "helm install"),
     "an operator scaled to nothing": (
         replace(around(operators=(deployment(0, replicas=0),)), **STALE),
@@ -299,6 +301,18 @@ def test_status_shows_the_leader_member_lag_and_blocking_reason() -> None:
     text = drawn(seen)
     assert f"{NAME}-0 is the leader in term 1, can lose 1 more of its voters" in text
     assert re.search(rf"{NAME}-2 +follower +Lagging +60 +0\.2\.0 +node-2 +10Gi", text), text
+
+
+def test_status_shows_the_state_machine_from_the_members_or_the_raftcluster() -> None:
+    queried = replace(HEALTHY, statuses=away(class_version=1, member_class_version=2, held_class_version=2))
+    member = {"nodeID": node_id(0), "pod": f"{NAME}-0", "suffrage": "Voter", "role": "", "state": "", "classVersion": 2}
+    recorded = changed(status={"machineVersion": 1, "heldClassVersion": 2, "members": [member]})
+    for observed in (queried, replace(recorded, statuses={}, denied={EXEC: "you may not run commands in pods"})):
+        assert summarize_cluster(observed)["machine"]["held_version"] == 2
+        assert "Class version 1 is active. The activation of version 2 is held." in drawn(observed)
+        assert ", class 2" in drawn(observed)
+        assert examine(observed) == []
+    assert summarize_cluster(HEALTHY)["machine"] is None
 
 
 def test_status_works_without_an_operator_a_leader_or_permissions() -> None:

@@ -375,6 +375,12 @@ def test_last_good_template_is_rebuilt_from_image_and_resources_if_not_stored() 
     )
 
 
+def test_a_rebuilt_template_keeps_a_hold_that_the_failed_spec_removed() -> None:
+    back = taken_back(status={"operation": operation("a:1"), "held_class_version": 2})
+    held = back.cluster.with_spec(image="a:1", hold_class_version=True)
+    assert pod_templates.choose_to_write(back).body == statefulset.build_template(held, "").body
+
+
 def test_rollback_recreates_only_the_failed_pod_and_is_then_reported() -> None:
     status = {"rollout": good(failed_hash=hash_of("a:2"), failed_reason="demo-2 did not start")}
     pods: dict[int, dict[str, Any]] = {2: {**PULL, "revision": "demo-failed"}}

@@ -14,13 +14,15 @@ from oarlock_operator.status.condition_metrics import ConditionCollector
 class MachineSim(Sim):
     """Version 1 of a state machine is active. Members with the image `a:2` also report `upgrade`."""
 
-    def __init__(self) -> None:
-        super().__init__(1)
+    def __init__(self, replicas: int = 1) -> None:
+        super().__init__(replicas)
         self.upgrade: dict[str, object] = {}
 
     def answer(self, pod: Manifest, now: StatusResponse) -> StatusResponse:
         is_new = pod["spec"]["containers"][0]["image"] == "a:2"
-        return now.model_copy(update={"class_version": 1, **(self.upgrade if is_new else {})})
+        return now.model_copy(
+            update={"class_version": 1, "member_class_version": 1, **(self.upgrade if is_new else {})}
+        )
 
 
 def outcome_of(manifest: Manifest) -> str:

@@ -152,6 +152,43 @@ async def test_a_held_cluster_version_is_reported_and_current() -> None:
     assert (status(sim).cluster_version, status(sim).held_cluster_version) == (5, None)
 
 
+async def test_a_held_class_version_is_reported_and_current() -> None:
+    sim = MachineSim()
+    operator = await installed(sim)
+    sim.upgrade = {"member_class_version": 2, "held_class_version": 2, "failed_timers": 7}
+    sim.edit(image="a:2", holdClassVersion=True)
+    assert await wait_for_result(sim, operator) == "Current"
+    held = status(sim)
+    assert (held.machine_version, held.held_class_version, held.members[0].class_version) == (1, 2, 2)
+    assert held.failed_timers == 7
+    assert "remove spec.holdClassVersion" in said(sim, "Progressing")
+    assert "7 timers have failed" in said(sim, "Degraded")
+    sim.upgrade["restricted_tables"] = ["users"]
+    await sim.run(1, operator)
+    assert status(sim).restricted_tables == ("users",)
+    assert "may reject writes to users" in said(sim, "Degraded")
+    sim.upgrade = {"class_version": 2}
+    sim.edit(holdClassVersion=None)
+    assert await wait_for_result(sim, operator) == "Current"
+    final = status(sim)
+    assert final.machine_version == 2
+    assert (final.held_class_version, final.restricted_tables, final.failed_timers) == (None, None, None)
+
+
+@pytest.mark.parametrize("is_held", [True, False])
+async def test_the_image_can_be_rolled_back_until_its_class_version_is_active(is_held: bool) -> None:
+    sim = MachineSim(3)
+    operator = await installed(sim)
+    failure = {"pending_class_version": 2, "class_version_failure": "it raised KeyError"}
+    sim.upgrade = {"member_class_version": 2, **({"held_class_version": 2} if is_held else failure)}
+    sim.edit(image="a:2", holdClassVersion=is_held)
+    assert await wait_for_result(sim, operator) == ("Current" if is_held else "Stalled MigrationFailed")
+    assert [member.class_version for member in status(sim).members] == [2, 2, 2]
+    sim.edit(image=None, holdClassVersion=None)
+    assert await wait_for_result(sim, operator) == "Current"
+    assert [member.class_version for member in status(sim).members] == [1, 1, 1]
+
+
 async def test_only_a_failing_migration_stalls_the_cluster() -> None:
     sim = MachineSim()
     operator = await installed(sim)
