@@ -38,6 +38,7 @@ from tests.support.in_process_member import running_member
 from tests.support.process_cluster import cluster
 
 from charts import alerts
+from oarlock.api.metrics.machine import MACHINE_METRICS
 from oarlock.cli.commands.dev_ca import DevCa
 from oarlock_operator.metrics import Metrics
 
@@ -384,6 +385,7 @@ async def test_alerts_use_only_exported_metrics(tmp_path: pathlib.Path) -> None:
         text = (await member.ops.get("/metrics")).text
     text += generate_latest(Metrics().registry).decode()
     exported = set(re.findall(r"^# TYPE (\S+)", text, re.M))
+    exported |= {metric.name for metric in MACHINE_METRICS}
     asked = set(re.findall(r"\boarlock_\w+", " ".join(alert.expression for alert in alerts.ALERTS)))
     assert {name.removesuffix("_bucket") for name in asked} - exported - {CERTIFICATE} == set()
     series = {name.partition("{")[0] for name in (*MEMBER, *LEADS, *OPERATOR)}

@@ -6,6 +6,7 @@
 
 from __future__ import annotations
 
+import decimal
 import time
 import traceback
 from contextlib import closing
@@ -49,7 +50,7 @@ def rehearse(cls: type[Machine], copy: Path, backup_version: int) -> Report:
     except CannotApply as error:
         report.problems.append(Problem("incompatible", str(error)))
         return report
-    with closing(environment):
+    with closing(environment), decimal.localcontext(cls._decimal_context):
         with environment.reader() as trees:
             report.restricted_tables = list(machine.restricted_tables(trees))
             before = _count_rows(cls, StoredRows(trees))

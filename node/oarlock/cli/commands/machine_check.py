@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import contextvars
 import dataclasses
 import json
 import shutil
@@ -102,5 +101,5 @@ def _run_in_thread(work: Callable[[], Report]) -> Report:
         except BaseException as error:
             result.set_exception(error)
 
-    threading.Thread(target=contextvars.copy_context().run, args=(run,), daemon=True).start()
+    threading.Thread(target=run, daemon=True).start()
     return result.result()
