@@ -17,6 +17,7 @@ import oarlock
 from oarlock import client, embedded, testing, typed
 from oarlock.client import aio, aio_leases, sync, sync_leases, waiting
 from oarlock.embedded import events, member, state_view, threaded
+from oarlock.typed import failed_timers
 
 HEAD = """\
 # Python API reference
@@ -69,6 +70,11 @@ SECTIONS: tuple[tuple[str, str, tuple[Any, ...]], ...] = (
         "Embedded members in synchronous programs",
         "`Member.in_thread` returns a `ThreadedMember`. For type annotations, import it from `oarlock.embedded`.",
         (embedded.ThreadedMember, threaded.ThreadedOnce, threaded.ThreadedWaiting),
+    ),
+    (
+        "Timers",
+        "Import `Retry` from `oarlock`, and the other classes from `oarlock.typed.failed_timers`.",
+        (typed.Retry, failed_timers.FailedTimer, failed_timers.FailedTimers, failed_timers.AsyncFailedTimers),
     ),
     ("Member events", "Import these classes from `oarlock.embedded.events`.", events.Event.__args__),
     ("Testing", "Import `LocalMember` from `oarlock.testing`.", (testing.LocalMember, testing.LocalWaiting)),

@@ -20,6 +20,7 @@ if TYPE_CHECKING:
     from oarlock.typed import Index as Index
     from oarlock.typed import Machine as Machine
     from oarlock.typed import Page as Page
+    from oarlock.typed import Retry as Retry
     from oarlock.typed import Table as Table
     from oarlock.typed import Value as Value
     from oarlock.typed import command as command
@@ -28,7 +29,7 @@ if TYPE_CHECKING:
 _PUBLIC = {
     **dict.fromkeys(("Error", "MachineError", "NotYet", "Rejected"), "oarlock.errors"),
     **dict.fromkeys(("Member", "problem"), "oarlock.embedded"),
-    **dict.fromkeys(("Index", "Machine", "Page", "Table", "Value", "command", "query"), "oarlock.typed"),
+    **dict.fromkeys(("Index", "Machine", "Page", "Retry", "Table", "Value", "command", "query"), "oarlock.typed"),
 }
 
 __all__ = [
@@ -40,6 +41,7 @@ __all__ = [
     "NotYet",
     "Page",
     "Rejected",
+    "Retry",
     "Table",
     "Value",
     "command",

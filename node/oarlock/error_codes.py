@@ -58,6 +58,7 @@ CLIENT_ERRORS: Final = (
     ErrorCode(404, "no_such_command", "The custom state machine has no command with this name."),
     ErrorCode(404, "no_such_query", "The custom state machine has no query with this name."),
     ErrorCode(404, "no_such_table", "The custom state machine has no table or value with this name."),
+    ErrorCode(404, "no_such_timer", "The custom state machine has no failed timer with this ID."),
     ErrorCode(405, "method_not_allowed", "The route does not support the method. See the `Allow` header."),
     ErrorCode(408, "request_timeout", "The client sent the request too slowly."),
     ErrorCode(
@@ -83,7 +84,7 @@ CLIENT_ERRORS: Final = (
     ErrorCode(409, "not_yet", "A command raised `NotYet`, and did not succeed within `wait_seconds`."),
     ErrorCode(409, "unique_violation", "A command would give two rows the same key in a unique index."),
     ErrorCode(409, "invalid_page", "The cursor or the limit for a page of an index is not valid."),
-    ErrorCode(409, "too_many_timers", "A command would exceed the limit on pending timers."),
+    ErrorCode(409, "too_many_timers", "A command would exceed the limit on pending and failed timers."),
     ErrorCode(409, "nothing_applied", "A snapshot was requested before any entry had been applied."),
     ErrorCode(
         410,

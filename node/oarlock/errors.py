@@ -4,7 +4,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
+from datetime import datetime, timedelta
 from typing import Any, Literal, TypeAlias
+
+from oarlock.delays import delay_seconds
 
 Outcome: TypeAlias = Literal["not_applied", "unknown"]
 
@@ -64,12 +67,29 @@ class NotYet(Rejected):
 
     The state is unchanged. If the caller asked to wait, the command is executed again after a change to the data that
     the command read. The caller receives this exception if it did not ask to wait, or when its wait times out.
+
+    If the command can succeed once enough time has passed, set `retry_after` to a number of seconds, a `timedelta`, or
+    a `datetime` with a time zone. A waiting command or a timer then runs again at that time. In the exception that a
+    caller receives, the attribute `retry_after` is the delay in seconds, or None.
     """
 
     code = "not_yet"
+    retry_after: float | None = None
+    _retry_at: datetime | None = None  # The leader converts this time to a delay, by using its own clock.
 
-    def __init__(self, message: str = "the command cannot be carried out yet; try again later") -> None:
+    def __init__(
+        self,
+        message: str = "the command cannot be carried out yet; try again later",
+        *,
+        retry_after: float | timedelta | datetime | None = None,
+    ) -> None:
         super().__init__(message, code="not_yet")
+        if retry_after is not None:
+            seconds = delay_seconds(retry_after, 0, "`retry_after`")
+            if isinstance(retry_after, datetime):
+                self._retry_at = retry_after
+            else:
+                self.retry_after = seconds
 
 
 class MachineError(Error):

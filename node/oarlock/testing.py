@@ -34,8 +34,11 @@ from oarlock.machine.execution import Assignment
 from oarlock.raft.types import Entry, EntryKind
 from oarlock.typed import Machine, TypedMachine
 from oarlock.typed.call_encoding import call_of, query_of, submitted_call, value_of
-from oarlock.typed.calls import accepts_command_keyword
+from oarlock.typed.calls import Call, accepts_command_keyword
+from oarlock.typed.execution.timer_commands import Handled
 from oarlock.typed.execution.wait_list import CLOCK_MS
+from oarlock.typed.failed_timers import FailedTimers, read_page
+from oarlock.typed.inspection import RowPage
 from oarlock.typed.user_errors import describe
 from oarlock.wait_time import checked_wait
 
@@ -56,7 +59,7 @@ class _ErrorRecordingMachine(TypedMachine):
     def failed(self, command: str, index: int, error: BaseException) -> None:
         self.error = error
 
-    def timer_failed(self, command: str, index: int, error: BaseException) -> None:
+    def timer_failed(self, command: str, index: int, error: BaseException, effect: str, **details: object) -> None:
         self.timer_error = self.timer_error or (command, error)
 
     def migration_failed(self, version: int, error: BaseException) -> None:
@@ -135,12 +138,17 @@ class LocalMember(Generic[M]):
         with self._environment.reader() as trees:
             yield self._machine.view(trees, self._time_ms, int(self.wall_time * 1000))  # type: ignore[misc]  # an M
 
+    @property
+    def failed_timers(self) -> FailedTimers:
+        """Lists, retries and discards failed timers. A retried timer runs in the next call to `advance`."""
+        return FailedTimers(self._read_failed_timers, self._run_timer_command)
+
     def advance(self, seconds: float) -> None:
         """Advances both cluster time and wall time, and runs each timer and periodic command when it becomes due.
 
-        If the command of a timer raises an exception, including `Rejected` and `NotYet`, the timer is removed. A real
-        member would only log `timer_failed`. This method instead raises `MachineError`, after it has finished advancing
-        the time. The cause of that error is the exception of the first timer that failed.
+        If the command of a timer raises an exception, including `Rejected`, and the timer will not run again, a real
+        member logs `timer_failed`. This method instead raises `MachineError`, after it has finished advancing the time.
+        The cause of that error is the exception of the first such timer. See also `failed_timers`.
         """
         if not seconds >= 0:
             raise ValueError(f"time cannot advance by {seconds!r} seconds")
@@ -201,15 +209,25 @@ class LocalMember(Generic[M]):
         except MachineError as failed:
             raise failed from cause
 
+    def _read_failed_timers(self, start: bytes) -> RowPage:
+        with self._environment.reader() as trees:
+            return read_page(self._machine.cls, trees, start)
+
+    def _run_timer_command(self, call: Call, timer_id: int | None, cursor: int) -> Handled:
+        payload = submitted_call(call, {"timer_id": timer_id, "cursor": cursor}, keyed=False)
+        handled: Handled = value_of(call, self._run_round([Command(payload)], own_work=False)[0])
+        return handled
+
     def _wait(self, seconds: float, attempt: Callable[[], R]) -> R:
         end_ms = self._time_ms + round(seconds * 1000)
         while True:
             try:
                 return attempt()
-            except NotYet:
+            except NotYet as error:
                 if self._time_ms >= end_ms:
                     raise
-            self.advance(max(0, min(end_ms, self._due_ms(), self._time_ms + CLOCK_MS) - self._time_ms) / 1000)
+                pause_ms = CLOCK_MS if error.retry_after is None else round(error.retry_after * 1000)
+            self.advance(max(0, min(end_ms, self._due_ms(), self._time_ms + pause_ms) - self._time_ms) / 1000)
 
     def _due_ms(self) -> int:
         return self._executor.due_ms(0, own_work=True)

@@ -37,7 +37,7 @@ from oarlock.api.routing.event_stream import ProgressMessage, heartbeat_of, open
 from oarlock.api.routing.parameters import CONSISTENCY, IDEMPOTENCY, MIN_REVISION
 from oarlock.api.routing.route import QueryCheck, Route, Success, json_of, stream_of
 from oarlock.codec import InvalidArguments
-from oarlock.errors import Error, Rejected
+from oarlock.errors import Error, NotYet, Rejected
 from oarlock.event_logging import log
 from oarlock.machine import Result, Status
 from oarlock.runtime.errors import RequestError
@@ -239,9 +239,13 @@ def _command_response(call: Call, result: Result, wait_order: int = 0) -> Respon
     error = machine_error(call, result)
     if error is None:
         raise error_for(result)
-    extra = {"index": decode_failure(result.body).index} if result.status == Status.FAILED else None
+    extra: dict[str, float] | None = (
+        {"index": decode_failure(result.body).index} if result.status == Status.FAILED else None
+    )
     if result.status == Status.NOT_YET:
         extra = {"wait_order": wait_order}
+        if isinstance(error, NotYet) and error.retry_after is not None:
+            extra["retry_after_seconds"] = error.retry_after
     raise _api_error(error, result.revision, extra)
 
 

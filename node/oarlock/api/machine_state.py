@@ -12,13 +12,15 @@ from msgspec import UNSET, Struct, UnsetType
 from oarlock.api.http.errors import bad_request
 from oarlock.api.http.fast_path import Response
 from oarlock.api.http.json_values import OptionalText
-from oarlock.api.http.request_values import decode_base64
+from oarlock.api.http.request_values import decode_base64, flag, number
 from oarlock.api.http.responses import json_response
 from oarlock.api.routing.dispatch import Request
-from oarlock.api.routing.parameters import LIMIT, page_limit
+from oarlock.api.routing.parameters import IDEMPOTENCY, LIMIT, page_limit
 from oarlock.api.routing.route import Route, Success, json_of, path_parameter, query_parameter
 from oarlock.service.machine_calls import MachineCalls
 from oarlock.service.machine_state import MachineState
+from oarlock.typed.calls import Call
+from oarlock.typed.execution.timer_commands import DISCARD, MAX_ID, RETRY
 from oarlock.typed.inspection import RowPage
 
 
@@ -62,6 +64,7 @@ class PendingTimer(Struct, kw_only=True):
     command: str
     key: Any
     due_in_seconds: float
+    attempts: int
     arguments: Any = UNSET
     arguments_omitted: bool | UnsetType = UNSET
     size: int
@@ -82,6 +85,38 @@ class TimersResponse(Struct):
     periodic: list[PeriodicCommand]
     count: int
     revision: int
+    more: bool
+    next_cursor: OptionalText = UNSET
+
+
+class FailedTimer(Struct, kw_only=True):
+    """A timer whose command has failed `attempts` times. `error` and `failed_at_ms` describe the last attempt."""
+
+    id: int
+    command: str
+    key: str | None
+    arguments: Any = UNSET
+    arguments_omitted: bool | UnsetType = UNSET
+    size: int
+    error: str
+    attempts: int
+    failed_at_ms: int
+
+
+class FailedTimersResponse(Struct):
+    """One page of failed timers. `count` is the number of all failed timers."""
+
+    timers: list[FailedTimer]
+    count: int
+    revision: int
+    more: bool
+    next_cursor: OptionalText = UNSET
+
+
+class HandledTimersResponse(Struct):
+    """`count` is the number of timers that the request has retried or discarded."""
+
+    count: int
     more: bool
     next_cursor: OptionalText = UNSET
 
@@ -108,6 +143,28 @@ class StateRoutes:
         periodic = [PeriodicCommand(**command) for command in commands]
         return json_response(TimersResponse(timers, periodic, *self._page_fields(page)))
 
+    async def list_failed_timers(self, request: Request) -> Response:
+        page = await self._state.failed_timers(request.headers.context, *_page_request(request.query))
+        return json_response(FailedTimersResponse([FailedTimer(**row) for row in page.rows], *self._page_fields(page)))
+
+    async def retry_failed_timers(self, request: Request) -> Response:
+        return await self._run_timer_command(RETRY, request)
+
+    async def discard_failed_timers(self, request: Request) -> Response:
+        return await self._run_timer_command(DISCARD, request)
+
+    async def _run_timer_command(self, call: Call, request: Request) -> Response:
+        query = request.query
+        timer_id, cursor = number(query, "id", 1, MAX_ID), number(query, "cursor", 1, MAX_ID)
+        if flag(query, "all") == (timer_id is not None):
+            raise bad_request("select the failed timers with either id=ID or all=true")
+        if timer_id and cursor:
+            raise bad_request("cursor and id cannot be used together")
+        context = request.headers.write_context(fences=False)
+        handled = await self._state.run_timer_command(context, call, timer_id, cursor or 0)
+        next_cursor = str(handled.cursor) if handled.cursor else UNSET
+        return json_response(HandledTimersResponse(handled.count, bool(handled.cursor), next_cursor))
+
     def _page_fields(self, page: RowPage) -> tuple[int, int, bool, OptionalText]:
         """Returns the fields `count`, `revision`, `more` and `next_cursor`."""
         if page.next_row is None:
@@ -120,6 +177,12 @@ def _page_request(query: Mapping[str, bytes]) -> tuple[bytes, int]:
 
 
 _CURSOR = query_parameter("cursor", {"type": "string"}, "To get the next page, pass the previous `next_cursor`.")
+_SELECTION = (
+    query_parameter("id", {"type": "integer", "minimum": 1}, "Select the failed timer with this ID."),
+    query_parameter("all", {"type": "boolean"}, "Select all failed timers. One request handles up to 1,000 of them."),
+    query_parameter("cursor", {"type": "string"}, "To continue with the next batch, pass the previous `next_cursor`."),
+    IDEMPOTENCY,
+)
 
 ROUTES: Final = (
     Route(
@@ -156,5 +219,37 @@ ROUTES: Final = (
         description="Returns one page of timers in the order in which they are due, and all periodic commands.",
         parameters=(_CURSOR, LIMIT),
         responses=(Success(200, "A page of timers.", json_of(TimersResponse)),),
+    ),
+    Route(
+        "GET",
+        "/v1/timers/failed",
+        StateRoutes.list_failed_timers,
+        tag="State",
+        summary="List the failed timers",
+        description="Returns one page of failed timers, oldest first. Secrets in their arguments are masked.",
+        parameters=(_CURSOR, LIMIT),
+        responses=(Success(200, "A page of failed timers.", json_of(FailedTimersResponse)),),
+    ),
+    Route(
+        "POST",
+        "/v1/timers/failed/retry",
+        StateRoutes.retry_failed_timers,
+        tag="State",
+        summary="Retry failed timers",
+        description="Makes the selected timers due now. The response does not wait for their commands.",
+        parameters=_SELECTION,
+        responses=(Success(200, "The number of timers.", json_of(HandledTimersResponse)),),
+        writes=True,
+    ),
+    Route(
+        "POST",
+        "/v1/timers/failed/discard",
+        StateRoutes.discard_failed_timers,
+        tag="State",
+        summary="Discard failed timers",
+        description="Permanently deletes the selected timers, without running their commands.",
+        parameters=_SELECTION,
+        responses=(Success(200, "The number of timers.", json_of(HandledTimersResponse)),),
+        writes=True,
     ),
 )

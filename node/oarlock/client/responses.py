@@ -96,7 +96,9 @@ def result_of(response: httpx.Response) -> Any:
         return response.json()["result"]
     error = error_of(response)
     if error.status == 409 and error.outcome == "not_applied":
-        raise NotYet(error.message) if error.code == "not_yet" else Rejected(error.message, code=error.code)
+        if error.code == "not_yet":
+            raise NotYet(error.message, retry_after=response.json().get("retry_after_seconds"))
+        raise Rejected(error.message, code=error.code)
     if error.code in ("machine_error", "command_timeout"):
         raise MachineError(error.message, code=error.code, outcome=error.outcome, status=error.status)
     raise error

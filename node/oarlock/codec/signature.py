@@ -217,6 +217,10 @@ class Signature:
             raise InvalidArguments(error.describe("")) from None
         return body
 
+    def masked_json(self, data: bytes) -> bytes:
+        """Returns encoded arguments as JSON for display, with secrets masked. They need not match the signature."""
+        return Results(self.name, self._root, None).body_json(data)
+
     def encode(self, arguments: Arguments) -> bytes:
         """Encodes the arguments as a MessagePack map. Raises InvalidArguments if a value cannot be stored."""
         try:

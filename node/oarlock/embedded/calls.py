@@ -31,11 +31,13 @@ from oarlock.runtime.node import Node
 from oarlock.service.consensus import Consensus
 from oarlock.service.context import RequestContext
 from oarlock.service.machine_calls import LAST_ATTEMPT, MAX_WAIT_SECONDS, MachineCalls
-from oarlock.typed import Machine
-from oarlock.typed.call_encoding import bound_arguments, call_of, query_of, value_of
+from oarlock.typed import Machine, failed_timers
+from oarlock.typed.call_encoding import bound_arguments, call_of, not_yet_error, query_of, value_of
 from oarlock.typed.calls import Call
 from oarlock.typed.errors import VersionNotActive
-from oarlock.typed.log_entries import Wait, decode_failure
+from oarlock.typed.execution.timer_commands import Handled
+from oarlock.typed.inspection import RowPage
+from oarlock.typed.log_entries import Wait
 from oarlock.typed.user_errors import describe, is_ctrl_c
 from oarlock.wait_time import checked_wait
 
@@ -130,7 +132,7 @@ class Calls:
         else:
             result = await self._wait(node, pending, timer)
         if result.status == Status.NOT_YET:
-            raise pending.final_error(NotYet(decode_failure(result.body).message))
+            raise pending.final_error(not_yet_error(result))
         return pending.value
 
     async def _wait(self, node: Node, command: _Command, timer: _Timer) -> Result:
@@ -231,6 +233,13 @@ class Calls:
             self._budget.record_result(len(result.body), timer.now())
         return result
 
+    async def run_timer_command(self, call: Call, timer_id: int | None, cursor: int) -> Handled:
+        timer = _Timer(self._lifecycle.timeout)
+        pending = _Command(call, {"timer_id": timer_id, "cursor": cursor}, "", timer.now())
+        await self._submit(await self._lifecycle.in_cluster(timer.deadline), pending, None, timer)
+        handled: Handled = pending.value
+        return handled
+
     # -- reads --------------------------------------------------------------------------------------------------------
 
     async def query(self, query: Callable[..., Any], arguments: tuple[Any, ...], named: dict[str, Any]) -> Any:
@@ -247,6 +256,14 @@ class Calls:
                     raise
                 log.exception("query_failed", query=call.name)
                 raise MachineError(f"the query {call.name} raised {describe(error)}") from error
+
+    async def read_failed_timers(self, start: bytes) -> RowPage:
+        environment = await self.environment(stale=False)
+        try:
+            with environment.reader() as trees:
+                return failed_timers.read_page(self._lifecycle.machine.cls, trees, start)
+        except RequestError as error:
+            raise public_error(error) from None
 
     def read(self, *, stale: bool) -> StateView[Any]:
         return StateView(self.view, lambda: self.environment(stale=stale))

@@ -28,6 +28,7 @@ from oarlock.embedded.threaded import ThreadedMember
 from oarlock.runtime.settings import NodeSettings, RetainSnapshots
 from oarlock.typed import Machine, TypedMachine
 from oarlock.typed.calls import accepts_command_keyword
+from oarlock.typed.failed_timers import AsyncFailedTimers
 from oarlock.wire.token import decode_token
 
 M = TypeVar("M", bound=Machine)
@@ -304,6 +305,11 @@ class Member(Generic[M]):
         cluster, or if the read cannot be confirmed within the timeout.
         """
         return self._calls.read(stale=stale)
+
+    @property
+    def failed_timers(self) -> AsyncFailedTimers:
+        """Lists, retries and discards the cluster's failed timers, as in `await member.failed_timers.retry_all()`."""
+        return AsyncFailedTimers(self._calls.read_failed_timers, self._calls.run_timer_command)
 
     # -- the cluster --------------------------------------------------------------------------------------------------
 

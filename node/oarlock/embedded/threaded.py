@@ -18,6 +18,7 @@ from oarlock.embedded.thread_view import ThreadViews
 from oarlock.errors import Error
 from oarlock.runtime.node import Node
 from oarlock.typed import Machine
+from oarlock.typed.failed_timers import FailedTimers
 
 M = TypeVar("M", bound=Machine)
 P = ParamSpec("P")
@@ -119,6 +120,15 @@ class ThreadedMember(Generic[M]):
         raises `RuntimeError`.
         """
         return cast("AbstractContextManager[M]", self._views.read(stale=stale))
+
+    @property
+    def failed_timers(self) -> FailedTimers:
+        """Lists, retries and discards the cluster's failed timers, as in `member.failed_timers.retry_all()`."""
+        calls, run, seconds = self._calls, self._thread.run, self._lifecycle.timeout
+        return FailedTimers(
+            lambda start: run(lambda: calls.read_failed_timers(start), seconds=seconds),
+            lambda *arguments: run(lambda: calls.run_timer_command(*arguments), seconds=seconds, changes=True),
+        )
 
     @property
     def id(self) -> str:

@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final, NamedTuple, Protocol
 
+from oarlock.cluster_versions import LATEST_VERSION
 from oarlock.machine.command import MEMBER, Command, Result
 from oarlock.machine.thread_reader import ThreadReader
 
@@ -39,6 +40,7 @@ class Assignment(NamedTuple):
     wall_ms: int
     class_due: int = 0
     own_work: bool = True
+    cluster_version: int = LATEST_VERSION
 
 
 class PlannedEntry:

@@ -27,8 +27,10 @@ from oarlock.typed.active_version import ActiveVersion
 from oarlock.typed.call_encoding import encode_legacy_call, fingerprint_of, submitted_call
 from oarlock.typed.calls import Call
 from oarlock.typed.errors import VersionNotActive
+from oarlock.typed.execution.timer_commands import TIMER_COMMANDS
 from oarlock.typed.log_entries import Wait, decode_failure
 from oarlock.typed.rows.source import RowSource
+from oarlock.typed.timers import check_cluster_version
 from oarlock.typed.user_errors import contained_exits
 
 T = TypeVar("T")
@@ -78,7 +80,9 @@ class MachineCalls:
         environment, key = self.node.environment, context.idempotency_key
         try:
             with contained_exits:
-                if (active := self._active_version(environment)).is_older and active.version:
+                if call.name in TIMER_COMMANDS:
+                    check_cluster_version(environment.cluster_version, "failed timers")
+                elif (active := self._active_version(environment)).is_older and active.version:
                     active.check_call(call, arguments)
                 if environment.cluster_version >= self.machine.executes_since:
                     payload = submitted_call(call, arguments, keyed=bool(key), wait=wait)

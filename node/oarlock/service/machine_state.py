@@ -1,4 +1,4 @@
-"""Shows the tables, values and timers of a custom state machine to administrators.
+"""Shows the tables, values and timers of a custom state machine to administrators, and resolves failed timers.
 
 Other callers can read the state only through the queries that their token allows. Each read is linearizable, and runs
 within one iteration of the event loop, as safety rule 25 (short read transactions) requires.
@@ -9,11 +9,14 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
+from oarlock.machine import Status
 from oarlock.service.context import RequestContext
-from oarlock.service.errors import ServiceError, invalid_argument
+from oarlock.service.errors import ServiceError, error_for, invalid_argument
 from oarlock.service.machine_calls import MachineCalls
 from oarlock.service.types import LINEARIZABLE
 from oarlock.typed import inspection
+from oarlock.typed.calls import Call
+from oarlock.typed.execution.timer_commands import Handled, no_such_timer
 from oarlock.typed.inspection import Json, RowPage
 from oarlock.typed.rows.stored import StoredRows
 
@@ -50,6 +53,23 @@ class MachineState:
             now_ms = self._calls.now_ms()
             periodic = list(inspection.periodic_commands(self._cls, source, now_ms))
             return inspection.timers(self._cls, source, now_ms, start, limit), periodic
+
+    async def failed_timers(self, context: RequestContext, start: bytes, limit: int) -> RowPage:
+        async with self._rows(context) as source:
+            return inspection.failed_timers(self._cls, source, start, limit)
+
+    async def run_timer_command(
+        self, context: RequestContext, call: Call, timer_id: int | None, cursor: int
+    ) -> Handled:
+        """Retries or discards one failed timer, or the next batch of all failed timers if `timer_id` is None."""
+        context.caller.check_admin()
+        result = await self._calls.run(context, call, {"timer_id": timer_id, "cursor": cursor})
+        if result.status != Status.OK:
+            raise error_for(result)
+        handled: Handled = call.signature.decode_result(result.body)
+        if timer_id is not None and not handled.count:
+            raise ServiceError("no_such_timer", no_such_timer(timer_id).message)
+        return handled
 
     @asynccontextmanager
     async def _rows(self, context: RequestContext) -> AsyncIterator[StoredRows]:

@@ -11,5 +11,6 @@ from oarlock.typed.definition import Machine
 from oarlock.typed.indexes import Index
 from oarlock.typed.pages import Page
 from oarlock.typed.tables import Table, Value
+from oarlock.typed.timers import Retry
 
-__all__ = ["Context", "Index", "Machine", "Page", "Table", "TypedMachine", "Value", "command", "query"]
+__all__ = ["Context", "Index", "Machine", "Page", "Retry", "Table", "TypedMachine", "Value", "command", "query"]

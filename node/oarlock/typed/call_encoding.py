@@ -14,7 +14,7 @@ from oarlock.typed import calls
 from oarlock.typed.calls import Call
 from oarlock.typed.definition import Machine
 from oarlock.typed.errors import VersionNotActive
-from oarlock.typed.log_entries import CommandEntry, SubmittedCall, Wait, decode_failure, encode
+from oarlock.typed.log_entries import CommandEntry, SubmittedCall, Wait, decode_failure, decode_not_yet, encode
 from oarlock.typed.user_errors import contained_exits, valid_code
 
 
@@ -90,6 +90,11 @@ def value_of(call: Call, result: Result) -> Any:
     raise Error("the state machine does not accept this command", code="invalid_argument", status=400)
 
 
+def not_yet_error(result: Result) -> NotYet:
+    failure = decode_not_yet(result.body)
+    return NotYet(failure.message, retry_after=failure.retry_after_ms / 1000 or None)
+
+
 def machine_error(call: Call, result: Result) -> Error | None:
     """Converts a failed command's result to an exception, if its status is specific to custom state machines.
 
@@ -107,7 +112,7 @@ def machine_error(call: Call, result: Result) -> Error | None:
         case Status.REJECTED:
             return Rejected(failure.message, code=valid_code(failure.code))
         case Status.NOT_YET:
-            return NotYet(failure.message)
+            return not_yet_error(result)
         case Status.UNKNOWN_COMMAND:
             return VersionNotActive(failure.message)
         case Status.TIMED_OUT:

@@ -7,6 +7,7 @@ import functools
 import inspect
 import typing
 from collections.abc import Callable, Mapping
+from datetime import timedelta
 from typing import Any, Final, NamedTuple, TypeVar, overload
 
 from oarlock.codec import Signature
@@ -26,8 +27,10 @@ class MethodMark(NamedTuple):
 @overload
 def command(function: F, /) -> F: ...
 @overload
-def command(*, since: int = 1, every: float | None = None) -> Callable[[F], F]: ...
-def command(function: Callable[..., Any] | None = None, /, *, since: int = 1, every: float | None = None) -> Any:
+def command(*, since: int = 1, every: float | timedelta | None = None) -> Callable[[F], F]: ...
+def command(
+    function: Callable[..., Any] | None = None, /, *, since: int = 1, every: float | timedelta | None = None
+) -> Any:
     """Marks a method of a `Machine` as a command, which may change the state. Use `@command` or `@command(...)`.
 
     The leader executes commands one at a time, and replicates their changes. A command may use the clock, random
@@ -41,12 +44,13 @@ def command(function: Callable[..., Any] | None = None, /, *, since: int = 1, ev
     The method cannot be `async` or a generator, and cannot take `*args` or `**kwargs`. Its arguments and its result are
     validated against its type annotations, and the result must be encodable as JSON.
 
-    If `every` is set to a number of seconds, the leader also runs the command at that interval, without arguments. If
+    If `every` is set (in seconds or as a `timedelta`), the leader also calls the command at that interval. If
     several runs were missed, the command runs only once to catch up. The optional argument `since` is the
     `Machine.version` that introduced the command. Until every member runs a version that has the command, calls fail
     with the code `version_not_in_force`.
     """
-    return _mark_method(function, MethodMark("command", since, every))
+    seconds = every.total_seconds() if isinstance(every, timedelta) else every
+    return _mark_method(function, MethodMark("command", since, seconds))
 
 
 def query(function: F, /) -> F:
@@ -85,7 +89,7 @@ class Call:
         self.every_ms = 0
         if mark.every is not None:
             if not isinstance(mark.every, (int, float)):
-                raise TypeError(f"`every` must be a number of seconds, not {type(mark.every).__name__}")
+                raise TypeError(f"`every` must be a number of seconds or a timedelta, not {type(mark.every).__name__}")
             if not MIN_PERIOD_SECONDS <= mark.every < 1e12:
                 raise TypeError(f"`every` must be at least {MIN_PERIOD_SECONDS} seconds, not {mark.every!r}")
             if self.signature.required:

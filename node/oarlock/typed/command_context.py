@@ -4,13 +4,16 @@ from __future__ import annotations
 
 import random
 from collections.abc import Callable, Mapping
+from datetime import datetime, timedelta
 from typing import Any, Protocol
 from uuid import UUID
+
+from oarlock.delays import Delay
 
 
 class Scheduler(Protocol):
     def schedule(
-        self, seconds: float, command: object, arguments: tuple[Any, ...], named: Mapping[str, Any], key: str | None
+        self, delay: Delay, command: object, arguments: tuple[Any, ...], named: Mapping[str, Any], key: str | None
     ) -> None: ...
     def cancel(self, key: str) -> bool: ...
 
@@ -23,6 +26,7 @@ class Context:
     """
 
     __slots__ = (
+        "_cluster_version",
         "_index",
         "_random",
         "_scheduler",
@@ -34,9 +38,11 @@ class Context:
         "version",
     )
 
-    def __init__(self, index: int, time: float, wall_time: float, version: int, seed: str) -> None:
+    def __init__(
+        self, index: int, time: float, wall_time: float, version: int, seed: str, cluster_version: int = 0
+    ) -> None:
         self._index, self._time, self._wall_time, self.version = index, time, wall_time, version
-        self._seed = seed
+        self._seed, self._cluster_version = seed, cluster_version
         self._random: random.Random | None = None
         self._scheduler: Scheduler | None = None
         self._was_timed = False  # whether the result may change although no row changes
@@ -83,23 +89,35 @@ class Context:
         return UUID(int=self.random.getrandbits(128), version=4)
 
     def after(
-        self, seconds: float, command: Callable[..., Any], /, *arguments: Any, key: str | None = None, **named: Any
+        self,
+        delay: float | timedelta | datetime,
+        command: Callable[..., Any],
+        /,
+        *arguments: Any,
+        key: str | None = None,
+        **named: Any,
     ) -> None:
-        """Starts a timer that runs `command` with these arguments after `seconds` of cluster time.
+        """Starts a timer that runs `command` with these arguments after a delay in cluster time.
 
             self.context.after(30, Seats.release, seat, key=f"hold/{seat}")
 
+        `delay` is a number of seconds, a `timedelta`, or a `datetime` with a time zone. A `datetime` is converted to a
+        duration immediately, by subtracting `wall_time`.
+
         The timer is created only if the current command succeeds. It takes effect exactly once, and never early. If it
-        has a `key`, it replaces any pending timer with that key, and `cancel` can remove it. If the timer's command
-        raises an exception, the leader logs the event `timer_failed` and removes the timer.
+        has a `key`, it replaces any pending or failed timer with that key, and `cancel` can remove it.
+
+        If the timer's command raises an unexpected exception, the timer is kept as a failed timer, which an
+        administrator can retry or discard. To retry automatically first, add an argument such as `retry=Retry(5)`.
 
         Raises `TypeError` if the arguments do not match the command, or if this method is called in a query. Raises
-        `Rejected` with the code `too_many_timers` if 1,000,000 timers are pending.
+        `ValueError` for a `datetime` without a time zone, and `Rejected` with the code `too_many_timers` if 1,000,000
+        timers are pending or failed.
         """
-        self._timers().schedule(seconds, command, arguments, named, key)
+        self._timers().schedule(delay, command, arguments, named, key)
 
     def cancel(self, key: str) -> bool:
-        """Cancels the pending timer with this key. Returns False if there is no such timer.
+        """Cancels the pending or failed timer with this key. Returns False if there is no such timer.
 
         The cancellation takes effect only if the current command succeeds.
         """

@@ -7,21 +7,20 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import suppress
 from itertools import islice
 from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from oarlock.codec import Codec, InvalidArguments
+from oarlock.codec import Codec
 from oarlock.codec.results import Results
 from oarlock.codec.untyped import ANY
 from oarlock.errors import Error
 from oarlock.typed import key_codec
 from oarlock.typed.definition import Machine
-from oarlock.typed.rows.source import RowSource, scan
+from oarlock.typed.rows.source import FAILED_TIMERS, RowSource, scan
 from oarlock.typed.tables import Field, TableField, ValueField
-from oarlock.typed.timers import PERIODIC, TIMER_KEYS, TIMERS, decode_timer, due_ms_of
+from oarlock.typed.timers import PERIODIC, TIMERS, Timer, decode_failed_timer, decode_timer, due_ms_of
 
 MAX_VALUE_BYTES: Final = 64 << 10  # A larger value is omitted, because decoding it would block the event loop.
 PAGE_BYTES: Final = 64 << 10
@@ -77,10 +76,24 @@ def timers(cls: type[Machine], source: RowSource, now_ms: int, start: bytes, lim
     items = []
     for row, data in page:
         timer = decode_timer(data)
-        key = key_codec.decode(timer.key_row[len(TIMER_KEYS) :]) if timer.key_row else None
         due = {"due_in_seconds": (due_ms_of(TIMERS + row) - now_ms) / 1000}
-        items.append({"command": timer.name, "key": key, **due, **_arguments_json(cls, timer.name, timer.arguments)})
+        items.append(_timer_json(cls, timer) | due)
     return RowPage(items, next_row, source.length(TIMERS))
+
+
+def failed_timers(cls: type[Machine], source: RowSource, start: bytes, limit: int) -> RowPage:
+    """Returns the failed timers in the order in which they failed."""
+    page, next_row = _read_page(source, FAILED_TIMERS, start, limit)
+    items = []
+    for row, data in page:
+        failure = decode_failed_timer(data)
+        fields = {"id": int.from_bytes(row, "big"), "error": failure.error, "failed_at_ms": failure.wall_ms}
+        items.append(_timer_json(cls, failure.timer) | fields)
+    return RowPage(items, next_row, source.length(FAILED_TIMERS))
+
+
+def _timer_json(cls: type[Machine], timer: Timer) -> Json:
+    return {"command": timer.name, "key": timer.key, "attempts": timer.failures, **arguments_json(cls, timer)}
 
 
 def periodic_commands(cls: type[Machine], source: RowSource, now_ms: int) -> Iterator[Json]:
@@ -134,8 +147,9 @@ def _value_json(name: str, data: bytes, converter: Results) -> Json:
     return {name: msgspec.Raw(converter.body_json(data)), "size": len(data)}
 
 
-def _arguments_json(cls: type[Machine], name: str, data: bytes) -> Json:
-    if (call := cls._commands.get(name)) is not None and len(data) <= MAX_VALUE_BYTES:
-        with suppress(InvalidArguments):
-            return {"arguments": msgspec.Raw(call.signature.to_json(call.signature.decode(data))), "size": len(data)}
+def arguments_json(cls: type[Machine], timer: Timer) -> Json:
+    """Returns the fields that show a timer's arguments. Secrets are masked, even if the class lacks the command."""
+    data = timer.arguments
+    if (call := cls._commands.get(timer.name)) is not None and len(data) <= MAX_VALUE_BYTES:
+        return {"arguments": msgspec.Raw(call.signature.masked_json(data)), "size": len(data)}
     return _value_json("arguments", data, _UNTYPED)

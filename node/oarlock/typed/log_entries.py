@@ -137,6 +137,12 @@ class CommandFailure(Struct, frozen=True, array_like=True, gc=False):
     index: int = 0  # the command's `Context.index`, or `Wait.order` if the status is NOT_YET
 
 
+class NotYetFailure(CommandFailure, frozen=True, array_like=True, gc=False):
+    """The result body for the status NOT_YET, which is never logged. Release 0.3.0 ignores the additional field."""
+
+    retry_after_ms: int = 0
+
+
 MESSAGE_CHARACTERS: Final = 2000
 
 _encoder = msgspec.msgpack.Encoder()
@@ -145,6 +151,7 @@ decode_command_entry = msgspec.msgpack.Decoder(CommandEntry).decode
 decode_submitted_call = msgspec.msgpack.Decoder(SubmittedCall).decode
 decode_version_entry = msgspec.msgpack.Decoder(VersionEntry).decode
 decode_failure = msgspec.msgpack.Decoder(CommandFailure).decode
+decode_not_yet = msgspec.msgpack.Decoder(NotYetFailure).decode
 decode_writes = msgspec.msgpack.Decoder(Writes).decode
 _executions: msgspec.msgpack.Decoder[Executed | Part] = msgspec.msgpack.Decoder(Executed | Part)
 

@@ -15,6 +15,7 @@ from oarlock.typed.blocked_calls import BlockedCalls
 from oarlock.typed.definition import Machine
 from oarlock.typed.errors import CannotActivate, VersionNotActive
 from oarlock.typed.rows.changed_keys import ChangedKeys
+from oarlock.typed.timers import Timer
 from oarlock.typed.user_errors import describe
 
 SLOW_SECONDS = 0.1
@@ -66,10 +67,22 @@ class RuntimeState:
         with suppress(BaseException):  # The log handlers of a program that embeds a member may fail too.
             log.error("command_failed", command=command, index=index, exc_info=error)
 
-    def timer_failed(self, command: str, index: int, error: BaseException) -> None:
-        """Logs that the command of a timer raised an exception."""
+    def timer_failed(self, command: str, index: int, error: BaseException, effect: str, **details: object) -> None:
+        """Logs that a periodic command, or the last attempt of a timer, raised an exception."""
         with suppress(BaseException):
-            log.error("timer_failed", command=command, index=index, exc_info=error, effect="the timer was removed")
+            log.error("timer_failed", command=command, index=index, **details, exc_info=error, effect=effect)
+
+    def timer_retrying(self, timer: Timer, error: BaseException, pause_ms: int) -> None:
+        """Logs that the command of a timer raised an exception, and will run again."""
+        with suppress(BaseException):
+            log.warning(
+                "timer_retrying",
+                command=timer.name,
+                key=timer.key,
+                attempt=timer.failures,
+                retry_in_seconds=pause_ms / 1000,
+                exc_info=error,
+            )
 
     def migration_failed(self, version: int, error: BaseException) -> None:
         """Logs and records that a version of the class could not be activated."""

@@ -11,7 +11,8 @@ import threading
 from collections.abc import Callable
 from typing import Final
 
-from oarlock.errors import CODE_PATTERN, Rejected
+from oarlock.delays import delay_seconds, to_milliseconds
+from oarlock.errors import CODE_PATTERN, NotYet, Rejected
 
 
 def is_a(error: BaseException, *classes: type[BaseException]) -> bool:
@@ -64,6 +65,15 @@ def plain_rejection(error: BaseException) -> Rejected:
     rejection = Rejected(describe(error, str) if message is None else message, code=code)
     rejection.status = _status(error)
     return rejection
+
+
+def retry_after_ms(error: BaseException, wall_time: float) -> int:
+    """Returns the delay that a `NotYet` asks for, which is at least 1, or 0 if the exception has no valid delay."""
+    try:
+        delay = (error._retry_at or error.retry_after) if isinstance(error, NotYet) else None
+        return 0 if delay is None else max(1, to_milliseconds(delay_seconds(delay, wall_time, "`retry_after`")))
+    except BaseException:
+        return 0
 
 
 def _status(error: BaseException) -> int:

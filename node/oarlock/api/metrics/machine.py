@@ -30,6 +30,7 @@ class MachineScrape:
         self.is_leader = status.role == Role.LEADER
         self.timings = machine.times.copy()
         self.timers: object = NO_SERIES
+        self.failed_timers: object = NO_SERIES
         self.timer_lag_seconds: object = NO_SERIES
         self.index_entries = NO_SERIES
         if driver is None or driver.execution is None or driver.halted:
@@ -37,6 +38,7 @@ class MachineScrape:
         with suppress(DamagedState), driver.environment.reader() as trees:
             rows = StoredRows(trees)
             self.timers = rows.length(TIMERS)
+            self.failed_timers = driver.environment.failed_timers
             oldest = rows.first(TIMERS, end_of_table(TIMERS))
             lag_ms = 0 if oldest is None else max(0, driver.execution.now_ms() - due_ms_of(oldest))
             self.timer_lag_seconds = lag_ms / 1000
@@ -106,6 +108,13 @@ MACHINE_METRICS: Sequence[Metric[MachineScrape]] = (
         "Number of pending timers, excluding periodic commands. The limit is 1,000,000.",
         unit="timers",
         read=lambda scrape: scrape.timers,
+    ),
+    Metric(
+        "oarlock_machine_failed_timers",
+        "gauge",
+        "Number of failed timers, which are kept until an administrator retries or discards them.",
+        unit="timers",
+        read=lambda scrape: scrape.failed_timers,
     ),
     Metric(
         "oarlock_machine_timer_lag_seconds",

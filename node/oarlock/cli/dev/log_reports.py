@@ -20,6 +20,7 @@ HEADLINES = {
     "command_stuck": "the command {command} has not finished",
     "command_timeout": "the command {command} timed out",
     "timer_failed": "the timer for {command} failed",
+    "timer_retrying": "the timer for {command} failed, and will be retried",
     "query_failed": "the query {query} failed",
     "migration_failed": "the migration to version {version} failed, so the previous version stays active",
     "states_differ": "the members' states differ",

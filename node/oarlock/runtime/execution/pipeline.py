@@ -142,7 +142,14 @@ class Pipeline:
         """
         owner = self._owner
         commands = [pending.command for pending in batch]
-        assignment = Assignment(commands, time_ms, owner.host.wall_ms(), owner.replica.pending_class_version, own_work)
+        assignment = Assignment(
+            commands,
+            time_ms,
+            owner.host.wall_ms(),
+            owner.replica.pending_class_version,
+            own_work,
+            owner.environment.cluster_version,
+        )
         reader = owner.environment.thread_reader()
         self.running = Running(Job(partial(self.executor.run, reader, assignment)), reader, batch)
         try:

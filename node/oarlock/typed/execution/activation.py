@@ -103,6 +103,8 @@ def _check_removed_tables(cls: type[Machine], schema: Mapping[str, str], source:
 def _check_timers(cls: type[Machine], source: RowSource) -> None:
     for _, data in scan(source, TIMERS):
         timer = decode_timer(data)
+        if timer.failures:  # If the new version cannot run this timer, the timer fails again and is kept.
+            continue
         call = cls._commands.get(timer.name)
         try:
             if call is None:

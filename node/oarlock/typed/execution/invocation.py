@@ -76,7 +76,7 @@ def failure(error: BaseException, index: int) -> Outcome:
 
 
 def allow_timers(context: Context, rows: Rows, active: ActiveVersion) -> None:
-    context._scheduler = TimerBuffer(rows, active, context.index, round(context._time * 1000))
+    context._scheduler = TimerBuffer(rows, active, context)
 
 
 def _run(active: ActiveVersion, rows: Rows, call: Call, encoded: bytes, context: Context) -> tuple[bytes, Changes]:

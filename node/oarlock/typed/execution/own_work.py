@@ -17,6 +17,7 @@ from oarlock.typed.calls import Call
 from oarlock.typed.execution import default_fill
 from oarlock.typed.execution.invocation import Outcome, failure
 from oarlock.typed.execution.round_runner import RoundRunner
+from oarlock.typed.execution.timer_failures import handle_failure
 from oarlock.typed.rows.overlay import Overlay
 from oarlock.typed.rows.source import Changes, end_of_table, scan
 from oarlock.typed.timers import PERIODIC, TIMERS, Timer, decode_timer, due_ms_of, removal
@@ -88,9 +89,15 @@ class OwnWork:
         """Fires a timer. Returns False if the timer must be postponed, for example because it needs a different version
         of the class."""
         call = self._runner.machine.cls._commands.get(timer.name)
-        return call is not None and self._execute(call, timer.arguments, removal(row, data, timer))
+        if call is None and timer.failures and not self._runner.active.is_older:
+            # A timer that had already failed did not prevent the activation of a version without its command.
+            index = self._runner.writer.context(self._runner.active.version).index
+            error = LookupError(f"the active version of the class has no command {timer.name}")
+            self._record(timer.name, index, failure(error, index), removal(row, data, timer), timer)
+            return True
+        return call is not None and self._execute(call, timer.arguments, removal(row, data, timer), timer)
 
-    def _execute(self, call: Call, arguments: bytes, own_changes: Changes) -> bool:
+    def _execute(self, call: Call, arguments: bytes, own_changes: Changes, timer: Timer | None = None) -> bool:
         """Runs a command for a timer, or runs a periodic command. Returns False if the command cannot run now.
 
         `own_changes` are changes to Oarlock's internal tables, such as the removal of the timer. They are written to
@@ -100,7 +107,7 @@ class OwnWork:
         context = writer.context(runner.active.version)
         outcome: Outcome
         if reason := runner.machine.blocked.timeout_of(call.name, arguments, self._time_ms):
-            outcome = failure(TimeoutError(f"{call.name} was skipped, because {reason}"), context.index)
+            outcome = Outcome(Status.TIMED_OUT, b"", [], TimeoutError(f"{call.name} was skipped, because {reason}"))
         elif runner.machine.blocked.is_suspended(call.name, self._time_ms):
             return False
         else:
@@ -110,13 +117,20 @@ class OwnWork:
             outcome = runner.invoke(call, arguments, context, before, keyed=False)
         if outcome.status is Status.UNKNOWN_COMMAND:
             return False
-        if outcome.error is not None:
-            runner.machine.times[call.name].timer_failures += 1
-            runner.machine.timer_failed(call.name, context.index, outcome.error)
-        changes = own_changes + outcome.changes
-        self._rows.write(changes)
-        writer.add_own(call.name, changes)
+        self._record(call.name, context.index, outcome, own_changes, timer)
         return True
+
+    def _record(self, name: str, index: int, outcome: Outcome, own_changes: Changes, timer: Timer | None) -> None:
+        """Adds one execution to the round. `timer` is None for a periodic command."""
+        machine, writer = self._runner.machine, self._runner.writer
+        changes = own_changes + outcome.changes
+        if outcome.error is not None and timer is not None:
+            changes += handle_failure(machine, self._runner.assignment, timer, index, outcome)
+        elif outcome.error is not None:
+            machine.times[name].timer_failures += 1
+            machine.timer_failed(name, index, outcome.error, "the command runs again in its next period")
+        self._rows.write(changes)
+        writer.add_own(name, changes)
 
 
 def _decode_time_ms(data: bytes) -> int:

@@ -22,9 +22,11 @@ from oarlock.typed.errors import VersionNotActive
 from oarlock.typed.execution.activation import activation_changes
 from oarlock.typed.execution.invocation import Outcome, failure, invoke
 from oarlock.typed.execution.round_writer import RoundWriter
+from oarlock.typed.execution.timer_commands import TIMER_COMMANDS, run_timer_command
 from oarlock.typed.execution.wait_list import Waiter
 from oarlock.typed.log_entries import (
     UNDECODABLE,
+    NotYetFailure,
     SubmittedCall,
     VersionEntry,
     decode_failure,
@@ -35,7 +37,7 @@ from oarlock.typed.log_entries import (
 from oarlock.typed.rows.reads import RecordingRows
 from oarlock.typed.rows.source import RowSource
 from oarlock.typed.runtime_state import SLOW_SECONDS, RuntimeState
-from oarlock.typed.user_errors import is_a
+from oarlock.typed.user_errors import is_a, retry_after_ms
 
 COMMAND_SECONDS: Final = 0.008  # A round takes no further commands after this time.
 
@@ -111,8 +113,16 @@ class RoundRunner:
                 writer.round.log(command if submitted is not None else _without_payload(command), position)
             elif submitted is None:
                 writer.add(command, position, "", Status.INVALID, b"", [], counts=False)
+            elif submitted.name in TIMER_COMMANDS:
+                self._run_timer_command(command, position, submitted)
             else:
                 self._run_command(command, position, submitted)
+
+    def _run_timer_command(self, command: Command, position: int, submitted: SubmittedCall) -> None:
+        writer, call = self.writer, TIMER_COMMANDS[submitted.name]
+        index = writer.context(self.active.version).index
+        outcome = run_timer_command(call, submitted.arguments, writer.rows, index, self.assignment.time_ms)
+        writer.add(command, position, call.name, outcome.status, outcome.body, outcome.changes, counts=True)
 
     def _is_decided(self, command: Command, unapplied: Unapplied) -> bool:
         """Returns True if the leader can skip executing the command, because its result is already determined.
@@ -155,16 +165,17 @@ class RoundRunner:
             counts = outcome.status is not Status.UNKNOWN_COMMAND
             writer.add(command, position, name, outcome.status, outcome.body, outcome.changes, counts=counts)
         elif submitted.wait is None or recording is None:
-            writer.round.unconfirmed.append((position, Result(Status.NOT_YET, 0, outcome.body)))
+            pause_ms = retry_after_ms(outcome.error, context._wall_time)
+            writer.round.unconfirmed.append((position, _not_yet(outcome, context.index, pause_ms)))
         elif not submitted.wait.milliseconds:
             writer.add(command, position, name, Status.REJECTED, outcome.body, [], counts=True)
         else:
             wait, time_ms = submitted.wait, self.assignment.time_ms
             order = wait.order or time_ms * 1000 + position + 1
             ticket, until_ms = Ticket(wait.member, wait.ticket), min(time_ms + wait.milliseconds, NEVER_MS)
-            self.waiters.append(Waiter(order, ticket, until_ms, command.key, recording.reads(), context._was_timed))
-            body = encode_failure("not_yet", decode_failure(outcome.body).message, order)
-            writer.round.immediate.append((position, Result(Status.NOT_YET, 0, body)))
+            reads, pause_ms = recording.reads(), retry_after_ms(outcome.error, context._wall_time)
+            self.waiters.append(Waiter(order, ticket, until_ms, command.key, reads, context._was_timed, pause_ms))
+            writer.round.immediate.append((position, _not_yet(outcome, order, pause_ms)))
 
     def invoke(self, call: Call, arguments: bytes, context: Context, source: RowSource, *, keyed: bool) -> Outcome:
         """Runs a command under the time limit. Raises an error if the batch was abandoned while the command ran."""
@@ -186,6 +197,11 @@ class RoundRunner:
         if self._reader.closed:
             raise RuntimeError("the round has been abandoned")
         return outcome
+
+
+def _not_yet(outcome: Outcome, index: int, pause_ms: int) -> Result:
+    body = NotYetFailure("not_yet", decode_failure(outcome.body).message, index, pause_ms)
+    return Result(Status.NOT_YET, 0, encode(body))
 
 
 def _without_payload(command: Command) -> Command:

@@ -12,6 +12,7 @@ from __future__ import annotations
 from bisect import bisect_left, insort
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass, field
+from heapq import heappop, heappush
 from itertools import islice
 from typing import Final, NamedTuple
 
@@ -32,7 +33,7 @@ class Waiter(NamedTuple):
     """A command that has raised `NotYet` and waits for a change.
 
     `key` is its idempotency key. `timed` is True if the command has read the clock, so that its result can change even
-    if no row changes.
+    if no row changes. If `retry_after_ms` is not 0, the command is woken after that time instead of periodically.
     """
 
     order: int
@@ -41,6 +42,7 @@ class Waiter(NamedTuple):
     key: str
     reads: list[Read]
     timed: bool
+    retry_after_ms: int = 0
 
 
 @dataclass(eq=False, slots=True)
@@ -53,6 +55,11 @@ class _Group:
     read: Read
     queue: list[tuple[int, Ticket]] = field(default_factory=list)
     busy: bool = False
+
+
+def _alarm(time_ms: int) -> Read:
+    """Returns the placeholder read that groups the waiters which have asked to be woken at this time."""
+    return Read(ReadKind.RANGE, b"", b"", time_ms)
 
 
 class WaitList:
@@ -68,6 +75,7 @@ class WaitList:
         # This holds the time at which to wake the waiters that have read the time, and the placeholder read under which
         # they are registered.
         self._clock: tuple[int, Read] | None = None
+        self._alarms: list[int] = []  # a heap of the times that waiters have asked for
         self._swept_ms = 0
 
     def __len__(self) -> int:
@@ -81,7 +89,9 @@ class WaitList:
         self.remove(waiter.ticket)
         if len(self._waiters) >= MAX_WAITERS:
             return
-        if waiter.timed:
+        if waiter.retry_after_ms:
+            waiter.reads.append(self._set_alarm(time_ms + waiter.retry_after_ms))
+        elif waiter.timed:
             if self._clock is None:
                 delay_ms = max(CLOCK_MS, CLOCK_MS_PER_WAITER * len(self._waiters))
                 self._clock = (time_ms + delay_ms, Read(ReadKind.RANGE, b"", b"", object()))
@@ -95,6 +105,12 @@ class WaitList:
                 group = self._groups[read] = _Group(read)
                 self._spans.add(read.span, group)
             insort(group.queue, (waiter.order, waiter.ticket))
+
+    def _set_alarm(self, time_ms: int) -> Read:
+        if len(self._alarms) > 2 * len(self._waiters):  # Most of the times belong to waiters that have left.
+            self._alarms = sorted({alarm_ms for alarm_ms in self._alarms if _alarm(alarm_ms) in self._groups})
+        heappush(self._alarms, time_ms)
+        return _alarm(time_ms)
 
     def remove(self, ticket: Ticket) -> None:
         """Removes a waiting command from the list, because it has been submitted again or has stopped waiting."""
@@ -137,7 +153,8 @@ class WaitList:
         if not self._waiters:
             return NEVER_MS
         overdue_ms = next(iter(self._woken.values()))[0] if self._woken else NEVER_MS
-        return min(overdue_ms, self._clock[0] if self._clock is not None else NEVER_MS, self._swept_ms + SWEEP_MS)
+        clock_ms = self._clock[0] if self._clock is not None else NEVER_MS
+        return min(overdue_ms, clock_ms, self._swept_ms + SWEEP_MS, *self._alarms[:1])
 
     def wakes(self, source: RowSource, time_ms: int) -> list[Ticket]:
         """Returns the waiting commands that should run again, and removes them from the list.
@@ -178,6 +195,9 @@ class WaitList:
             if (group := self._groups.get(self._clock[1])) is not None:
                 self._suspect[group] = None
             self._clock = None
+        while self._alarms and self._alarms[0] <= time_ms:
+            if (group := self._groups.get(_alarm(heappop(self._alarms)))) is not None:
+                self._suspect[group] = None
         if self._swept_ms + SWEEP_MS <= time_ms:
             self._swept_ms = time_ms
             for waiter in [candidate for candidate in self._waiters.values() if candidate.until_ms < time_ms]:
