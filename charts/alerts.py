@@ -229,6 +229,14 @@ ALERTS = (
         "A member's state is damaged, and neither its snapshots nor its peers can repair it.",
     ),
     Alert(
+        "OarlockTimersFailed",
+        "warning",
+        5,
+        f"{bridged(by_cluster, 'oarlock_machine_failed_timers')} > 0",
+        f"In cluster {CLUSTER}, {{{{ $value }}}} of the timers failed. Their work is not done until you retry them.",
+        "A custom state machine has failed timers, which an administrator must retry or discard.",
+    ),
+    Alert(
         "OarlockDuplicateMember",
         "critical",
         1,

@@ -38,11 +38,13 @@ def commands_and_timers() -> list[Panel]:
     executions = rate(m("oarlock_machine_executions_total"), "command")
     return [
         graph(
-            "Pending timers",
+            "Pending and failed timers",
             "Timers of a custom state machine that have not fired yet, excluding periodic commands. Normal: the "
-            "number depends on your state machine, and is the same on all members. The limit is 1,000,000.",
+            "number depends on your state machine, and is the same on all members. No timer should be "
+            "failed, because a failed timer waits for an administrator. The limit for both kinds is 1,000,000.",
             "short",
-            Query(gauge("oarlock_machine_timers"), "{{pod}}"),
+            Query(gauge("oarlock_machine_timers"), "{{pod}} pending"),
+            Query(gauge("oarlock_machine_failed_timers"), "{{pod}} failed"),
         ),
         graph(
             "Timer delay",

@@ -90,6 +90,17 @@ async def test_process_on_a_copied_directory_fires_the_duplicate_member_alert(tm
         await now.calms(360)
 
 
+async def test_bug_in_a_timer_fires_the_timers_failed_alert(tmp_path: pathlib.Path) -> None:
+    """The remedy is to remove the cause and to retry the timers."""
+    async with watched(tmp_path, "--machine", f"{SUPPORT}/billing_machine.py:Billing", faster=UNHURRIED) as now:
+        url = now.cluster.members["db-0"].client_url
+        (await now.cluster.http.post(f"{url}/v1/commands/schedule", json={"invoices": ["a"]})).raise_for_status()
+        await now.fires("OarlockTimersFailed warning")
+        for path in ("commands/repair", "timers/failed/retry?all=true"):
+            (await now.cluster.http.post(f"{url}/v1/{path}")).raise_for_status()
+        await now.calms()
+
+
 async def test_unwritable_directory_fires_the_snapshot_failing_alert(tmp_path: pathlib.Path) -> None:
     """Somebody has taken the directory's rights away. Remedy: give them back."""
     async with watched(tmp_path, "--snapshot-entries", "50") as now, now.writing():

@@ -22,6 +22,7 @@ LEADER_TERM = 'oarlock_raft_leader_term{raft_cluster_id="a"}'
 MEMBER = {
     "up": "1",
     "oarlock_member_ready": "1",
+    "oarlock_machine_failed_timers": "0",
     "oarlock_raft_term": "3",
     LEADER_TERM: "3",
     "oarlock_raft_leader_contact_age_seconds": "0.1",

@@ -169,6 +169,11 @@ CASES = {
         "In cluster shop/db, the data of 1 of the members differs from the leader's data.",
         {0: {"oarlock_raft_diverged_peers": "1"}},
     ),
+    "timers have failed": Case(
+        *("TimersFailed", "warning", 5),
+        "In cluster shop/db, 20 of the timers failed. Their work is not done until you retry them.",
+        {n: {"oarlock_machine_failed_timers": "20"} for n in NUMBERS},
+    ),
     "a copy dials two members": Case(
         *("DuplicateMember", "critical", 1),
         "Cluster shop/db has rejected duplicates of 2 of its members. "

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import time
+
 from starlette.requests import Request
 from starlette.responses import Response
 
 from oarlock.api.framework.app_factory import problem_response
 from oarlock.api.http.errors import ApiError
 from oarlock.errors import Error, Rejected
-from oarlock.typed.user_errors import plain_rejection
+from oarlock.typed.user_errors import plain_rejection, retry_after_ms
 
 
 async def problem(request: Request, error: Exception) -> Response:
@@ -21,9 +23,11 @@ async def problem(request: Request, error: Exception) -> Response:
     """
     if not isinstance(error, Error):
         raise error
+    pause_ms = retry_after_ms(error, time.time())
+    extra = {"retry_after_seconds": pause_ms / 1000} if pause_ms else None
     if isinstance(error, Rejected):  # A query may raise a subclass that lacks some attributes.
         error = plain_rejection(error)
     response = ApiError(
-        error.code, error.message, status=error.status, retryable=error.retryable, outcome=error.outcome
+        error.code, error.message, status=error.status, retryable=error.retryable, outcome=error.outcome, extra=extra
     )
     return problem_response(response)

@@ -10,6 +10,7 @@ class Gates(Machine):
     names: Table[str, str]
     by_name = Index("names", lambda name: name)
     counter: Value[int] = Value(0)
+    is_repaired: Value[bool] = Value(False)
 
     @command
     def count(self) -> None:
@@ -37,6 +38,19 @@ class Gates(Machine):
     def sleep(self, seconds: int) -> None:
         for _ in range(seconds):
             time.sleep(1)
+
+    @command
+    def start_failing_timers(self, count: int) -> None:
+        for _ in range(count):
+            self.context.after(0, self.fail_until_repaired)
+
+    @command
+    def fail_until_repaired(self) -> None:
+        assert self.is_repaired.get()
+
+    @command
+    def repair(self) -> None:
+        self.is_repaired.set(True)
 
     @command
     def start_timers(self, count: int, seconds: float) -> None:

@@ -136,6 +136,23 @@ async def test_1000000_timers_that_are_due_together(tmp_path: Path) -> None:
 
 
 @pytest.mark.long
+@pytest.mark.timeout(900)
+async def test_100000_timers_fail_and_are_retried(tmp_path: Path) -> None:
+    async with observed(tmp_path, *OPTIONS) as members:
+        http = await members.http()
+        async with members.phase("100,000 timers fail"):
+            for _ in range(50):
+                assert (await run(http, "start_failing_timers", count=2000)).status == 200
+            await members.until("oarlock_machine_failed_timers", 100_000, seconds=400)
+        assert (await run(http, "repair")).status == 200
+        async with members.phase("100,000 failed timers are retried"):
+            for _ in range(100):
+                assert (await http.request("POST /v1/timers/failed/retry?all")).status == 200
+            await members.until("oarlock_machine_timers", 0, seconds=400)
+        await members.until("oarlock_machine_failed_timers", 0)
+
+
+@pytest.mark.long
 async def test_a_command_may_run_for_30_seconds(tmp_path: Path) -> None:
     async with observed(tmp_path, *OPTIONS, "--request-timeout-ms", "60000") as members:
         http, started_at = await members.http(), time.monotonic()

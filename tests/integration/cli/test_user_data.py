@@ -114,6 +114,7 @@ PLACES = [
     *("history {}", "history k --before {}", "history k --limit {}"),
     *("usage {}", "usage --depth {}", "usage --from {}", "usage -e {}"),
     *("lease grant {}", "lease keepalive {}", "lease revoke {}", "lease list --token {}"),
+    *("machine timers failed --limit {}", "machine timers retry {}", "machine timers discard {}"),
     *("token create {} --admin", "token create t --call {}", "token create t --admin --ttl {}", "token revoke {}"),
     *("token list -o {}", "watch k --from 1 -e {}", "auth enable --name {}", "auth disable --token-file {}"),
     *("member list --timeout {}", "member status -p {}", "member add {}", "member move {}", "member promote {}"),

@@ -89,7 +89,7 @@ async def test_idle_cluster_writes_nothing_while_the_time_of_queries_advances(tm
         assert await cluster.metric(follower, "oarlock_machine_timer_lag_seconds") == 0
 
 
-async def test_failing_and_hanging_timers_are_removed_and_the_others_fire(tmp_path: Path) -> None:
+async def test_failing_and_hanging_timers_are_kept_and_the_others_fire(tmp_path: Path) -> None:
     async with machine_cluster(tmp_path, MACHINE, "--command-timeout", "1") as cluster:
         leader = await cluster.running.leader()
         await cluster.do("remind", names=["first", "fails", "second", "hangs", "third"], seconds=0.1)
@@ -97,6 +97,7 @@ async def test_failing_and_hanging_timers_are_removed_and_the_others_fire(tmp_pa
         assert {one["command"] for one in cluster.events("timer_failed")} == {"ring"}
         assert await cluster.metric(leader, 'oarlock_machine_timer_failures_total{command="ring"}') >= 2
         assert await cluster.metric(leader, 'oarlock_machine_command_timeouts_total{command="ring"}') == 1
+        assert await cluster.metric(leader, "oarlock_machine_failed_timers") == 2
 
 
 async def test_backlog_of_timers_causes_no_election_and_clients_are_served(tmp_path: Path) -> None:

@@ -128,10 +128,27 @@ async def test_invalid_requests_are_rejected(member: RunningMember) -> None:
 async def test_only_administrators_can_read_the_state(member: RunningMember) -> None:
     admin = (await member.peer.post("/admin/access", json={"enabled": True})).json()["token"]
     user = (await member.peer.post("/admin/tokens", json={"name": "u", "call": ["*"], "read": [""]})).json()["token"]
-    for path in ("/v1/tables", "/v1/tables/notes", "/v1/timers"):
+    for path in ("/v1/tables", "/v1/tables/notes", "/v1/timers", "/v1/timers/failed"):
         for token, status in ((admin, 200), (user, 403), ("unknown.token", 401)):
             assert (await member.client.get(path, headers={"authorization": f"Bearer {token}"})).status_code == status
     assert (await member.client.get("/v1/tables/x", headers={"authorization": f"Bearer {user}"})).status_code == 403
+
+
+@pytest.mark.parametrize("action", ["retry", "discard"])
+async def test_resolving_failed_timers_needs_a_selection_and_an_administrator(
+    member: RunningMember, action: str
+) -> None:
+    path = f"/v1/timers/failed/{action}"
+    for query in ("", "id=", "id=0", "id=x", f"id={1 << 63}", "all=false", "all&id=1", "id=1&cursor=2", "all&key=k"):
+        assert (await member.client.post(f"{path}?{query}")).status_code == 400, query
+    assert (await member.client.post(f"{path}?id={(1 << 63) - 1}")).json()["code"] == "no_such_timer"
+    assert (await member.client.post(f"/v1/commands/!{action}-timers")).status_code == 404
+    assert (await member.client.post(f"{path}?all", headers={"origin": "http://other.example"})).status_code == 403
+    admin = (await member.peer.post("/admin/access", json={"enabled": True})).json()["token"]
+    user = (await member.peer.post("/admin/tokens", json={"name": "u", "call": ["*"]})).json()["token"]
+    for token, status in ((admin, 200), (user, 403)):
+        response = await member.client.post(f"{path}?all", headers={"authorization": f"Bearer {token}"})
+        assert response.status_code == status
 
 
 async def test_a_client_can_read_its_own_permissions(member: RunningMember) -> None:

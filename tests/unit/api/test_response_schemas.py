@@ -20,6 +20,7 @@ import httpx
 import jsonschema_rs
 import pytest
 from tests.support.in_process_member import RunningMember, running_member
+from tests.support.waiting import async_wait_until
 
 from oarlock import Machine, Table, Value, command, query
 from oarlock.api.server import Listeners, Servers, bind
@@ -204,6 +205,10 @@ class Tracker(Machine):
         self.context.after(3600, Tracker.report, problem)
         return problem
 
+    @command
+    def crash(self, divisor: int = 1) -> None:
+        self.context.after(0 / divisor, Tracker.crash, 0)
+
     @command(every=3600)
     def sweep(self) -> None: ...
 
@@ -213,6 +218,9 @@ class Tracker(Machine):
 
 
 async def test_responses_of_a_state_machine_match_their_schemas(tmp_path: Path) -> None:
+    async def has_failed_timer() -> bool:
+        return member.node.environment.failed_timers > 0
+
     async with running_member(tmp_path, machine=TypedMachine(Tracker)) as member, validating_client(member) as client:
         for text in ("short", "long" * 20_000, "next page"):
             await client.send("POST /v1/commands/report", {"problem": {"text": text}})
@@ -221,6 +229,11 @@ async def test_responses_of_a_state_machine_match_their_schemas(tmp_path: Path) 
         await client.send("POST /v1/queries/find")
         for path in ("queries/find?number=9", "tables", "tables/problems", "tables/total", "timers"):
             await client.send(f"GET /v1/{path}")
+        await client.send("POST /v1/commands/crash")
+        await async_wait_until(has_failed_timer)
+        await client.send("GET /v1/timers/failed")
+        for action in ("retry", "discard"):
+            await client.send(f"POST /v1/timers/failed/{action}?all=true")
         requests = ("GET /v1/queries/find", "POST /v1/queries/find")
         await asyncio.gather(*(client.read_stream(one, kind, "result") for one in requests for kind in STREAM_TYPES))
         await use_status_and_tokens(client, member)

@@ -1,7 +1,5 @@
 """Tests that the errors for common mistakes name the cause."""
 
-from datetime import timedelta
-
 import pytest
 
 from oarlock import Machine, Table, command, query
@@ -37,8 +35,8 @@ def test_a_wrong_tuple_key_is_reported_with_the_types_of_its_elements():
 
 
 def test_a_period_of_the_wrong_type_is_not_reported_as_too_short():
-    with pytest.raises(TypeError, match="must be a number of seconds, not timedelta"):
+    with pytest.raises(TypeError, match="must be a number of seconds or a timedelta, not str"):
 
         class Sweeper(Machine):
-            @command(every=timedelta(seconds=30))
+            @command(every="60")
             def sweep(self) -> None: ...

@@ -107,7 +107,7 @@ def test_timers_are_created_and_canceled_only_by_a_command_that_succeeds(seats):
     assert seats.query(Seats.history) == [("kept", 30.0)]
 
 
-def test_a_failing_timer_changes_nothing_is_removed_and_does_not_delay_others(seats):
+def test_a_failing_timer_changes_nothing_and_does_not_delay_others(seats):
     seats.do(Seats.hold, "broken", "ann", 1)
     seats.do(Seats.hold, "a", "ann", 2)
     with pytest.raises(MachineError, match="the timer for release raised ValueError"):

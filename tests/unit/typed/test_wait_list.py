@@ -20,11 +20,11 @@ class World:
         self.rows: dict[bytes, bytes] = {}
         self.waits = WaitList()
 
-    def wait(self, order, *keys, member="m", key="", timed=False, until_ms=NEVER_MS):
+    def wait(self, order, *keys, member="m", key="", timed=False, until_ms=NEVER_MS, after_ms=0):
         recording = RecordingRows(self.rows)
         for one in keys:
             recording.get(one)
-        self.waits.add(Waiter(order, Ticket(member, order), until_ms, key, recording.reads(), timed), 0)
+        self.waits.add(Waiter(order, Ticket(member, order), until_ms, key, recording.reads(), timed, after_ms), 0)
 
     def write(self, key, value):
         self.rows.pop(key) if value is None else self.rows.update({key: value})
@@ -41,6 +41,20 @@ def world():
     for order, member in ((2, "m"), (1, "other"), (3, "m")):
         world.wait(order, A, member=member, key=f"key-{order}")
     return world
+
+
+def test_waiters_are_woken_in_order_at_the_time_that_they_asked_for():
+    world = World()
+    for order, after_ms in ((3, 20), (2, 20), (1, 4000)):
+        world.wait(order, A, timed=True, after_ms=after_ms)
+    for after_ms in range(10_000, 11_000):
+        world.wait(4, B, after_ms=after_ms)
+    assert len(world.waits._alarms) < 10
+    assert (world.waits.wake_ms(), world.woken(19), world.woken(20)) == (20, [], [2])
+    world.waits.remove(Ticket("m", 2))
+    assert (world.woken(21), world.woken(3999), world.woken(4000)) == ([3], [], [1])
+    world.write(B, b"1")
+    assert world.woken(4001) == [4]
 
 
 def test_change_wakes_only_the_oldest_waiter_that_read_the_row(world):

@@ -5,7 +5,9 @@ from __future__ import annotations
 import typer
 
 from oarlock.cli.command_base import OutputCommand
+from oarlock.cli.commands import machine_timers
 from oarlock.cli.commands.machine_check import check
 
 app = typer.Typer(help="Check and operate a custom state machine.", no_args_is_help=True)
 app.command("check", cls=OutputCommand)(check)
+app.add_typer(machine_timers.app, name="timers")

@@ -5,7 +5,6 @@ from __future__ import annotations
 import time
 from typing import Annotated, Any
 
-import httpx
 import msgspec
 import typer
 
@@ -18,7 +17,7 @@ from oarlock.client.command_client import CommandClient
 from oarlock.client.diagnostics import call_error
 from oarlock.client.encoding import query_of
 from oarlock.client.retries import uuid7
-from oarlock.errors import CallError
+from oarlock.errors import CallError, WrongEndpoint
 
 PAGE_TIMERS = 100  # A member returns at most this many timers in one response.
 
@@ -57,7 +56,7 @@ def list_failed(
     client, timers, parameters = connect(endpoint, client_token), list[dict[str, Any]](), dict[str, str]()
     while True:
         parameters["limit"] = str(min(limit - len(timers), PAGE_TIMERS))
-        page = _page_of(client.read(_PATH + query_of(parameters)), write=False)
+        page = _request(client, _PATH + query_of(parameters), write=False)
         timers += page.timers
         if not page.next_cursor or len(timers) >= limit:
             break
@@ -126,8 +125,7 @@ def _run_batches(client: CommandClient, action: str, parameters: dict[str, str])
     count = 0
     while True:
         try:
-            path = f"{_PATH}/{action}{query_of(parameters)}"
-            page = _page_of(client.write("POST", path, headers={"idempotency-key": uuid7()}), write=True)
+            page = _request(client, f"{_PATH}/{action}{query_of(parameters)}", write=True)
         except CallError as error:
             if not count:
                 raise
@@ -139,7 +137,16 @@ def _run_batches(client: CommandClient, action: str, parameters: dict[str, str])
         parameters = {**parameters, "cursor": page.next_cursor}
 
 
-def _page_of(response: httpx.Response, *, write: bool) -> _Page:
+def _request(client: CommandClient, path: str, *, write: bool) -> _Page:
+    try:
+        response = client.write("POST", path, headers={"idempotency-key": uuid7()}) if write else client.read(path)
+    except WrongEndpoint as error:
+        if error.unknown or "oarlock-member" not in client.read("/v1/status").headers:
+            raise
+        message = (
+            "the member cannot serve failed timers, because it runs the key-value store, or Oarlock 0.3.0 or earlier"
+        )
+        raise CommandError(message, reason="no_such_route") from None
     if response.status_code != 200:
         raise call_error(response, write=write)
     try:
