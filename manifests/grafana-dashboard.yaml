@@ -4621,7 +4621,7 @@ data:
           "type": "prometheus",
           "uid": "${datasource}"
          },
-         "description": "Timers of a custom state machine that have not fired yet, excluding periodic commands. Normal: the number depends on your state machine, and is the same on all members. The limit is 1,000,000.",
+         "description": "Timers of a custom state machine that have not fired yet, excluding periodic commands. Normal: the number depends on your state machine, and is the same on all members. No timer should be failed, because a failed timer waits for an administrator. The limit for both kinds is 1,000,000.",
          "fieldConfig": {
           "defaults": {
            "custom": {
@@ -4666,12 +4666,23 @@ data:
            },
            "expr": "max by (pod) (oarlock_machine_timers{namespace=\"$namespace\",pod=~\"$pod\"})",
            "instant": false,
-           "legendFormat": "{{pod}}",
+           "legendFormat": "{{pod}} pending",
            "range": true,
            "refId": "A"
+          },
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "max by (pod) (oarlock_machine_failed_timers{namespace=\"$namespace\",pod=~\"$pod\"})",
+           "instant": false,
+           "legendFormat": "{{pod}} failed",
+           "range": true,
+           "refId": "B"
           }
          ],
-         "title": "Pending timers",
+         "title": "Pending and failed timers",
          "transparent": false,
          "type": "timeseries"
         },

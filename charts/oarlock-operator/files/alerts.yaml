@@ -142,6 +142,15 @@ groups:
         annotations:
           summary: "The state of member {{ with $labels.namespace }}{{ . }}/{{ end }}{{ or $labels.pod $labels.instance }} is damaged, and no intact copy is available."
           runbook_url: docs/runbook.md#oarlockstatedamaged
+      - alert: OarlockTimersFailed
+        expr: |-
+          (max by (namespace, cluster) (label_replace(label_replace(oarlock_machine_failed_timers, "cluster", "$1", "job", "(.+)"), "cluster", "$1", "pod", "(.+)-[0-9]+"))
+            or max by (namespace, cluster) (label_replace(label_replace(last_over_time(oarlock_machine_failed_timers[3m]), "cluster", "$1", "job", "(.+)"), "cluster", "$1", "pod", "(.+)-[0-9]+"))) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "In cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }}, {{ $value }} of the timers failed. Their work is not done until you retry them."
+          runbook_url: docs/runbook.md#oarlocktimersfailed
       - alert: OarlockDuplicateMember
         expr: |-
           max by (namespace, cluster) (label_replace(label_replace(oarlock_peer_duplicates, "cluster", "$1", "job", "(.+)"), "cluster", "$1", "pod", "(.+)-[0-9]+")) > 0

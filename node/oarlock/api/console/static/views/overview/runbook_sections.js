@@ -79,6 +79,13 @@ export const SECTIONS = {
     {"paragraph": [{"strong": "Fix:"}, " Keep the member's data, because its log may be needed for a quorum."]},
     {"list": [["After a repair, check the host's disk and memory. If the damage recurs, move the member to different hardware."], ["If the member cannot repair its state, see ", {"link": "If no intact copy exists", "target": "guides/damaged-state.md#if-no-intact-copy-exists"}, "."]]},
   ]},
+  oarlocktimersfailed: {title: "OarlockTimersFailed", blocks: [
+    {"paragraph": ["The commands of some timers raised an exception or exceeded the time limit. The cluster serves requests normally, but the work of these ", {"link": "failed timers", "target": "guides/timers.md#failed-timers"}, " is not done."]},
+    {"paragraph": [{"strong": "Diagnose:"}, " List the timers with their errors and arguments. With authentication, you need an administrator token. The traceback is in the log of the member that was the leader."]},
+    {"code": "oarlock machine timers failed\nkubectl logs NAME-0 | grep timer_failed"},
+    {"paragraph": [{"strong": "Fix:"}, " Deploy a corrected class, or correct the data. Then retry the timers. Discard a timer only if its work is no longer needed. For embedded members, use ", {"code": "member.failed_timers"}, " instead of these commands."]},
+    {"code": "oarlock machine timers retry --all\noarlock machine timers discard ID"},
+  ]},
   oarlockduplicatemember: {title: "OarlockDuplicateMember", blocks: [
     {"paragraph": ["A process is running on a copy of a member's data directory and has the cluster token. The members have rejected that process."]},
     {"paragraph": [{"strong": "Diagnose:"}, " Find the rejected process, which reports the state ", {"code": "Isolated"}, " or ", {"code": "Copied"}, ". Then determine whether it runs on the copy or on the original data directory."]},
