@@ -34,6 +34,16 @@ class Rows(Machine):
     def get(self, key: str) -> str | None:
         return self.rows.get(key)
 
+    @query
+    def scan(self, caller: int) -> int:
+        """Reads all rows. `caller` keeps concurrent requests from sharing an evaluation."""
+        return sum(len(value) for value in self.rows.values())
+
+    @query
+    def calculate(self, caller: int) -> int:
+        """Computes without reading a row, so it never releases the GIL voluntarily."""
+        return sum(number * number % 7 for number in range(1_000_000))
+
     @command
     def submit(self, job: str) -> None:
         self.jobs[self.context.index] = job

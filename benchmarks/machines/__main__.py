@@ -1,4 +1,4 @@
-"""Measures custom state machines on three members on this host, in less than four minutes on two idle cores.
+"""Measures custom state machines on three members on this host, in less than six minutes on two idle cores.
 
     python -m benchmarks.machines [NAME...] [--write docs/concepts/performance.md]
 
@@ -21,7 +21,7 @@ import traceback
 
 from benchmarks.harness.clusters import compile_sources
 from benchmarks.harness.scale import Scale
-from benchmarks.machines import counter, follower_cost, live_queries, pysyncobj_install, throughput, waiting
+from benchmarks.machines import counter, follower_cost, live_queries, pysyncobj_install, queries, throughput, waiting
 from benchmarks.report import page
 from benchmarks.report.table import Report, table
 
@@ -29,6 +29,7 @@ PARTS = {
     "commands": throughput.measure,
     "followers": follower_cost.measure,
     "live": live_queries.measure,
+    "queries": queries.measure,
     "waiting": waiting.measure,
     "counter": counter.measure,
 }

@@ -42,12 +42,13 @@ Send = Callable[..., Awaitable[Any]]
 
 
 @contextlib.asynccontextmanager
-async def sample_cluster(class_name: str) -> AsyncIterator[ProcessCluster]:
-    """Runs three members, and waits until the leader executes the commands."""
+async def sample_cluster(class_name: str, checkout: pathlib.Path = tiers.ROOT) -> AsyncIterator[ProcessCluster]:
+    """Runs three members from the sources in `checkout`, and waits until the leader executes the commands."""
     DATA.mkdir(parents=True, exist_ok=True)
     options = ("--machine", f"{SAMPLE}:{class_name}", "--max-connections", "2000")
+    python = tiers.in_313("env", f"PYTHONPATH={checkout}/node", tiers.venv313() / "bin/python")
     with tempfile.TemporaryDirectory(dir=DATA) as root:
-        async with cluster(pathlib.Path(root), *NAMES[:3], options=options, python=tiers.python_313()) as running:
+        async with cluster(pathlib.Path(root), *NAMES[:3], options=options, python=python) as running:
             async with asyncio.timeout(60):
                 for name in running.members:
                     while (await running.status(name))["cluster_version"] < EXECUTES_SINCE:  # noqa: ASYNC110

@@ -55,13 +55,14 @@ def commands_and_timers() -> list[Panel]:
         ),
         graph(
             "Failed timers and slow commands",
-            "Timers whose command failed, commands that ran for more than 0.1 seconds, commands that the leader "
+            "Timers whose command failed, commands that ran for more than 0.1 seconds, commands and queries "
             "aborted after a timeout, and failed attempts to activate a new version of the state machine. Normal: all "
             "series are 0. Otherwise, see the leader's log.",
             "none",
             Query(rise(m("oarlock_machine_timer_failures_total"), "command"), "{{command}} timer failed"),
             Query(rise(m("oarlock_machine_slow_commands_total"), "command"), "{{command}} slow"),
             Query(rise(m("oarlock_machine_command_timeouts_total"), "command"), "{{command}} timed out"),
+            Query(rise(m("oarlock_query_timeouts_total")), "{{pod}} query timed out"),
             Query(rise(m("oarlock_machine_activation_failures_total")), "{{pod}} activation failed"),
         ),
         graph(

@@ -112,6 +112,7 @@ CLIENT_ERRORS: Final = (
     ErrorCode(500, "unknown_status", "A newer member returned a result that this member does not understand."),
     ErrorCode(500, "machine_error", "A command or query of a custom state machine raised an exception."),
     ErrorCode(500, "command_timeout", "A command of a custom state machine exceeded its time limit."),
+    ErrorCode(500, "query_timeout", "A query of a custom state machine exceeded its time limit."),
     ErrorCode(500, "disk_failed", "The member could not write to its disk."),
     ErrorCode(500, "snapshot_failed", "The member could not take a snapshot."),
     ErrorCode(501, "unsupported_transfer_encoding", "The `Transfer-Encoding` is not `chunked`."),

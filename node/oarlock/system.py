@@ -343,6 +343,22 @@ def raise_in_thread(thread_id: int, exception: type[BaseException]) -> None:
         ctypes.pythonapi.PyThreadState_SetAsyncExc(ctypes.c_ulong(thread_id), ctypes.py_object(exception))
 
 
+def remote_tracer() -> Callable[[object], object]:
+    """Returns a function with which another thread can start to trace the current thread, on Python 3.11.
+
+    Each trace event then calls `__bool__` of that function's argument, which must return False or raise. A ctypes
+    callback is not used, because it could not raise. The function does nothing if Python is built without ctypes.
+    """
+    try:
+        from ctypes import PYFUNCTYPE, c_int, c_void_p, cast, py_object, pythonapi
+
+        thread_state = PYFUNCTYPE(c_void_p)(("PyThreadState_Get", pythonapi))()
+        set_trace = PYFUNCTYPE(c_int, c_void_p, c_void_p, py_object)(("_PyEval_SetTrace", pythonapi))
+        return functools.partial(set_trace, thread_state, cast(pythonapi.PyObject_IsTrue, c_void_p))
+    except (ImportError, AttributeError):
+        return lambda _: None
+
+
 @functools.cache
 def _libc_function(name: str) -> Callable[..., int] | None:
     """Looks up a function in the C library.

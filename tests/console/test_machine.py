@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
+from pathlib import Path
 
 import pytest
 from playwright.async_api import Locator, Page, expect
 from tests.console.browser import Console
 from tests.console.clusters import Served, serve
 from tests.console.data_support import MARKUP, button, check_no_markup, column, lose_next_response
+from tests.support.board_machine import Board
+from tests.support.mounted_member import mounted_member
 
 LARGE = 2**64 + 1
 
@@ -56,6 +59,30 @@ async def test_commands_change_the_live_query_the_tables_and_the_timers(console:
     await expect(commands.get_by_role("alert")).to_contain_text(f"(no_such_seat). There is no seat {MARKUP}")
     await console.check_accessibility()
     await check_no_markup(page)
+
+
+async def test_embedded_console_runs_a_query_once_and_watches_it(console: Console, tmp_path: Path) -> None:
+    async with mounted_member(tmp_path, Board, console=True, token="secret") as (member, url):
+        page = await console.open(url, "machine?query=inverse", token="secret")
+        _, queries = cards(page)
+        result = queries.get_by_label("Query result")
+        console.allow_statuses(409)
+        await fill(queries, {"player": "1"})
+        await button(queries, "Run once").click()
+        await expect(queries.get_by_role("alert")).to_contain_text("The query failed (unknown_player).")
+        await member.do(Board.set, 1, 2)
+        await button(queries, "Run once").click()
+        await expect(result).to_have_text("0.5")
+        await expect(button(queries, "Stop")).to_be_hidden()
+        assert member._lifecycle.node.metrics.live_query_evaluations == 0
+        await console.check_accessibility()
+        await button(queries, "Watch").click()
+        await expect(queries).to_contain_text("Live")
+        await member.do(Board.set, 1, 4)
+        await expect(result).to_have_text("0.25")
+        await page.get_by_role("link", name="Overview").click()
+        await expect(page.get_by_role("main")).to_contain_text("mounted")
+        await page.goto("about:blank")
 
 
 async def test_a_command_is_applied_once_and_large_integers_stay_exact(console: Console, machine: Served) -> None:

@@ -74,7 +74,9 @@ class LiveBoard:
     async def settled(self) -> None:
         """Waits until the hub has nothing left to evaluate or send."""
         hub, evaluator = self.hub, self.hub._evaluator
-        await until(self.node, lambda: not (hub._sending or evaluator._due or evaluator._throttled))
+        await until(
+            self.node, lambda: not (hub._sending or evaluator._due or evaluator._running or evaluator._throttled)
+        )
 
 
 @asynccontextmanager

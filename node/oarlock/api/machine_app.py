@@ -4,7 +4,7 @@
   could therefore produce a valid request. To prevent such cross-site requests, the member rejects every POST request
   from a different origin, unless authentication is enabled and the request has an Authorization header.
 * Arguments are validated before a command is proposed.
-* A query runs within one event loop iteration, as safety rule 25 (short read transactions) requires.
+* A query runs in a thread, which also encodes its result (see `runtime.queries`).
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
+from time import perf_counter
 from typing import Any, Final, cast
 from urllib.parse import parse_qsl, unquote
 
@@ -42,9 +43,10 @@ from oarlock.event_logging import log
 from oarlock.machine import Result, Status
 from oarlock.runtime.errors import RequestError
 from oarlock.runtime.node import Node
+from oarlock.runtime.queries.jobs import Group
 from oarlock.service.errors import error_for
 from oarlock.service.live.hub import LiveQueryHub
-from oarlock.service.long_operations import WaitingClient, share_loop
+from oarlock.service.long_operations import WaitingClient
 from oarlock.service.machine_calls import LAST_ATTEMPT, MachineCalls
 from oarlock.service.types import Freshness
 from oarlock.typed import TypedMachine
@@ -149,21 +151,23 @@ class MachineApp(RawApp):
     # -- queries ----------------------------------------------------------------------------------------------------
 
     async def run_query(self, call: Call, request: Request) -> Response:
-        arguments, freshness = await self._parse_query(call, request)
+        arguments, freshness, body = await self._parse_query(call, request)
         await self.consensus.wait_until_fresh(request.headers.context, freshness)
-        scheduler, usage = self.node.scheduler, request.headers.context.usage
-        if scheduler.is_busy:
-            await share_loop(scheduler, usage)
-        started_at = scheduler.clock()
-        try:
-            return self._evaluate_query(call, arguments)
-        finally:
-            scheduler.spend(scheduler.clock() - started_at)
+        usage, submitted_at = request.headers.context.usage, perf_counter()
+        outcome = await self._calls.evaluate(
+            Group(usage.flow[1], call.name),
+            lambda state: call.signature.value_json(call.run_query(state, arguments)),
+            (request.scope["query_string"], body),
+        )
+        if outcome.error is not None:
+            raise call_error(call, outcome.error)
+        usage.queue_seconds += max(0.0, perf_counter() - submitted_at - outcome.seconds)
+        return _response(outcome.value, outcome.revision)
 
     async def run_live_query(self, call: Call, media_type: bytes, request: Request) -> int:
         stream = open_stream(QueryStream, self, request, media_type)
         stream.convert_error = partial(call_error, call)
-        arguments, freshness = await self._parse_query(call, request)
+        arguments, freshness, _ = await self._parse_query(call, request)
         # A stale read could be older than the result that the client already has.
         if request.headers.get(b"last-event-id"):
             freshness = Freshness(False, freshness.min_revision)
@@ -180,8 +184,9 @@ class MachineApp(RawApp):
             self._live.close(subscription)
         return 200
 
-    async def _parse_query(self, call: Call, request: Request) -> tuple[dict[str, Any], Freshness]:
-        scope = request.scope
+    async def _parse_query(self, call: Call, request: Request) -> tuple[dict[str, Any], Freshness, bytes]:
+        """Returns the arguments, the requested freshness and the body."""
+        scope, body = request.scope, b""
         request.headers.context.caller.check_call(call.name)
         pairs = parse_qsl(scope["query_string"].decode("ascii", "replace"), keep_blank_values=True)
         if len(pairs) > MAX_PARAMETERS:
@@ -195,16 +200,11 @@ class MachineApp(RawApp):
                 raise bad_request(
                     f"with POST, the arguments belong in the body; remove {', '.join(parameters)} from the URL"
                 )
-            arguments = _parse_body_arguments(call, await self.read_body(request))
+            body = await self.read_body(request)
+            arguments = _parse_body_arguments(call, body)
         else:
             arguments = _parse_query_arguments(call, parameters)
-        return arguments, freshness_of(options)
-
-    def _evaluate_query(self, call: Call, arguments: dict[str, Any]) -> Response:
-        try:
-            return _response(call.signature.value_json(self._calls.evaluate(call, arguments)), self.node.revision)
-        except BaseException as error:
-            raise call_error(call, error) from None
+        return arguments, freshness_of(options), body
 
 
 def _fast_route(call: Call) -> tuple[Call, str, Callable[[Result], Response]]:

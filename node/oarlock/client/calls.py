@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Sequence
+from functools import cached_property
 from math import inf
 from typing import Any, NamedTuple, Protocol
 
@@ -21,6 +23,7 @@ from oarlock.client.encoding import (
 from oarlock.client.endpoints import Endpoints, parse_urls
 from oarlock.client.responses import Item, check_response, error_of, item_in, item_of, result_of, text_in, was_found
 from oarlock.client.retries import Retrier, Steps, WriteIdentity, sent_at, uuid7
+from oarlock.client.slow_queries import QUICK_SECONDS, wait_while_responsive
 from oarlock.client.typed_calls import Method, encode_call
 
 __all__ = ["JSON", "TIMEOUT_SECONDS", "Calls", "FenceSource", "KeyListing", "LockEntry", "uuid7"]
@@ -224,7 +227,20 @@ class Calls:
 
     def query(self, query: Method, named: dict[str, Any], arguments: tuple[Any, ...] = ()) -> Steps[Any]:
         call = encode_call("query", query, arguments, named)
-        return call.result(result_of((yield from self.send("POST", call.path, call.body, JSON))))
+        started_at, may_be_slow = time.monotonic(), call.path not in self._quick_queries
+        self._quick_queries.discard(call.path)
+        steps = self.send("POST", call.path, call.body, JSON, may_be_slow=may_be_slow)
+        if len(self.endpoints.urls) > 1:  # A single URL may be a load balancer, which could pass a probe to any member.
+            steps = wait_while_responsive(steps, call.path)
+        result = result_of((yield from steps))
+        if time.monotonic() - started_at < QUICK_SECONDS:
+            self._quick_queries.add(call.path)
+        return call.result(result)
+
+    @cached_property
+    def _quick_queries(self) -> set[str]:
+        """The paths of the queries whose latest call has succeeded quickly."""
+        return set()
 
 
 def conditions(if_revision: int | None, fence: FenceSource | None) -> dict[str, str]:

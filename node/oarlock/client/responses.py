@@ -99,7 +99,7 @@ def result_of(response: httpx.Response) -> Any:
         if error.code == "not_yet":
             raise NotYet(error.message, retry_after=response.json().get("retry_after_seconds"))
         raise Rejected(error.message, code=error.code)
-    if error.code in ("machine_error", "command_timeout"):
+    if error.code in ("machine_error", "command_timeout", "query_timeout"):
         raise MachineError(error.message, code=error.code, outcome=error.outcome, status=error.status)
     raise error
 

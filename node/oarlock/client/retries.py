@@ -67,6 +67,7 @@ class AttemptStep(NamedTuple):
     call: object = None  # a step of a different call abandons all open attempts
     # If True, the request is a waiting command, which may take effect at any time until the connection is closed.
     is_waiting_command: bool = False
+    may_be_slow: bool = False  # If True, the attempt must stay open after `seconds`, even if that takes a thread.
 
     def build(self, http: httpx.Client | httpx.AsyncClient, seconds: float | None = None) -> httpx.Request:
         """Builds the HTTP request, which times out if the member sends nothing for `seconds`.
@@ -134,6 +135,7 @@ class Retrier:
         longest: float = LONGEST_SECONDS,
         timeout: float | None = None,
         is_waiting_command: bool = False,
+        may_be_slow: bool = False,
     ) -> Steps[httpx.Response]:
         """Sends a request with retries, and returns a member's response, which may be an error response.
 
@@ -165,7 +167,9 @@ class Retrier:
                 body = content() if callable(content) else content
                 seconds = max(0.001, min(wait + attempt_seconds, remaining))
                 target = url + (path() if callable(path) else path)
-                request = AttemptStep(method, target, headers, body, seconds, deadline, call, is_waiting_command)
+                request = AttemptStep(
+                    method, target, headers, body, seconds, deadline, call, is_waiting_command, may_be_slow
+                )
                 call.started(url, request)
                 if (reply := (yield request)) is None:
                     call.record_timeout(url)

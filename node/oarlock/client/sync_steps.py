@@ -50,7 +50,7 @@ class StepExecutor:
             if isinstance(step, AttemptStep):
                 # A waiting command also runs in this thread, so that Ctrl-C closes its connection and ends the wait.
                 is_fast = is_first and (step.is_waiting_command or self._latency < step.seconds / 4)
-                if is_fast or not self._start(step, replies):
+                if (is_fast and not step.may_be_slow) or not self._start(step, replies):
                     reply = self._attempt(step, step.seconds)
                     continue
             reply = _next_reply(replies, step.seconds)

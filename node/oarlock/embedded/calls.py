@@ -12,7 +12,7 @@ import random
 import re
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, cast
 
 from oarlock.client.retries import uuid7
 from oarlock.embedded.lifecycle import Lifecycle, public_error
@@ -22,12 +22,12 @@ from oarlock.errors import Error, MachineError, NotYet, Rejected
 from oarlock.event_logging import log
 from oarlock.machine import Result, Status
 from oarlock.machine.environment import Environment
-from oarlock.machine.errors import is_damage
 from oarlock.machine.idempotency import uuid7_ms
 from oarlock.machine.interface import Trees
 from oarlock.raft.types import NOBODY
 from oarlock.runtime.errors import RequestError, no_leader, unknown_outcome
 from oarlock.runtime.node import Node
+from oarlock.runtime.queries.jobs import Group
 from oarlock.service.consensus import Consensus
 from oarlock.service.context import RequestContext
 from oarlock.service.machine_calls import LAST_ATTEMPT, MAX_WAIT_SECONDS, MachineCalls
@@ -38,7 +38,7 @@ from oarlock.typed.errors import VersionNotActive
 from oarlock.typed.execution.timer_commands import Handled
 from oarlock.typed.inspection import RowPage
 from oarlock.typed.log_entries import Wait
-from oarlock.typed.user_errors import describe, is_ctrl_c
+from oarlock.typed.user_errors import describe, is_a
 from oarlock.wait_time import checked_wait
 
 FIRST_PAUSE_SECONDS = 0.02
@@ -246,16 +246,16 @@ class Calls:
         """Returns the result of a linearizable query."""
         call = query_of(self._lifecycle.machine.cls, query)
         bound = bound_arguments(call, arguments, named)
-        async with self.read(stale=False) as state:
-            try:
-                return call.run_query(state, bound)
-            except (Rejected, VersionNotActive):
-                raise
-            except BaseException as error:  # SystemExit would stop the event loop.
-                if is_ctrl_c(error) or is_damage(error):
-                    raise
-                log.exception("query_failed", query=call.name)
-                raise MachineError(f"the query {call.name} raised {describe(error)}") from error
+        await self.environment(stale=False)
+        outcome = await self._service().evaluate(Group("", call.name), lambda state: call.run_query(state, bound))
+        if (error := outcome.error) is None:
+            return outcome.value
+        if is_a(error, Rejected, VersionNotActive):
+            raise error
+        if is_a(error, RequestError):
+            raise public_error(cast(RequestError, error))
+        log.error("query_failed", query=call.name, exc_info=error)
+        raise MachineError(f"the query {call.name} raised {describe(error)}") from error
 
     async def read_failed_timers(self, start: bytes) -> RowPage:
         environment = await self.environment(stale=False)

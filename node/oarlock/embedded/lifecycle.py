@@ -14,13 +14,11 @@ import threading
 from collections.abc import Callable, Iterator, Sequence
 
 from oarlock.api.http.asgi import Receive, Scope, Send
-from oarlock.api.http.counters import HttpCounts
-from oarlock.api.http.limits import Limits
-from oarlock.api.peer_port import PeerApp
+from oarlock.embedded.app import EmbeddedApp
 from oarlock.embedded.discovery import Discovery
 from oarlock.embedded.host_server import HostServer
 from oarlock.error_codes import http_status
-from oarlock.errors import Error
+from oarlock.errors import Error, MachineError
 from oarlock.event_logging import log
 from oarlock.runtime.errors import RequestError
 from oarlock.runtime.injected_dependencies import Host
@@ -43,7 +41,14 @@ class Lifecycle:
     """Starts and stops the node of one embedded member. `timeout` limits each command or read, in seconds."""
 
     def __init__(
-        self, machine: TypedMachine, settings: NodeSettings, join: Sequence[str], *, bootstrap: bool, timeout: float
+        self,
+        machine: TypedMachine,
+        settings: NodeSettings,
+        join: Sequence[str],
+        *,
+        bootstrap: bool,
+        timeout: float,
+        metrics: bool = False,
     ) -> None:
         self.machine, self.settings, self.timeout = machine, settings, timeout
         self.node: Node | None = None
@@ -52,7 +57,8 @@ class Lifecycle:
         self._on_drain: set[Callable[[], object]] = set()
         self._stop_event = threading.Event()
         self._discovery = Discovery(join, self._stop_event, bootstrap=bootstrap)
-        self._app: PeerApp | None = None
+        self._serves_metrics = metrics
+        self._app: EmbeddedApp | None = None
         self._tasks: list[asyncio.Task[None]] = []
         self._stopping: asyncio.Task[None] | None = None
         self._start_error: Error | None = None
@@ -69,7 +75,7 @@ class Lifecycle:
             self._start_error = error if isinstance(error, Error) else Error(str(error), code="member_failed")
             raise
         start_watchdog(self.machine, self.settings.data_dir, self._stop_event)
-        self._app = PeerApp(node, Limits(), HttpCounts())
+        self._app = EmbeddedApp(node, metrics=self._serves_metrics)
         self._tasks = [asyncio.create_task(self._find_cluster(node))]
         if server is not None:
             server.find_uvicorn()
@@ -232,4 +238,5 @@ def stopped_error() -> Error:
 
 def public_error(error: RequestError) -> Error:
     status = http_status(error.code, error.variant)
-    return Error(error.message, code=error.code, outcome=error.outcome, retryable=error.retryable, status=status)
+    kind = MachineError if error.code == "query_timeout" else Error
+    return kind(error.message, code=error.code, outcome=error.outcome, retryable=error.retryable, status=status)

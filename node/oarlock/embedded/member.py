@@ -18,6 +18,7 @@ from urllib.parse import urlsplit
 from oarlock.api.http.asgi import Receive, Scope, Send
 from oarlock.cluster_scope import check_scope
 from oarlock.embedded import cluster_admin
+from oarlock.embedded.app import NO_TOKEN
 from oarlock.embedded.calls import Calls, checked_key, checked_keyed_wait
 from oarlock.embedded.cluster_admin import Peer
 from oarlock.embedded.events import Event, changes
@@ -36,7 +37,6 @@ P = ParamSpec("P")
 R = TypeVar("R")
 
 REQUEST_SECONDS = 5.0
-NO_TOKEN = "members without a token speak on loopback only"  # sent as the bearer token, so it must not change
 
 
 class Member(Generic[M]):
@@ -67,17 +67,22 @@ class Member(Generic[M]):
       the list bootstraps one. With an empty list, the member bootstraps its own cluster.
     * `bootstrap`: if False, the member never bootstraps a cluster, and waits for `oarlock cluster bootstrap`
       instead. To restore a backup, start all members with this setting and with empty data directories.
-    * `timeout`: the time limit in seconds for each `do`, `query` and `read`, including its retries.
+    * `timeout`: the time limit in seconds for each `do`, `query` and `read`, including its retries. The running time of
+      a query is not included.
     * `scope`: a name for this installation of the cluster, like `oarlock serve --scope`. It lets a member detect that
       its data directory was copied from a different installation.
     * `skip`: the indexes of commands to skip because they never finish, like `oarlock serve --skip`. This applies only
       to log entries from before cluster version 3. Pass the same indexes to all members.
     * `command_timeout`: the time in seconds, from 1 to 86,400, after which the leader aborts a command.
+    * `query_timeout`: the time in seconds, from 1 to 86,400, after which this member aborts a query.
+    * `metrics`: if True, the member serves its Prometheus metrics at `URL/metrics`, without authentication.
+    * `console`: if True, the member serves the web console at `URL/console/`, and the HTTP API, including the overview,
+      at `URL/v1/`. The API requires the cluster token, or a client token if authentication is enabled.
     * `hold_cluster_version`: if True, the cluster keeps its version, so that you can undo an upgrade of Oarlock.
     * `hold_class_version`: if True, a new version of your class is not activated, so that you can roll it back.
     * `retain_snapshots`: whether the member keeps snapshots beside its state, like `oarlock serve --retain-snapshots`.
 
-    The constructor raises `ValueError` for an invalid scope, index, `command_timeout` or `retain_snapshots`, or for a
+    The constructor raises `ValueError` for an invalid scope, index, time limit or `retain_snapshots`, or for a
     missing or invalid token. It raises `OSError` if `token_file` cannot be read.
     """
 
@@ -96,14 +101,18 @@ class Member(Generic[M]):
         scope: str = "",
         skip: Iterable[int] = (),
         command_timeout: float = 30.0,
+        query_timeout: float = 5.0,
+        metrics: bool = False,
+        console: bool = False,
         hold_cluster_version: bool = False,
         hold_class_version: bool = False,
         retain_snapshots: Literal["auto", "always", "never"] = "auto",
     ) -> None:
         """Configures the member. The data directory is not opened before `start`."""
         check_scope(scope)
-        if not isinstance(command_timeout, (int, float)) or not 1 <= command_timeout <= 86400:
-            raise ValueError(f"command_timeout must be a number of seconds from 1 to 86400, not {command_timeout!r}")
+        for option, seconds in (("command_timeout", command_timeout), ("query_timeout", query_timeout)):
+            if not isinstance(seconds, (int, float)) or not 1 <= seconds <= 86400:
+                raise ValueError(f"{option} must be a number of seconds from 1 to 86400, not {seconds!r}")
         if retain_snapshots not in list(RetainSnapshots):
             raise ValueError(f"retain_snapshots must be 'auto', 'always' or 'never', not {retain_snapshots!r}")
         url, join = url.rstrip("/"), [join_url.rstrip("/") for join_url in join]
@@ -115,12 +124,14 @@ class Member(Generic[M]):
             _token(token, token_file, [url, *join]),
             scope=scope,
             command_timeout_seconds=command_timeout,
+            query_timeout_seconds=query_timeout,
+            console=console,
             hold_cluster_version=hold_cluster_version,
             hold_class_version=hold_class_version,
             retain_snapshots=RetainSnapshots(retain_snapshots),
         )
         typed = TypedMachine(machine, _parse_skip(skip))
-        self._lifecycle = Lifecycle(typed, settings, join, bootstrap=bootstrap, timeout=timeout)
+        self._lifecycle = Lifecycle(typed, settings, join, bootstrap=bootstrap, timeout=timeout, metrics=metrics)
         self._calls = Calls(self._lifecycle)
         self._server = HostServer(url)
         self._live = LiveQueries(self._lifecycle, self._calls)
@@ -202,7 +213,8 @@ class Member(Generic[M]):
     async def asgi(self, scope: Scope, receive: Receive, send: Send) -> None:
         """The ASGI application for requests from other members and for the admin API. Mount it at the path of `url`.
 
-        It requires the cluster token, and responds with status 503 until the member has been started.
+        It requires the cluster token, and responds with status 503 until the member has been started. It also serves
+        the metrics and the console, if they are enabled.
         """
         if scope["type"] != "http":
             return
@@ -269,6 +281,7 @@ class Member(Generic[M]):
         Raises:
 
         * `Rejected` if the query raises `Rejected`, and `MachineError` if it raises any other exception.
+        * `MachineError` with the code `query_timeout` if the query exceeds its time limit.
         * `TypeError` if `query` is not a query of the class, or the arguments do not match its parameters.
         * `Error` if the member has no cluster, or if the read cannot be confirmed within the timeout.
         """
@@ -299,6 +312,8 @@ class Member(Generic[M]):
         The read is linearizable, so it sees every command that was acknowledged before the block was entered. With
         `stale=True`, the read sees this member's local state instead. A stale read works without a leader, but may be
         out of date.
+
+        The block runs on the event loop without a time limit, so use `query` for anything slow.
 
         Do not `await` inside the block, because the instance is closed when control returns to the event loop. Reading
         a table or a value after that raises `RuntimeError`. Entering the block raises `Error` if the member has no

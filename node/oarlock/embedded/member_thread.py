@@ -32,6 +32,7 @@ from oarlock.embedded.lifecycle import DirectoryBusy, Lifecycle, stopped_error
 from oarlock.embedded.listener import PortBusy, conflict_remedy, listen_address, mount_path, open_listener
 from oarlock.errors import Error, Outcome
 from oarlock.event_logging import log
+from oarlock.runtime.queries.threads import QueryThread
 
 T = TypeVar("T")
 _Replies: TypeAlias = queue.SimpleQueue[tuple[object, BaseException | None]]  # receives one call's result or exception
@@ -123,7 +124,8 @@ class MemberThread:
         interrupted by a shutdown, its error has the outcome `unknown` instead of `not_applied`.
         """
         self._check_process()
-        if threading.current_thread() is self._thread:
+        caller, node = threading.current_thread(), self._lifecycle.node
+        if caller is self._thread or (node and isinstance(caller, QueryThread) and caller.loop is node.loop):
             raise RuntimeError("a command or query must not call the member that runs it; that would deadlock")
         outcome: Outcome = "unknown" if changes else "not_applied"
         limit = None if seconds is None else min(seconds + LATE_SECONDS, threading.TIMEOUT_MAX)

@@ -94,9 +94,9 @@ class ThreadedMember(Generic[M]):
 
     def query(self, query: Callable[Concatenate[M, P], R], /, *arguments: P.args, **named: P.kwargs) -> R:
         """Runs a linearizable query and returns its result, like `Member.query`."""
-        result: R = self._thread.run(
-            lambda: self._calls.query(query, arguments, named), seconds=self._lifecycle.timeout
-        )
+        # The time limit applies once to the wait for a thread, and once to the query itself.
+        seconds = self._lifecycle.timeout + 2 * self._lifecycle.settings.query_timeout_seconds
+        result: R = self._thread.run(lambda: self._calls.query(query, arguments, named), seconds=seconds)
         return result
 
     def watch_query(

@@ -24,6 +24,7 @@ from oarlock.machine.verify import Check, Verdict
 from oarlock.peers.client import PeerClient
 from oarlock.peers.tokens import ClusterTokens
 from oarlock.runtime.command_thread import CommandThread
+from oarlock.runtime.queries.threads import QueryThreads
 from oarlock.runtime.verifier import verify_file
 from oarlock.runtime.wal_thread import WalThread
 from oarlock.storage.filesystem import FileSystem, RealFiles
@@ -78,6 +79,7 @@ class Host:
     files: FileSystem = field(default_factory=RealFiles)
     log_thread: type[WalThread] = WalThread
     command_thread: Callable[[asyncio.AbstractEventLoop, Callable[[], None]], CommandThread] = CommandThread
+    query_threads: type[QueryThreads] = QueryThreads
     peer_client: Callable[[ClusterTokens], PeerClient] = PeerClient
     verify: Callable[[Check, Inspector, bool], Awaitable[Verdict]] = verify_file
     trace_faults: Callable[[Path], AbstractContextManager[object]] = trace_faults

@@ -281,6 +281,14 @@ class Counters:
         "Number of open watches that are waiting for their client to read.",
         unit="watches",
     )
+    query_timeouts: int = metric_field(
+        int,
+        Section.HTTP,
+        "oarlock_query_timeouts_total",
+        "counter",
+        "Number of queries of a custom state machine that the member aborted with the log event `query_timeout`.",
+        unit="queries",
+    )
     live_queries: int = metric_field(
         int,
         Section.HTTP,

@@ -310,6 +310,7 @@ class Node(NodeState):
                 deadline = driver.now() + HANDOVER_SECONDS
                 await transfer_leadership(driver, HANDOVER_SECONDS)
                 await finish_writes(driver, deadline - driver.now())
+            self.queries.close()
             await self.stop_driver()
             await self.transport.close()
             self.cold_reads.loader.close()

@@ -25,6 +25,7 @@ from oarlock.runtime.identity_writer import IdentityWriter
 from oarlock.runtime.injected_dependencies import Host
 from oarlock.runtime.metrics import Counters
 from oarlock.runtime.pins import Pins
+from oarlock.runtime.queries.runner import QueryRunner
 from oarlock.runtime.replica.types import ReadWaiter
 from oarlock.runtime.settings import NodeSettings
 from oarlock.runtime.sharing.load import LoadTable
@@ -123,6 +124,9 @@ class NodeState:
         self.on_applied: list[Callable[[], None]] = []  # called after entries have been applied
         self.pins = Pins(lambda: self.active_driver().environment, host.monotonic)
         self.cold_reads = ColdReads(host, PageLoader(self.pins.environment, self.metrics))
+        self.queries = QueryRunner(
+            host, self.scheduler, self.metrics, self.pins.environment, settings.query_timeout_seconds
+        )
 
         identity = directory.identity
         self.auth = AuthGate(identity.access_at, lambda: self.driver)

@@ -57,6 +57,7 @@ class NodeSettings:
     ballast_bytes: int = 8 << 20  # reserved space that is released on a full disk, so that deletes can still be written
     scrub_seconds: float = 86_400.0  # the interval between scrubs of the state; see rule 51 (damage never spreads)
     command_timeout_seconds: float = 30.0  # the time limit for one command of a custom state machine
+    query_timeout_seconds: float = 5.0  # less than a client's default timeout, so that the client receives the error
     watch_progress_seconds: float = 10.0  # the interval of progress notifications in etcd's Watch service
     etcd_metrics: bool = False  # whether the metrics port also exports etcd's metric names
     console: bool = True  # whether the client port serves the web console

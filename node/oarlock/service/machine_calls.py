@@ -9,18 +9,21 @@ caller's token is checked for each attempt.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Hashable
 from typing import Any, Final, TypeAlias, TypeVar
 
 from oarlock.codec import InvalidArguments
 from oarlock.machine import Result, Status
 from oarlock.machine.environment import Environment
 from oarlock.machine.interface import Trees
+from oarlock.machine.thread_reader import ThreadReader
 from oarlock.runtime.client_lifecycle import Kind
 from oarlock.runtime.execution.coordinator import ExecutionCoordinator
+from oarlock.runtime.queries.jobs import Group, Outcome, QueryJob
 from oarlock.service.consensus import Consensus
 from oarlock.service.context import RequestContext
 from oarlock.service.errors import ServiceError, invalid_argument
+from oarlock.service.query_views import PacedRows, QueryViews
 from oarlock.service.types import PreparedWrite
 from oarlock.typed import Machine, TypedMachine
 from oarlock.typed.active_version import ActiveVersion
@@ -29,7 +32,6 @@ from oarlock.typed.calls import Call
 from oarlock.typed.errors import VersionNotActive
 from oarlock.typed.execution.timer_commands import TIMER_COMMANDS
 from oarlock.typed.log_entries import Wait, decode_failure
-from oarlock.typed.rows.source import RowSource
 from oarlock.typed.timers import check_cluster_version
 from oarlock.typed.user_errors import contained_exits
 
@@ -140,17 +142,35 @@ class MachineCalls:
 
     # -- queries ----------------------------------------------------------------------------------------------------
 
-    def view(self, trees: Trees, source: RowSource | None = None) -> Machine:
+    def view(self, trees: Trees) -> Machine:
         """Returns a read-only instance of the state machine class, with its clock set to the present time.
 
         See `TypedMachine.view`.
         """
-        return self.machine.view(trees, self._execution().now_ms(), self.node.host.wall_ms(), source)
+        return self.machine.view(trees, self._execution().now_ms(), self.node.host.wall_ms())
 
-    def evaluate(self, call: Call, arguments: dict[str, Any]) -> Any:
-        """Runs a query on the applied state. Raises RequestError, or any exception that the query raises."""
-        with self.node.environment.reader() as trees:
-            return call.run_query(self.view(trees), arguments)
+    def query_views(self, reader: ThreadReader) -> QueryViews:
+        """Prepares a batch of queries. Raises RequestError or VersionNotActive."""
+        create = self.machine.view_factory(reader.trees, self.now_ms(), self.node.host.wall_ms())
+        return QueryViews(PacedRows(reader.trees, reader.lock), create)
+
+    async def evaluate(self, group: Group, query: Callable[[Machine], Any], request: Hashable = None) -> Outcome:
+        """Calls `query` with the applied state, in a thread. See `QueryJob` for `request`.
+
+        The outcome's error is a RequestError, or any exception that `query` has raised.
+        """
+        future: asyncio.Future[Outcome] = self.node.loop.create_future()
+
+        def on_done(outcome: Outcome) -> None:
+            if not future.done():
+                future.set_result(outcome)
+
+        job = QueryJob(group, self.query_views, lambda views: query(views.create(views.rows)), on_done, request)
+        self.node.queries.submit(job)
+        try:
+            return await future
+        finally:
+            job.is_canceled = True
 
     def now_ms(self) -> int:
         """Returns the current cluster time, which is the cluster's replicated clock, in milliseconds."""

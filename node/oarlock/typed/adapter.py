@@ -147,12 +147,20 @@ class TypedMachine(RuntimeState):
         instead of `trees`. Raises `Error` with the code `version_not_in_force` if this member's class has a new default
         for a field, and some stored rows may still rely on the old default.
         """
+        return self.view_factory(trees, time_ms, wall_ms)(source or StoredRows(trees))
+
+    def view_factory(self, trees: Trees, time_ms: int, wall_ms: int) -> Callable[[RowSource], Machine]:
+        """Returns a function that works like `view` in any thread, and reads only from the source that it is given."""
         current, stored = metadata.read_metadata(trees), StoredRows(trees)
         active = self.active_versions.for_version(current.version, metadata.read_encoded_schema(trees), stored)
         active.check_defaults(stored)
-        rows = Rows(source or stored, writable=False)
-        context = Context(current.commands, time_ms / 1000, wall_ms / 1000, current.version, str(current.commands))
-        return self.cls._at(rows, context, active.index_buffer(rows))
+
+        def create(source: RowSource) -> Machine:
+            rows = Rows(source, writable=False)
+            context = Context(current.commands, time_ms / 1000, wall_ms / 1000, current.version, str(current.commands))
+            return self.cls._at(rows, context, active.index_buffer(rows))
+
+        return create
 
     # Released versions have these names. A member calls only the new names.
     keeper = leader_state

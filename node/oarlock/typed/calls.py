@@ -59,6 +59,9 @@ def query(function: F, /) -> F:
     A query runs only on the member that receives it, and is not written to the log. A query may raise `Rejected`.
     Writing to a table or a value in a query raises `TypeError`. The signature of a query has the same restrictions as
     the signature of a `command`.
+
+    Queries run in threads, possibly several at a time. Each query sees one consistent state. The member aborts a query
+    at its time limit, which is five seconds by default.
     """
     return typing.cast(F, _mark_method(function, MethodMark("query", 1)))
 

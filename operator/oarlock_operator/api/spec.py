@@ -448,6 +448,17 @@ class Spec(Model):
             json_schema_extra={"format": "int32"},
         ),
     ] = None
+    query_timeout_seconds: Annotated[
+        int | None,
+        Usage(variable="OARLOCK_QUERY_TIMEOUT"),
+        Field(
+            ge=1,
+            le=86400,
+            description="Number of seconds after which a member aborts a running query of a custom state machine. "
+            "If unset, the timeout is 5 seconds. Older images ignore this field. A change starts a rolling update.",
+            json_schema_extra={"format": "int32"},
+        ),
+    ] = None
     request_memory_mib: Annotated[
         int | None,
         Usage(variable="OARLOCK_REQUEST_MEMORY_MIB"),

@@ -21,6 +21,7 @@ from tests.simulation.infrastructure.command_thread import SimulatedCommandThrea
 from tests.simulation.infrastructure.disk import Disk, LogThread, log_thread_of
 from tests.simulation.infrastructure.http_exchange import mark_writes
 from tests.simulation.infrastructure.network import Client, Network
+from tests.simulation.infrastructure.query_threads import SimulatedQueryThreads
 from tests.simulation.infrastructure.scheduler import RATES, Loop, Violated, World
 
 from oarlock.api.etcd.adapter import EtcdAdapter
@@ -256,6 +257,7 @@ class Process:
             files=self.disk,
             log_thread=log_thread_of(self.disk),
             command_thread=command_thread,  # type: ignore[arg-type]
+            query_threads=SimulatedQueryThreads,  # type: ignore[arg-type]
             peer_client=lambda tokens: Client(self.network, self, tokens),
             verify=verify_in_thread,
             trace_faults=nullcontext,

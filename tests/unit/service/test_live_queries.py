@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -140,8 +141,9 @@ async def test_subscriber_that_arrives_during_a_transaction_receives_its_changes
         job = begin(entries, share=share)
         if not arrived:
             arrived.append(board.watch("points", player=1))
-            board.hub._evaluate(arrived[0].subscription.query)
-            board.hub._send(arrived[0].subscription)
+            query = arrived[0].subscription.query
+            board.hub._evaluator.start(query, "", partial(board.hub._on_evaluated, query))
+            board.node.queries._step()
         return job
 
     with pytest.MonkeyPatch.context() as patch:

@@ -105,10 +105,13 @@ class ConsoleApp:
         return 200, [*headers, (b"content-type", file.content_type)], file.content
 
 
-def member_console(node: Node) -> ConsoleApp:
+def member_console(node: Node, *, needs_token: bool = False) -> ConsoleApp:
+    """With `needs_token`, the page asks for a token even while authentication is disabled."""
     machine = node.machine.name if isinstance(node.machine, TypedMachine) else None
 
     def settings(scope: Scope) -> PageSettings:
-        return PageSettings(__version__, machine, needs_token=node.auth.state.on and not scope.get(CERTIFICATE_NAME))
+        return PageSettings(
+            __version__, machine, needs_token or (node.auth.state.on and not scope.get(CERTIFICATE_NAME))
+        )
 
     return ConsoleApp(settings)

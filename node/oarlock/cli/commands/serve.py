@@ -128,6 +128,16 @@ def serve(
             help="Seconds after which the leader aborts a state machine command. Migrations have no time limit.",
         ),
     ] = SETTINGS.command_timeout_seconds,
+    query_timeout: Annotated[
+        float,
+        typer.Option(
+            envvar="OARLOCK_QUERY_TIMEOUT",
+            min=1,
+            max=86400,
+            help="Seconds after which the member aborts a state machine query. The state file can grow while a query "
+            "runs.",
+        ),
+    ] = SETTINGS.query_timeout_seconds,
     name: Annotated[
         str | None,
         typer.Option(
@@ -445,6 +455,7 @@ def serve(
             snapshot_wal_bytes=snapshot_wal_mib << 20,
             log_tail_bytes=log_tail_mib << 20,
             command_timeout_seconds=command_timeout,
+            query_timeout_seconds=query_timeout,
             keep_revisions=parse_keep_revisions(keep_revisions),
             watch_progress_seconds=watch_progress_ms / 1000,
             etcd_metrics=etcd_metrics,

@@ -19,6 +19,7 @@ HEADLINES = {
     "command_failed": "the command {command} failed",
     "command_stuck": "the command {command} has not finished",
     "command_timeout": "the command {command} timed out",
+    "query_timeout": "the query {query} timed out",
     "timer_failed": "the timer for {command} failed",
     "timer_retrying": "the timer for {command} failed, and will be retried",
     "query_failed": "the query {query} failed",

@@ -11,25 +11,27 @@ Invariants:
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
-from typing import Any, Final
+from collections.abc import Callable, Hashable, Iterable
+from functools import partial
+from typing import Any, Final, NamedTuple, cast
 
 from oarlock.codec import InvalidArguments
 from oarlock.errors import Rejected
 from oarlock.event_logging import log
 from oarlock.machine.environment import Environment
 from oarlock.runtime.errors import RequestError
+from oarlock.runtime.queries.jobs import Group, Outcome, QueryJob
 from oarlock.service.errors import RETRY_AFTER_SECONDS, ServiceError, invalid_argument
 from oarlock.service.live.subscriptions import QueryFailed, QueryResult, SharedQuery
 from oarlock.service.machine_calls import MachineCalls
+from oarlock.service.query_views import QueryViews
 from oarlock.typed.calls import Call
 from oarlock.typed.errors import VersionNotActive
 from oarlock.typed.rows.changed_keys import ChangedKeys
 from oarlock.typed.rows.reads import RecordingRows, Span, merged_spans
 from oarlock.typed.rows.source import table_of
 from oarlock.typed.rows.span_index import SpanIndex
-from oarlock.typed.rows.stored import StoredRows
-from oarlock.typed.user_errors import contained_exits, is_a, is_ctrl_c
+from oarlock.typed.user_errors import contained_exits, is_a
 
 MAX_RESULT_BYTES: Final = 8 << 20
 MAX_TOTAL_BYTES: Final = 128 << 20  # the arguments and the latest results of all queries
@@ -40,6 +42,24 @@ REST_FACTOR: Final = 9
 MATCH_SECONDS: Final = 0.005  # After this time, the remaining keys of a change are matched only by their tables.
 MATCH_KEYS: Final = 16  # the number of keys that are matched between two clock checks
 MAX_PENDING_CHANGES: Final = 16
+ALL_TABLES: Final = b""
+
+
+class _Evaluation(NamedTuple):
+    value: Any
+    data: bytes
+    spans: list[Span]
+    reads_time: bool
+    reads_revision: bool
+
+
+def _evaluate(query: SharedQuery, views: QueryViews) -> _Evaluation:
+    """Runs in a query thread. The arguments are decoded each time, because the query may change them."""
+    rows, signature = RecordingRows(views.rows), query.call.signature
+    view = views.create(rows)
+    value = query.call.run_query(view, signature.decode(query.arguments))
+    data = signature.value_json(value)
+    return _Evaluation(value, data, merged_spans(rows.reads()), view.context._was_timed, view.context._was_counted)
 
 
 class Evaluator:
@@ -55,6 +75,8 @@ class Evaluator:
         self._index: SpanIndex[SharedQuery] = SpanIndex()
         self._due: dict[SharedQuery, None] = {}  # outdated queries that may be evaluated now
         self._throttled: dict[SharedQuery, None] = {}  # outdated queries that must not be evaluated yet
+        self._running: dict[SharedQuery, QueryJob] = {}  # outdated queries that are being evaluated
+        self._changed_at: dict[bytes, int] = {}  # the log index of each table's last change during any evaluation
         self._time_dependent: dict[SharedQuery, float] = {}  # when each query that read the time is due, earliest first
         self._revision_dependent: dict[SharedQuery, None] = {}  # queries that read the number of the last command
         self._changes: list[ChangedKeys] = []
@@ -85,13 +107,20 @@ class Evaluator:
         if environment is not self._environment:
             self.applied(environment)
         if query.latest is None or query in self._time_dependent or self.is_outdated(query):
-            self._throttled.pop(query, None)
-            self._mark_due(query)
+            self.expedite(query)
         elif query.latest.revision != environment.revision:
             query.latest = QueryResult(environment.revision, query.latest.data, query.latest.value)
         return query
 
+    def expedite(self, query: SharedQuery) -> None:
+        """Makes a query due without a rest, unless it is being evaluated."""
+        if query not in self._running:
+            self._throttled.pop(query, None)
+            self._mark_due(query)
+
     def remove(self, query: SharedQuery) -> None:
+        if (job := self._running.pop(query, None)) is not None:
+            job.is_canceled = True
         del self._queries[query.call.name, query.arguments]
         self._node.metrics.live_queries_distinct -= 1
         self._total_bytes -= query.size_bytes
@@ -100,7 +129,7 @@ class Evaluator:
             queries.pop(query, None)
         if not self._queries:
             self._calls.machine.on_changes.remove(self._record_changes)
-            self._changes, self._environment = [], None
+            self._changes, self._environment, self._changed_at = [], None, {}
 
     def _reserve(self, size_bytes: int) -> None:
         if self._total_bytes + size_bytes > MAX_TOTAL_BYTES:
@@ -114,7 +143,7 @@ class Evaluator:
     # -- finding outdated queries -----------------------------------------------------------------------------------
 
     def is_outdated(self, query: SharedQuery) -> bool:
-        return query in self._due or query in self._throttled
+        return query in self._due or query in self._throttled or query in self._running
 
     def is_due(self, query: SharedQuery) -> bool:
         return query in self._due
@@ -138,11 +167,15 @@ class Evaluator:
         changes, self._changes = self._changes, []
         if environment is not self._environment or any(changed.everything for changed in changes):
             self._environment = environment
+            self._changed_at = {ALL_TABLES: environment.applied.index}
             self._mark_outdated(self._queries.values())
             return
         self._mark_outdated(self._revision_dependent)
         for changed in changes:
             self._match_changes(changed)
+            if self._running:  # The keys that these queries read are not known yet.
+                tables = changed.tables.union(map(table_of, changed.keys))
+                self._changed_at.update(dict.fromkeys(tables, environment.applied.index))
 
     def _match_changes(self, changed: ChangedKeys) -> None:
         keys, tables, clock = changed.keys, changed.tables, self._node.host.work_clock
@@ -168,7 +201,7 @@ class Evaluator:
     def _mark_outdated(self, queries: Iterable[SharedQuery]) -> None:
         now = self._node.loop.time()
         for query in queries:
-            if query not in self._due and query not in self._throttled:
+            if not self.is_outdated(query):
                 if query.throttled_until > now:
                     self._throttled[query] = None
                 else:
@@ -176,51 +209,60 @@ class Evaluator:
 
     # -- evaluating -------------------------------------------------------------------------------------------------
 
-    def evaluate(self, query: SharedQuery) -> None:
-        """Runs an outdated query again, and stores its new result. Raises RequestError, Rejected or VersionNotActive.
-
-        After an error, the caller must remove the query.
-        """
-        node = self._node
-        work_started_at = node.host.work_clock()
-        try:
-            result = self._run(query)
-        except BaseException as error:  # SystemExit would stop the event loop.
-            if is_a(error, RequestError, Rejected, VersionNotActive) or is_ctrl_c(error):
-                raise
-            log.error("query_failed", query=query.call.name, exc_info=error)
-            raise QueryFailed(query.call.name, error) from error
-        finally:
-            seconds = node.host.work_clock() - work_started_at
-            node.metrics.live_query_evaluations += 1
-            node.metrics.live_query_seconds += seconds
-        if len(result.data) > MAX_RESULT_BYTES:
-            message = f"the result of a live query is limited to {MAX_RESULT_BYTES >> 20} MiB; return less from"
-            raise Rejected(f"{message} {query.call.name}, or run it as an ordinary query", code="result_too_large")
-        self._reserve(len(query.arguments) + len(result.data) - query.size_bytes)
+    def start(self, query: SharedQuery, caller: Hashable, on_done: Callable[[Outcome], None]) -> None:
+        """Starts to evaluate a due query. Unless the query is removed first, `on_done` must call `finish`."""
         del self._due[query]
-        query.latest = result
-        if seconds > EXPENSIVE_SECONDS:
-            query.throttled_until = node.loop.time() + REST_FACTOR * seconds
+        group = Group(caller, query.call.name, is_live=True)
+        self._running[query] = QueryJob(group, self._calls.query_views, partial(_evaluate, query), on_done)
+        self._node.queries.submit(self._running[query])
 
-    def _run(self, query: SharedQuery) -> QueryResult:
-        environment, signature = self._node.environment, query.call.signature
-        with environment.reader() as trees:
-            rows = RecordingRows(StoredRows(trees))
-            view = self._calls.view(trees, rows)
-            # The arguments are decoded each time, because the query may change them.
-            value = query.call.run_query(view, signature.decode(query.arguments))
-            data = signature.value_json(value)
-        self._set_spans(query, merged_spans(rows.reads()))
+    def finish(self, query: SharedQuery, outcome: Outcome) -> Exception | None:
+        """Stores a query's new result, or returns a RequestError, Rejected or VersionNotActive.
+
+        After an error, the caller must remove or expedite the query.
+        """
+        del self._running[query]
+        self._node.metrics.live_query_evaluations += 1
+        self._node.metrics.live_query_seconds += outcome.seconds
+        if (error := outcome.error) is not None:
+            if is_a(error, RequestError, Rejected, VersionNotActive):
+                return cast(Exception, error)
+            log.error("query_failed", query=query.call.name, exc_info=error)
+            return QueryFailed(query.call.name, error)
+        if (size_bytes := len(outcome.value.data)) > MAX_RESULT_BYTES:
+            message = f"the result of a live query is limited to {MAX_RESULT_BYTES >> 20} MiB; return less from"
+            return Rejected(f"{message} {query.call.name}, or run it as an ordinary query", code="result_too_large")
+        try:
+            self._reserve(len(query.arguments) + size_bytes - query.size_bytes)
+        except RequestError as overloaded:
+            return overloaded
+        self._store(query, outcome.value, outcome)
+        return None
+
+    def _store(self, query: SharedQuery, evaluation: _Evaluation, outcome: Outcome) -> None:
+        now, revision, data = self._node.loop.time(), self._node.revision, evaluation.data
+        self._set_spans(query, evaluation.spans)
         self._time_dependent.pop(query, None)
         self._revision_dependent.pop(query, None)
-        if view.context._was_timed:
-            self._time_dependent[query] = self._node.loop.time() + TIMED_SECONDS
-        if view.context._was_counted:
+        if evaluation.reads_time:
+            self._time_dependent[query] = now + TIMED_SECONDS
+        if evaluation.reads_revision:
             self._revision_dependent[query] = None
+        if outcome.seconds > EXPENSIVE_SECONDS:
+            query.throttled_until = now + REST_FACTOR * outcome.seconds
+        if self._missed_change(query, outcome.applied_index):
+            revision = outcome.revision
+            self._mark_outdated([query])
         if query.latest is not None and query.latest.data == data:
             data = query.latest.data  # The subscriptions refer to these bytes, and compare them by identity first.
-        return QueryResult(environment.revision, data, value if self._keeps_values else None)
+        query.latest = QueryResult(revision, data, evaluation.value if self._keeps_values else None)
+
+    def _missed_change(self, query: SharedQuery, applied_index: int) -> bool:
+        """Returns True if an entry after `applied_index` may have changed the query's result."""
+        assert self._environment is not None
+        if query in self._revision_dependent:
+            return self._environment.applied.index > applied_index
+        return any(self._changed_at.get(table, 0) > applied_index for table in (ALL_TABLES, *query.tables))
 
     def _set_spans(self, query: SharedQuery, spans: list[Span]) -> None:
         if spans == query.spans:

@@ -7,8 +7,7 @@ Invariants:
 * Results are not queued for a slow subscriber. Such a subscriber skips to the latest result (safety rule 33, bounded
   resources).
 * The work runs in steps of the scheduler, which callers share equally, and takes at most LOOP_SHARE of the event loop's
-  time. A single evaluation is never split across steps, because its read transaction must end within one event loop
-  iteration (safety rule 25, short read transactions).
+  time. The queries themselves run in threads, so the state can change during an evaluation.
 
 If a query raises an exception, all subscriptions to that query end. Like a key-value watch, a subscription receives
 heartbeats. A subscription also ends if its client's token expires, its client stops reading, or the member has no
@@ -23,12 +22,12 @@ from functools import partial
 from math import inf
 from typing import Any, Final
 
-from oarlock.errors import Error
 from oarlock.runtime.auth_gate import UNKNOWN
 from oarlock.runtime.client_lifecycle import NO_LEADER_SECONDS, Kind
 from oarlock.runtime.errors import RequestError, no_leader
+from oarlock.runtime.queries.jobs import Outcome
 from oarlock.runtime.sharing.fair_queue import Flow
-from oarlock.runtime.sharing.scheduler import WATCHES
+from oarlock.runtime.sharing.scheduler import STEP_SECONDS, WATCHES
 from oarlock.service.auth import Caller, check_still_valid, invalidation_error, is_invalidated
 from oarlock.service.errors import RETRY_AFTER_SECONDS, ServiceError
 from oarlock.service.live.evaluator import Evaluator
@@ -91,7 +90,8 @@ class LiveQueryHub:
         query = self._evaluator.join(call, arguments)
         flow = WATCHES, caller_name, "live queries"  # Each subscription has its own connection.
         query.flows[flow] += 1
-        subscription = Subscription(query, subscriber, caller, flow, min(heartbeat_seconds or inf, PROGRESS_SECONDS))
+        heartbeat_seconds = min(heartbeat_seconds or inf, PROGRESS_SECONDS)
+        subscription = Subscription(query, subscriber, caller, flow, heartbeat_seconds, node.environment.applied.index)
         if not self._subscriptions:
             node.on_applied.append(self._on_applied)
             self._leader_seen_at = node.loop.time()
@@ -172,31 +172,37 @@ class LiveQueryHub:
         """Does one step of a caller's work. Evaluating and sending share one queue, so neither can starve."""
         scheduler, work = self._node.scheduler, self._work[flow]
         work_started_at, started_at = scheduler.clock(), self._node.loop.time()
+        query_seconds = 0.0  # how long the event loop is expected to wait for the evaluations that this step starts
         try:
             while work:
                 del work[item := next(iter(work))]
                 if isinstance(item, SharedQuery):
                     if self._evaluator.is_due(item):
-                        self._evaluate(item)
+                        self._evaluator.start(item, flow[1], partial(self._on_evaluated, item))
+                        query_seconds += self._node.queries.waiting.expected_seconds(item.call.name)
                 elif item in self._sending:
                     self._send(item)
-                if not scheduler.has_time():
+                if query_seconds >= STEP_SECONDS or not scheduler.has_time():
                     break
         finally:
-            self._pause_until = max(self._pause_until, started_at) + (scheduler.clock() - work_started_at) / LOOP_SHARE
+            seconds = scheduler.clock() - work_started_at + query_seconds
+            self._pause_until = max(self._pause_until, started_at) + seconds / LOOP_SHARE
             if work:
                 self._schedule(flow)
             else:
                 del self._work[flow]
 
-    def _evaluate(self, query: SharedQuery) -> None:
-        try:
-            self._evaluator.evaluate(query)
-        except (RequestError, Error) as error:
-            self._fail(query.subscriptions, error)
+    def _on_evaluated(self, query: SharedQuery, outcome: Outcome) -> None:
+        error, subscriptions = self._evaluator.finish(query, outcome), list(query.subscriptions)
+        if outcome.applied_index and (error is not None or self._evaluator.is_outdated(query)):
+            subscriptions = [one for one in subscriptions if one.min_index <= outcome.applied_index]
+            if len(subscriptions) < len(query.subscriptions):  # The others have subscribed after a change.
+                self._evaluator.expedite(query)
+        if error is not None:
+            self._fail(subscriptions, error)
             return
         assert query.latest is not None
-        for subscription in query.subscriptions:
+        for subscription in subscriptions:
             if subscription.sent is not query.latest.data and subscription not in self._stalled:
                 self._send_later(subscription)
 

@@ -87,6 +87,7 @@ class Subscription:
     caller: Caller
     flow: Flow
     heartbeat_seconds: float
+    min_index: int  # the applied index at the start of the subscription, which must not receive an older result
     sent: bytes | None = None  # the data of the last result that was sent completely
     sending: QueryResult | None = None  # a result that is partly sent
     revision: int = 0  # the highest revision that the subscriber has received

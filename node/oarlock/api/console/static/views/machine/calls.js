@@ -1,9 +1,9 @@
-/** Runs commands, and shows the live result of one query. Only that query occupies a connection to the member. */
+/** Runs commands and queries, and shows the live result of one query. Only that query keeps a connection open. */
 
 import { fieldsOf } from "../../data/json_text.js";
 import { jsonBlock, keepScrollPosition } from "../../data/values.js";
 import { write, writeError } from "../../data/writes.js";
-import { ApiError, stream } from "../../lib/api.js";
+import { ApiError, requestText, stream } from "../../lib/api.js";
 import { h, replace, update } from "../../lib/dom.js";
 import { successiveSignals } from "../../lib/timing.js";
 import { badge, errorNotice } from "../../lib/widgets.js";
@@ -13,6 +13,7 @@ import { argumentControls } from "./controls.js";
 /** @import { Call } from "./description.js" */
 
 const RENDER_MILLISECONDS = 200;
+const QUERY_SECONDS = 86_400; // The member enforces the time limit, and the user can stop waiting.
 
 /**
  * @param {Page} page
@@ -98,7 +99,8 @@ function queryForm(call, signal) {
   const { elements, read } = argumentControls(call.parameters);
   const output = h("div", { class: "data-viewer data-messages" });
   const stopButton = h("button", { type: "button", hidden: true, onclick: stop }, "Stop");
-  const run = h("button", { class: "primary" }, "Watch");
+  const run = h("button", { class: "primary" }, "Run once");
+  const watch = h("button", {}, "Watch");
   const nextSignal = successiveSignals(signal);
 
   function stop() {
@@ -112,15 +114,40 @@ function queryForm(call, signal) {
     event.preventDefault();
     stop();
     try {
-      watchQuery(call, read(), output, nextSignal(), stop);
+      const isLive = event instanceof SubmitEvent && event.submitter === watch;
+      void (isLive ? watchQuery : runQuery)(call, read(), output, nextSignal(), stop);
       stopButton.hidden = false;
     } catch (error) {
       replace(output, errorNotice(error));
     }
   }
 
-  const controls = h("div", { class: "data-fields" }, elements, h("div", { class: "row" }, run, stopButton));
+  const controls = h("div", { class: "data-fields" }, elements, h("div", { class: "row" }, run, watch, stopButton));
   return h("form", { class: "stack", onsubmit: submit }, controls, output);
+}
+
+/**
+ * Runs a query once, and shows its result in `output`.
+ * @param {Call} call
+ * @param {string} body
+ * @param {HTMLElement} output
+ * @param {AbortSignal} signal
+ * @param {() => void} stop Fires the signal.
+ */
+async function runQuery(call, body, output, signal, stop) {
+  const state = h("div", { class: "row" }, badge("neutral", "Running"));
+  replace(output, state);
+  signal.addEventListener("abort", () => update(state, badge("neutral", "Stopped")));
+  try {
+    const options = { body, signal, readsOnly: true, timeoutSeconds: QUERY_SECONDS };
+    const response = fieldsOf(await requestText("POST", `v1/queries/${encodeURIComponent(call.name)}`, options));
+    const status = [badge("good", "Finished"), h("span", { class: "hint" }, `Revision ${response.get("revision")}`)];
+    replace(output, h("div", { class: "row" }, status), jsonBlock(response.get("result") ?? "", "Query result"));
+  } catch (error) {
+    if (signal.aborted) return;
+    replace(output, errorNotice(error, `The query failed${error instanceof ApiError ? ` (${error.code})` : ""}.`));
+  }
+  stop();
 }
 
 /**
