@@ -1,4 +1,4 @@
-"""Lists a backup store by running a temporary Pod.
+"""Lists a backup store, or rehearses a restore from an archive, by running a temporary Pod.
 
 A Pod is needed because a PVC is reachable only inside Kubernetes, and the same is often true of a bucket. The Pod runs
 the same program as the backup Jobs and has the same `app.kubernetes.io/name` label. It only reads from the store, and
@@ -18,10 +18,12 @@ from pydantic import ValidationError
 from oarlock.cli.output import USAGE, CommandError, print_note
 from oarlock_kubectl.kubectl import Kubectl, kubectl_error, missing_permission
 from oarlock_kubectl.observe import OPERATOR
+from oarlock_operator.api.archive import RestoreTarget
 from oarlock_operator.api.base import ReadOnlyManifest
 from oarlock_operator.api.destination import Destination
-from oarlock_operator.backups import listing_format, store_mounts
-from oarlock_operator.backups.job_protocol import ORDER_VARIABLE, JobOrder, JobOutcome
+from oarlock_operator.api.spec import Spec
+from oarlock_operator.backups import job_pod, listing_format, store_mounts
+from oarlock_operator.backups.job_protocol import ORDER_VARIABLE, JobOrder, JobOutcome, Rehearsal
 from oarlock_operator.backups.listing_format import CatalogEntry
 
 PAUSE_SECONDS, LOG_SECONDS = 1.0, 120.0
@@ -49,6 +51,29 @@ class ListingPod:
         the Pod.
         """
         desired = build_pod(destination_fields, self.image or self._operator_image(), self.end - time.monotonic())
+        namespace, log = self._run(desired)
+        try:
+            return StoreListing(namespace, listing_format.decode(log))
+        except ValueError:
+            text = (
+                "the Pod's log contains only part of the backup list: use a longer prefix, such as the directory of "
+                "one cluster"
+            )
+            raise CommandError(text, reason="listing_failed") from None
+
+    def rehearse(self, restore: Mapping[str, Any], spec: Spec) -> Rehearsal:
+        """Reads an archive as the restore Job of a cluster with this spec would. Raises CommandError.
+
+        `restore` has the fields of `spec.bootstrap.restore`. Without a target, the archive is only listed.
+        """
+        pod = build_pod(restore, self.image or self._operator_image(), self.end - time.monotonic(), rehearse_for=spec)
+        try:
+            return Rehearsal.model_validate_json(listing_format.unpack(self._run(pod)[1]))
+        except ValueError:
+            raise CommandError("the Pod's log has no complete result of the replay", reason="listing_failed") from None
+
+    def _run(self, desired: ReadOnlyManifest) -> tuple[str, str]:
+        """Runs the Pod, and returns its namespace and its log."""
         meta = self.kubectl.create(self._apply_overrides(desired))["metadata"]
         try:
             _check_exit(self._wait(meta["name"]))
@@ -57,14 +82,7 @@ class ListingPod:
             self._delete(meta["name"])
         if log.code:
             raise kubectl_error(log)
-        try:
-            return StoreListing(meta["namespace"], listing_format.decode(log.output))
-        except ValueError:
-            text = (
-                "the Pod's log contains only part of the backup list: use a longer prefix, such as the directory of "
-                "one cluster"
-            )
-            raise CommandError(text, reason="listing_failed") from None
+        return meta["namespace"], log.output
 
     def _operator_image(self) -> str:
         for scope in (("-A",), ()):  # The user may have access to only this namespace.
@@ -119,7 +137,9 @@ class ListingPod:
             print_note(f"the Pod {name} could not be deleted: {e}")
 
 
-def build_pod(destination_fields: Mapping[str, Any], image: str, seconds: float) -> dict[str, Any]:
+def build_pod(
+    destination_fields: Mapping[str, Any], image: str, seconds: float, *, rehearse_for: Spec | None = None
+) -> dict[str, Any]:
     """Returns the Pod's manifest.
 
     The manifest sets no user ID, because OpenShift assigns one. It sets all resource requests and limits, because a
@@ -127,16 +147,18 @@ def build_pod(destination_fields: Mapping[str, Any], image: str, seconds: float)
     """
     try:
         destination = Destination.model_validate(destination_fields)
+        target = RestoreTarget.model_validate(fields) if (fields := destination_fields.get("target")) else None
     except ValidationError as e:
         first = e.errors()[0]
         raise CommandError(f"the backup store's {first['loc'][-1]} is not valid: {first['msg']}", USAGE) from None
-    order = JobOrder(action="list", cluster="", destination=destination).model_dump_json(exclude_defaults=True)
+    order = JobOrder(action="rehearse" if rehearse_for else "list", cluster="", destination=destination, target=target)
+    order_json = job_pod.escape_json(order.model_dump_json(exclude_defaults=True))
     volumes, mounted, environment = store_mounts.build_store_mounts(destination, read_only=True)
     container = {
         "name": CONTAINER,
         "image": image,
         "command": ["python3", "-m", "oarlock_operator.backups"],
-        "env": [{"name": ORDER_VARIABLE, "value": order}, *environment],
+        "env": [{"name": ORDER_VARIABLE, "value": order_json}, *environment],
         "resources": {"requests": {"cpu": "250m", "memory": "256Mi"}, "limits": {"cpu": "500m", "memory": "256Mi"}},
         "securityContext": {
             "allowPrivilegeEscalation": False,
@@ -161,7 +183,20 @@ def build_pod(destination_fields: Mapping[str, Any], image: str, seconds: float)
         ),
     }
     meta = {"generateName": "oarlock-list-", "labels": {"app.kubernetes.io/name": "oarlock-backup"}}
-    return {"apiVersion": "v1", "kind": "Pod", "metadata": meta, "spec": spec}
+    pod = {"apiVersion": "v1", "kind": "Pod", "metadata": meta, "spec": spec}
+    if rehearse_for is not None:
+        _imitate_restore_job(pod, order, rehearse_for)
+    return pod
+
+
+def _imitate_restore_job(pod: dict[str, Any], order: JobOrder, spec: Spec) -> None:
+    """Gives the Pod the memory, scratch space and other settings of the Job, so that it fails if the Job would."""
+    settings = {"resources": job_pod.RESOURCES, **job_pod.dump_settings(job_pod.cluster_settings(spec))}
+    if "storageClassName" in settings.get("scratch", {}):  # A new volume is writable only with an fsGroup.
+        pod["spec"]["securityContext"] |= job_pod.IDS
+    job_pod.mount_tmp(pod["spec"])
+    job_pod.prepare_archive_reader(pod["spec"], order.destination, order.target)
+    job_pod.apply_settings(pod, settings, with_scratch=True)
 
 
 def read_progress(pod: ReadOnlyManifest) -> tuple[ReadOnlyManifest | None, str]:
@@ -198,6 +233,8 @@ def _check_exit(ended: ReadOnlyManifest) -> None:
     except ValidationError:
         if "validation error for Order" in message:
             text = "the operator's image is too old to list backups: upgrade the operator, or use --operator-image"
+        elif "input_value='rehearse'" in message:
+            text = "the operator is too old to restore from an archive: upgrade the operator"
         elif ended.get("reason") == "OOMKilled":
             text = (
                 "the Pod that lists the backups ran out of memory: use a longer prefix, or increase the Pod's memory "
@@ -210,4 +247,6 @@ def _check_exit(ended: ReadOnlyManifest) -> None:
                 f"{last or ended.get('reason')}"
             )
         raise CommandError(text, reason="listing_failed") from None
+    if outcome.reason == "NotRestorable":
+        raise CommandError(f"nothing was deleted or restored: {outcome.message}", reason="not_restorable")
     raise CommandError(f"the backup store cannot be listed: {outcome.message}", reason="storage_failed")

@@ -21,6 +21,7 @@ from oarlock_operator.state.pod_status import split_status
 COLORS = {
     "Available": {"True": "green", "False": "bold red"},
     "Degraded": {"True": "yellow"},
+    "Archiving": {"False": "yellow", "Unknown": "yellow"},
     "Stalled": {"True": "bold red"},
 }
 
@@ -48,6 +49,7 @@ def summarize_cluster(observed: ObservedCluster) -> dict[str, Any]:
         ],
         "operation": operation.model_dump(mode="json") if operation else None,
         "last_backup": observed.status.last_backup.model_dump(mode="json") if observed.status.last_backup else None,
+        "archive": observed.status.archive.model_dump(mode="json") if observed.status.archive else None,
         "blocked_by": describe_blocker(observed) or None,
         "members": [summarize_member(observed, pod) for pod in observed.list_pod_names()],
         "missing_rights": sorted(observed.denied.values()),
@@ -193,6 +195,10 @@ def render_tree(observed: ObservedCluster) -> Tree:
                 f"last backup: {backup.name}, {_format_age(observed, datetime.fromisoformat(backup.time))} ago"
             )
         )
+    if archive := observed.status.archive:
+        span = f"restorable from {archive.earliest_time} to {archive.latest_time}"
+        gaps = f", gaps: {archive.gaps}" if archive.gaps else ""
+        root.add(_render_plain(f"archive: {archive.location}, {span if archive.latest_time else 'no base yet'}{gaps}"))
     for remark in cluster_summary["missing_rights"]:
         root.add(_render_plain(f"not shown: {remark}"))
     return root

@@ -42,6 +42,11 @@ OverridesOption = Annotated[
 ]
 
 
+def name_or_location(source: str) -> str | None:
+    """Validates an option that takes either the name of an object or a URL."""
+    return source if "://" in source else optional_name(source)
+
+
 def s3_settings(endpoint: str, region: str, credentials: str, hosted: bool) -> dict[str, Any]:
     return {"endpoint": endpoint, "region": region, "credentialsSecretName": credentials, "virtualHostedStyle": hosted}
 

@@ -30,7 +30,7 @@ DESIRED_ANNOTATION = f"{GROUP}/desired"
 """On a child object: the hash of the applied manifest. The hash lets the operator detect that a field was removed from
 the manifest."""
 TEMPLATE_ANNOTATION = f"{GROUP}/template"
-"""On the StatefulSet: the hash of the Pod template that the operator rendered."""
+"""On the StatefulSet and on an archiver's Pod: the hash of the Pod template that the operator rendered."""
 PAUSED_ANNOTATION = f"{GROUP}/paused"
 """On a RaftCluster: if "true", the operator only updates the status and changes nothing else."""
 FAILURE_CONDITION_ANNOTATION = f"{GROUP}/failure-condition"
@@ -97,6 +97,12 @@ BACKUP_LABEL = f"{GROUP}/backup"
 """On a Job and its Pods: the name of the RaftBackup that the Job belongs to."""
 BACKUP_OF_LABEL = f"{GROUP}/backup-of"
 """On the Pod of a backup Job: the name of the RaftCluster, whose NetworkPolicy admits Pods with this label."""
+ARCHIVER_OF_LABEL = f"{GROUP}/archiver-of"
+"""On the Pod of an archiver: the name of the RaftCluster. The Pod also has `BACKUP_OF_LABEL`."""
+ARCHIVE_CLAIM_LABEL = f"{GROUP}/archive-claim"
+"""On the Pod of an archiver: a hash of the name of the PVC that holds the archive."""
+ARCHIVE_OWNER_ANNOTATION = f"{GROUP}/archive-owner"
+"""On the Deployment of an archiver: the owner name that it records in the archive."""
 CLIENT_OF_LABEL = f"{GROUP}/client-of"
 """On any Pod: the name of a RaftCluster in its namespace, whose NetworkPolicy admits the Pod to the client port."""
 SCHEDULE_LABEL = f"{GROUP}/schedule"
@@ -130,7 +136,7 @@ verified."""
 MEMBER_CONTAINER = "oarlock"
 CLIENT_PORT, PEER_PORT, OPS_PORT = 2379, 2380, 2381
 PROGRESS_PORT = 2382
-"""The port on which a backup Job reports its progress."""
+"""The port on which a backup Job reports its progress, and an archiver serves its status and metrics."""
 
 MANAGER = "oarlock-operator"
 STATUS_MANAGER = "oarlock-operator-status"
@@ -227,6 +233,10 @@ def final_backup(cluster: str, part: str) -> str:
 
 def restore_job(cluster: str) -> str:
     return f"{cluster}-restore"
+
+
+def archiver(cluster: str) -> str:
+    return f"{cluster}-archiver"
 
 
 def lease(cluster: str) -> str:

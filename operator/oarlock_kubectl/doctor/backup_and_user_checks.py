@@ -8,6 +8,7 @@ from datetime import datetime, timedelta
 from oarlock_kubectl.doctor.finding import Finding, format_kubectl, format_kubectl_raft
 from oarlock_kubectl.observed_state import ObservedCluster
 from oarlock_operator import names
+from oarlock_operator.api.archive import ARCHIVING, INACTIVE_REASONS
 from oarlock_operator.api.base import ReadOnlyManifest
 from oarlock_operator.api.status import AUTH_LEFT_ENABLED, AUTH_LEFT_ENABLED_MESSAGE, INTENDED_REASONS
 
@@ -59,6 +60,22 @@ def check_backups(observed: ObservedCluster) -> Iterator[Finding]:
                 (inspect_command,),
                 _BACKUPS,
             )
+
+
+def check_archive(observed: ObservedCluster) -> Iterator[Finding]:
+    """Reports an archiver that does not work, including one that an older operator ignores."""
+    archiving = _find_condition(observed.cluster, ARCHIVING)
+    if (
+        "archive" not in observed.cluster["spec"]
+        or archiving["status"] == "True"
+        or archiving["reason"] in INACTIVE_REASONS
+    ):
+        return
+    if archiving["reason"] not in ("Starting", "NoStatus") or _has_persisted(observed, observed.cluster, archiving):
+        pods = f"-l {names.ARCHIVER_OF_LABEL}={observed.name}"
+        commands = (format_kubectl(observed, f"logs {pods}"), format_kubectl(observed, f"describe pods {pods}"))
+        what, section = f"The archiver of {observed.name} has a problem.", "docs/reference/conditions.md#archiving"
+        yield Finding("ArchiverFailing", what, _describe_condition(archiving), commands, section)
 
 
 def check_schedules(observed: ObservedCluster) -> Iterator[Finding]:

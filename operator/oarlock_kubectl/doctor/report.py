@@ -8,6 +8,7 @@ from oarlock_kubectl.doctor import backup_and_user_checks, copy_checks, member_c
 from oarlock_kubectl.doctor.finding import Finding
 from oarlock_kubectl.doctor.remedies import suggest_remedies
 from oarlock_kubectl.observed_state import ObservedCluster
+from oarlock_operator.api.archive import ARCHIVING
 from oarlock_operator.api.status import Condition
 
 Check = Callable[[ObservedCluster], Iterator[Finding]]
@@ -40,6 +41,7 @@ CHECKS_WITHOUT_MEMBERS: tuple[Check, ...] = (
 """The checks that apply to a hibernated cluster, or to a copied cluster before `kubectl raft detach`."""
 
 DEPENDENT_CHECKS: tuple[Check, ...] = (
+    backup_and_user_checks.check_archive,
     backup_and_user_checks.check_schedules,
     backup_and_user_checks.check_backups,
     backup_and_user_checks.check_users,
@@ -146,4 +148,4 @@ def _reports_problem(condition: Condition) -> bool:
         return condition.reason in NEEDS_HELP or (
             condition.status == "False" and condition.reason not in ("Idle", "Paused", "Hibernated")
         )
-    return condition.status == "True" and condition.type != "Reconciling"
+    return condition.status == "True" and condition.type not in ("Reconciling", ARCHIVING)

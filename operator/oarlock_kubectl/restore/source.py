@@ -13,7 +13,7 @@ from oarlock_kubectl.kubectl import BACKUPS, Kubectl, missing_permission
 from oarlock_kubectl.listing_pod import ListingPod
 from oarlock_kubectl.restore.latest_backup import choose_latest, format_origin
 from oarlock_operator.api.base import ReadOnlyManifest
-from oarlock_operator.backups.job_protocol import BackupManifest
+from oarlock_operator.backups.job_protocol import ArchiveNote, BackupManifest
 
 NO_POD = ("forbidden", "not_installed", "kubectl_failed", "listing_failed")
 """The error reasons for a failure of the temporary Pod that lists the backups. Such a failure says nothing about the
@@ -22,13 +22,14 @@ backup store itself, so the operator may still be able to restore the backup."""
 
 @dataclass(frozen=True, slots=True)
 class VerifiedBackup:
-    """A backup that is known to be complete. The evidence is its RaftBackup object or its manifest."""
+    """A backup that is known to be complete. The evidence is its RaftBackup object, its manifest or a replay."""
 
     description: str
     cluster: str  # the name of the cluster that was backed up
-    backup_options: ReadOnlyManifest  # the RaftBackup spec fields for storing a new backup in the same destination
+    # the RaftBackup spec fields for storing a new backup in the same destination, or None for an archive
+    backup_options: ReadOnlyManifest | None
     check: Callable[[], None]  # raises CommandError if the backup has since been deleted or replaced
-    taken: BackupManifest | None = None  # the manifest, if it was read
+    taken: BackupManifest | ArchiveNote | None = None  # the manifest, if it was read
     revision: int = 0
     unchecked: bool = False  # whether the checks of a restore could not run when the backup was taken
     known_revision: int = 0  # the highest revision in the listed backups of the same cluster

@@ -9,7 +9,7 @@ from oarlock.stdio import printable
 from oarlock_operator import names
 from oarlock_operator.api.base import ReadOnlyManifest
 from oarlock_operator.api.spec import RECORDED_FIELDS
-from oarlock_operator.backups.job_protocol import BackupManifest
+from oarlock_operator.backups.job_protocol import ArchiveNote, BackupManifest
 from oarlock_operator.backups.recorded_spec import rebuild_spec
 from oarlock_operator.planner.saved_field_managers import save_managers
 
@@ -19,7 +19,10 @@ they name its certificate, its host names and the namespaces of its RaftUsers.""
 
 
 def build_cluster_manifest(
-    name: str, desired: Mapping[str, Any], original: ReadOnlyManifest | None, backup_manifest: BackupManifest | None
+    name: str,
+    desired: Mapping[str, Any],
+    original: ReadOnlyManifest | None,
+    backup_manifest: BackupManifest | ArchiveNote | None,
 ) -> tuple[dict[str, Any], list[str]]:
     """Returns the manifest for the new RaftCluster, together with a list of notes for the user.
 
@@ -63,6 +66,8 @@ def _copy_spec(original: Mapping[str, Any]) -> tuple[dict[str, Any], list[str]]:
     if labels.pop(names.OWN_MONITOR_LABEL, None):  # The original's PodMonitor does not select the copy.
         spec["pod"] = {**spec["pod"], "labels": labels}
     notes = []
+    if spec.pop("archive", None):
+        notes.append("the copy is not archived: to archive it, set spec.archive with a different location")
     if "tls" in spec and spec["tls"].get("mode") != "Off":
         notes.append("the copy uses TLS, with a new CA and certificate that the operator issues")
     if "auth" in spec:
@@ -81,6 +86,11 @@ def _rebuild_spec(recorded: Mapping[str, Any], *, copy: bool) -> tuple[dict[str,
     notes.insert(0, f"the spec comes from the backup: {spec.get('replicas')} members, {image}, volumes of {size}")
     if secret := spec.get("tls", {}).get("secretName"):
         notes.append(f"the members need the TLS Secret {secret}, which is not in the backup")
+    if "archive" in spec:
+        notes.append(
+            "the cluster continues its archive only in the original namespace and Kubernetes cluster: check the "
+            "condition Archiving afterward"
+        )
     if omitted:
         notes.append(
             "the backup does not record the values of these environment variables, so set them again: "

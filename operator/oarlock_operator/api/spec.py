@@ -14,6 +14,7 @@ from pydantic import Field, WithJsonSchema
 
 from oarlock.revision_jump import MAX_REVISION
 
+from .archive import ONE_POINT_RULE, Archive, RestoreTarget
 from .base import QUANTITY as QUANTITY
 from .base import Model, Quantity
 from .destination import ONE_DESTINATION_RULE, Destination
@@ -244,6 +245,13 @@ class Restore(Destination):
             "`oarlock snapshot save`.",
         ),
     ] = ""
+    target: Annotated[
+        RestoreTarget | None,
+        Field(
+            description="The point to restore. If set, the location is an archive (see spec.archive), not a backup.",
+            json_schema_extra=ONE_POINT_RULE,
+        ),
+    ] = None
     key_prefix: Annotated[
         str,
         Field(
@@ -315,6 +323,11 @@ _RESTORE_RULES: Any = {
             "&& (has(self.bumpRevision) || has(self.minRevision)))",
             "message": "keepRevision cannot be combined with bumpRevision or minRevision",
         },
+        {
+            "rule": "!has(self.target) || !((has(self.keepRevision) && self.keepRevision) "
+            "|| (has(self.file) && size(self.file) > 0))",
+            "message": "target cannot be combined with keepRevision or file",
+        },
     ]
 }
 
@@ -326,8 +339,8 @@ class Bootstrap(Model):
         Restore | None,
         Field(
             description="The stored backup to restore into the new cluster. The path or prefix must name the directory "
-            "of a single backup. The RaftBackup's status.location shows that directory. The members' volumes must be "
-            "empty.",
+            "of a single backup, as in a RaftBackup's status.location, or an archive if target is set. The members' "
+            "volumes must be empty.",
             json_schema_extra=_RESTORE_RULES,
         ),
     ] = None
@@ -629,6 +642,15 @@ class Spec(Model):
             description="Pod settings for the Jobs that back up and restore this cluster, including the final backup. "
             "By default, the Jobs inherit some settings from spec.pod. If you set a field here, it replaces the "
             "inherited value."
+        ),
+    ] = None
+    archive: Annotated[
+        Archive | None,
+        RECORDED,
+        Field(
+            description="Continuous backup. If set, the Deployment NAME-archiver copies every write to an archive, "
+            "from which any point can be restored. A change does not restart any member. Removing the field keeps "
+            "the archive. Members with images up to 0.3.0 cannot be archived."
         ),
     ] = None
     final_backup: Annotated[Literal["None", "Required"], NOT_RECORDED] = Field(

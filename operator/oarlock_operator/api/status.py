@@ -17,6 +17,7 @@ from pydantic import Field
 
 from oarlock.wire.machine_summary import MachineSummary
 
+from .archive import ArchiveStatus
 from .base import Model
 from .spec import Resources
 
@@ -247,7 +248,7 @@ class TlsStatus(Model):
 
 
 class Condition(Model):
-    type: str = Field(description="Type of the condition: Available, Progressing, Degraded, Reconciling or Stalled.")
+    type: str = Field(description="Type of the condition, such as Available, Reconciling or Stalled.")
     status: Literal["True", "False", "Unknown"] = Field(description="Status of the condition.")
     reason: Annotated[
         str,
@@ -389,6 +390,7 @@ class Status(Model):
     last_backup: Annotated[
         LastBackupStatus | None, Field(description="The newest successful backup of this cluster's data.")
     ] = None
+    archive: Annotated[ArchiveStatus | None, Field(description="The restorable times of spec.archive.")] = None
     snapshot_now: str = Field(
         default="",
         description="The most recent snapshot request that has completed. The operator copies the value of the "
@@ -423,7 +425,8 @@ class Status(Model):
             description="Conditions of the cluster. Available is True when the cluster serves clients. Progressing is "
             "True while the operator is changing the cluster. Degraded is True when the cluster tolerates fewer "
             "failures than it should, or when another part of its spec is not met. Reconciling is True until the spec "
-            "is in effect. Stalled is True instead if the spec could not be applied.",
+            "is in effect. Stalled is True instead if the spec could not be applied. With spec.archive, Archiving "
+            "is True while new writes reach the archive.",
             json_schema_extra=MAP_BY_TYPE,
         ),
     ] = ()

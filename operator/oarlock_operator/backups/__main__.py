@@ -27,7 +27,7 @@ from ..state.observed import Endpoint
 from ..state.timing import timing_of_spec
 from . import listing_format
 from .job_protocol import NAMESPACE_VARIABLE, ORDER_VARIABLE, SECRETS, JobOrder, JobOutcome, JobProgress
-from .worker import listing
+from .worker import archives, listing
 from .worker.run_backup import take_backup
 from .worker.run_restore import restore
 from .worker.stored_backups import AttemptFailed, delete_backup, find_backup
@@ -81,6 +81,10 @@ async def execute_order(
             return await find_backup(order, backup_store)
         if order.action == "list":
             for line in listing_format.encode(await listing.list_entries(backup_store)):
+                print(line, flush=True)
+            return JobOutcome(location=location)
+        if order.action == "rehearse":
+            for line in listing_format.encode([await archives.rehearse(order.destination, order.target)]):
                 print(line, flush=True)
             return JobOutcome(location=location)
         token, authorities = _read_secret("token").strip(), _read_secret("ca.crt")

@@ -1,4 +1,4 @@
-"""Adapts the defaults of a Job to the admission rules of its namespace, using dry runs of its Pod.
+"""Adapts the defaults of a Job or an archiver to the admission rules of its namespace, using dry runs of its Pod.
 
 OpenShift rejects fixed user IDs and assigns its own. A LimitRange may reject the Job's default resources. If the Job
 sets no resources, the LimitRange supplies its own defaults. The user's own settings are never changed.
@@ -11,7 +11,7 @@ from collections.abc import Iterator
 
 from ..api.base import Manifest
 from ..k8s.client import Kube, KubeError
-from .job_manifest import IDS, RESOURCES, SECURITY
+from .job_pod import IDS, RESOURCES, SECURITY
 
 REJECTED = (400, 403, 422)
 
@@ -22,7 +22,7 @@ async def find_admitted_variant(kube: Kube, job: Manifest) -> Manifest:
     The variants omit the default user IDs or the default resources. If every variant is rejected, the Job is returned
     unchanged. The Job controller then reports why it cannot create the Pod.
     """
-    variants = list(_build_variants(job))
+    variants = list(build_variants(job))
     for variant in variants if len(variants) > 1 else ():
         try:
             await kube.create(_build_pod(variant), dry_run=True)
@@ -36,7 +36,7 @@ async def find_admitted_variant(kube: Kube, job: Manifest) -> Manifest:
     return job
 
 
-def _build_variants(job: Manifest) -> Iterator[Manifest]:
+def build_variants(job: Manifest) -> Iterator[Manifest]:
     pod = job["spec"]["template"]["spec"]
     contexts, resources = [pod["securityContext"]], [pod["containers"][0]["resources"]]
     if contexts[0] == SECURITY | IDS:

@@ -5,10 +5,16 @@ The writer and the reader may be of different versions, so unknown fields are ig
 
 from __future__ import annotations
 
+import hashlib
+import sys
 from typing import Any, Literal
+from urllib.parse import urlencode
 
 from pydantic import BaseModel, ConfigDict
 
+from oarlock.wire.archive_models import ArchiveListing, Extracted
+
+from ..api.archive import RestoreTarget
 from ..api.destination import Destination
 
 ORDER_VARIABLE = "OARLOCK_BACKUP"
@@ -18,6 +24,9 @@ EPHEMERAL_VARIABLE = "OARLOCK_EPHEMERAL_BYTES"  # the storage limit, if that dir
 SECRETS = "/run/oarlock"  # contains the cluster's admin token and CA certificate
 CLAIM = "/backups"  # the mount path of the PVC
 S3_SECRET = "/run/s3"
+IDENTITY = "/run/identity"  # contains the private keys of an encrypted archive
+ROOT_CA = "kube-root-ca.crt"  # Kubernetes keeps this ConfigMap in every namespace.
+PROGRAM = (sys.executable, "-c", "from oarlock.cli import main; main()")
 MANIFEST = "manifest.json"
 NOT_OWNER = "NotOwner"  # the failure reason if `take` or `delete` found another owner's backup and changed nothing
 
@@ -30,6 +39,26 @@ def format_location(destination: Destination, directory: str = "") -> str:
     elif destination.persistent_volume_claim is not None:
         root, path = f"pvc://{destination.persistent_volume_claim.claim_name}", destination.persistent_volume_claim.path
     return "/".join(filter(None, (root, path.strip("/"), directory)))
+
+
+def format_archive_url(destination: Destination, claim: str = CLAIM) -> str:
+    """Returns the location as `oarlock archive` takes it, in a Pod that has mounted the PVC at `claim`."""
+    if (s3 := destination.s3) is None:
+        assert destination.persistent_volume_claim is not None
+        return f"{claim}/{destination.persistent_volume_claim.path}".rstrip("/")
+    options = {
+        "endpoint": s3.endpoint,
+        "region": s3.region,
+        "checksums": None if s3.checksums else "false",
+        "virtual_hosted_style": "true" if s3.virtual_hosted_style else None,
+    }
+    query = urlencode({name: value for name, value in options.items() if value}, safe=":/")
+    return f"{format_location(destination)}?{query}"
+
+
+def identify_kubernetes(root_ca: str) -> str:
+    """Returns the identity of the Kubernetes cluster that has this CA bundle."""
+    return hashlib.sha256(root_ca.encode()).hexdigest()[:16] if root_ca else ""
 
 
 class _Value(BaseModel):
@@ -67,6 +96,7 @@ class RestoreResult(_Value):
     revision: int
     keys: int
     content_hash: str
+    point: Extracted | None = None  # the point that was reached, if the source is an archive
 
 
 class BackupOwner(_Value):
@@ -97,10 +127,11 @@ class JobOrder(_Value):
 
     The action `find` looks up the backup in `directory`, regardless of its owner. If `directory` is empty, `find` looks
     up the newest backup of `owner`. The action `list` prints every backup under the destination (see
-    listing_format.py). These two actions change nothing, and need neither the cluster's members nor its Secrets.
+    listing_format.py). The action `rehearse` prints a `Rehearsal` of an archive. These three actions change nothing,
+    and need neither the cluster's members nor its Secrets.
     """
 
-    action: Literal["take", "delete", "restore", "find", "list"]
+    action: Literal["take", "delete", "restore", "find", "list", "rehearse"]
     backup: str = ""  # namespace/name of the RaftBackup
     uid: str = ""
     cluster: str
@@ -108,6 +139,7 @@ class JobOrder(_Value):
     directory: str = ""  # this backup's own directory, relative to the destination
     members: tuple[MemberAddress, ...] = ()  # for `restore`, only the seed member
     beginning: BootstrapParameters | None = None
+    target: RestoreTarget | None = None  # set if the destination is an archive
     known_revision: int = 0  # for `restore`: the highest revision in a RaftBackup of a cluster with this name
     # Backup tools also restore Jobs. The next two fields guard against such a restored Job. It must not act on the
     # original namespace, and it must not store a new cluster's data as an old backup.
@@ -150,6 +182,21 @@ class BackupManifest(_Value):
     @property
     def owned_by(self) -> BackupOwner | None:
         return _derive_owner(self.owner, self.backup, self.cluster)
+
+
+class ArchiveNote(_Value):
+    """What an archiver records with its timeline. The fields have the same meaning as in `BackupManifest`."""
+
+    cluster: str
+    spec: dict[str, Any] | None = None
+    access_rights: bool | None = None
+
+
+class Rehearsal(_Value):
+    """The content of an archive, and the point that a trial extraction reached, if the order had a target."""
+
+    listing: ArchiveListing
+    point: Extracted | None = None
 
 
 class JobOutcome(_Value):

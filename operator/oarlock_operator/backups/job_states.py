@@ -16,7 +16,7 @@ from pydantic import ValidationError
 from ..api.base import Manifest
 from ..controller import observe
 from ..state.pod_status import explain_not_running
-from .job_manifest import CONTAINER
+from .job_pod import CONTAINER
 from .job_protocol import JobOutcome, JobProgress
 from .observed_state import Job, parse_timestamp
 

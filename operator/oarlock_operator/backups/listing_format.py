@@ -28,7 +28,7 @@ class CatalogEntry(BaseModel, frozen=True):
     taken: BackupManifest | None = None
 
 
-def encode(entries: Iterable[CatalogEntry]) -> list[str]:
+def encode(entries: Iterable[BaseModel]) -> list[str]:
     packer = zlib.compressobj()
     parts = [packer.compress(entry.model_dump_json(exclude_defaults=True).encode() + b"\n") for entry in entries]
     text = base64.b64encode(b"".join(parts) + packer.flush()).decode()
@@ -37,8 +37,13 @@ def encode(entries: Iterable[CatalogEntry]) -> list[str]:
 
 def decode(log: str) -> list[CatalogEntry]:
     """Decodes the list in a Pod's log, and ignores other lines. Raises ValueError if a part of the list is missing."""
+    return [CatalogEntry.model_validate_json(line) for line in unpack(log).splitlines()]
+
+
+def unpack(log: str) -> bytes:
+    """Returns the JSON lines that `encode` has put into a Pod's log. Raises ValueError."""
     text = "".join(line.removeprefix(MARK) for line in log.splitlines() if line.startswith(MARK))
     try:
-        return [CatalogEntry.model_validate_json(line) for line in zlib.decompress(base64.b64decode(text)).splitlines()]
+        return zlib.decompress(base64.b64decode(text))
     except zlib.error as error:
         raise ValueError(str(error)) from None

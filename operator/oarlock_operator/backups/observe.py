@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import hashlib
 from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import replace
 from datetime import datetime
@@ -21,13 +20,12 @@ from ..resources.common import is_owned
 from ..state.observed import Cluster
 from ..state.tls_stage import stage_of_template
 from . import final_backup, job_states, observed_state, restore_plan
-from .job_protocol import JobProgress
+from .job_protocol import ROOT_CA, JobProgress, identify_kubernetes
 from .observed_state import DeletingCluster, Job, ObservedBackups
 
 log = structlog.get_logger(__name__)
 
 PROGRESS_SECONDS = 2.0
-ROOT_CA = "kube-root-ca.crt"  # Kubernetes keeps this ConfigMap in every namespace.
 ProgressFetcher = Callable[[str], Awaitable[JobProgress | None]]
 _Parsed = TypeVar("_Parsed")
 
@@ -52,7 +50,7 @@ async def observe_backups(
         tuple(schedules),
         clusters=clusters,
         cluster_created={raw["metadata"]["name"]: observed_state.read_creation_time(raw) for raw in listed},
-        kubernetes=await _read_kubernetes_identity(kube, namespace) if backups else "",
+        kubernetes=await read_kubernetes_identity(kube, namespace) if backups else "",
     )
     ending = [cluster for cluster in clusters.values() if cluster.deleting and final_backup.has_finalizer(cluster)]
     busy = any(backup.succeeded is None or backup.deleting for backup in backups)
@@ -74,14 +72,14 @@ async def observe_backups(
     return replace(view, jobs=jobs, members=members, deleting_clusters=endings)
 
 
-async def _read_kubernetes_identity(kube: Kube, namespace: str) -> str:
+async def read_kubernetes_identity(kube: Kube, namespace: str) -> str:
     """Returns a hash of the Kubernetes cluster's root CA, which serves as the identity of that Kubernetes cluster.
 
     The CA is used because reading it needs no permission outside the namespace.
     """
     config_map = await kube.get("v1", "ConfigMap", namespace, ROOT_CA)
     bundle = ((config_map or {}).get("data") or {}).get("ca.crt", "")
-    return hashlib.sha256(bundle.encode()).hexdigest()[:16] if bundle else ""
+    return identify_kubernetes(bundle)
 
 
 async def _observe_job(

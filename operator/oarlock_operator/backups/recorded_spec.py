@@ -46,4 +46,5 @@ def _find_sections(spec: Mapping[str, Any]) -> dict[str, dict[str, Any]]:
     """Returns the parts of a spec that can have an `env` list, by path."""
     sidecars = spec.get("pod", {}).get("extraContainers", ())
     sections = {name: spec.get(name, {}) for name in _WITH_ENV}
+    sections["archive.job"] = spec.get("archive", {}).get("job", {})
     return sections | {f"pod.extraContainers.{sidecar['name']}": sidecar for sidecar in sidecars}

@@ -16,7 +16,8 @@ from ..api.destination import Destination
 from ..api.status import RestoreStatus
 from ..state.observed import Cluster
 from ..state.tls_stage import TlsStage
-from .job_manifest import CONTAINER, build_restore_job
+from .job_manifest import build_restore_job
+from .job_pod import CONTAINER
 from .job_protocol import ORDER_VARIABLE, BootstrapParameters, JobOrder, MemberAddress
 from .job_stalls import detect_stall
 from .observed_state import Job, ObservedBackups, find_pending_restore
@@ -64,10 +65,11 @@ def build_status(view: ObservedBackups, cluster: Cluster) -> RestoreStatus | Non
     stalled, restore_status = detect_stall(view, name, job), cluster.status.restore
     last = job.outcome if job is not None else None
     if last is not None and last.restored is not None:
-        result = last.restored
+        result, point = last.restored, last.restored.point
+        source = "the backup" if point is None else f"revision {point.revision} of the archive, at {point.time}"
         return RestoreStatus(
             reason="Restored",
-            message=f"{result.keys} keys were restored, and their content hash matches the backup.",
+            message=f"{result.keys} keys were restored, and their content hash matches {source}.",
             location=last.location,
             keys=result.keys,
             revision=result.revision,
@@ -119,7 +121,7 @@ def _identify_restore(order: JobOrder) -> object:
 
     Fields that were added in later releases are omitted, so that an operator upgrade does not restart a restore.
     """
-    return order.destination, order.members, order.beginning
+    return order.destination, order.members, order.beginning, order.target
 
 
 def _build_order(view: ObservedBackups, cluster: Cluster) -> JobOrder | None:
@@ -138,6 +140,7 @@ def _build_order(view: ObservedBackups, cluster: Cluster) -> JobOrder | None:
         namespace=cluster.namespace,
         destination=Destination(persistent_volume_claim=desired.restore.persistent_volume_claim, s3=desired.restore.s3),
         members=(MemberAddress(host=host, tls=stage is not TlsStage.PLAIN),),
+        target=desired.restore.target,
         known_revision=max(
             (backup.status.revision for backup in view.backups if backup.spec.cluster.name == cluster.name), default=0
         ),

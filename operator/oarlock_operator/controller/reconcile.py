@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, replace
 from datetime import datetime
 
@@ -29,6 +29,7 @@ from ..planner import action_descriptions, children, operation_record, plan
 from ..planner.actions import Action, Decision, ReconcileAuth, TakeSnapshot, Wait, WriteOperation
 from ..planner.drain import DrainTimer
 from ..planner.rules.auth import list_revocations
+from ..state.archiver import ObservedArchiver
 from ..state.observed import ObservedState
 from ..status import cluster_status, stall_detection
 from . import act, events, observe, reconcile_errors
@@ -63,7 +64,8 @@ class _CachedObjects:
 class Reconciler:
     """Reconciles one RaftCluster. The reconciler's in-memory state is safe to lose.
 
-    `monotonic` returns the monotonic time in seconds, and `wall` returns the wall-clock time.
+    `monotonic` returns the monotonic time in seconds, and `wall` returns the wall-clock time. `observe_archiver`
+    is an `archiver.observe.ArchiverObserver`.
     """
 
     def __init__(
@@ -77,6 +79,7 @@ class Reconciler:
         lease: ClusterLease,
         metrics: Metrics,
         default_image: str,
+        observe_archiver: Callable[[ObservedState, bool], Awaitable[ObservedArchiver | None]],
         monotonic: Callable[[], float],
         wall: Callable[[], datetime],
         operator_namespace: str = "",
@@ -86,6 +89,7 @@ class Reconciler:
         self._namespace, self._name, self._uid = namespace, name, uid
         self._kube, self._members, self._lease, self._metrics = kube, members, lease, metrics
         self._default_image, self._operator_namespace = default_image, operator_namespace
+        self._observe_archiver = observe_archiver
         self._monotonic, self._wall = monotonic, wall
         self._rollout_limiter = rollout_limiter if rollout_limiter is not None else RolloutLimiter(1)
         self._auth = AuthReconciler(kube, members, watch_namespace, monotonic)
@@ -162,6 +166,8 @@ class Reconciler:
                 self._cached = _CachedObjects(objects, self._monotonic())
                 self._metrics.seen.labels(self._namespace, self._name).set(self._wall().timestamp())
             assert self._cached is not None
+            archiver = await self._observe_archiver(self._cached.world, fresh)
+            self._cached.world = replace(self._cached.world, archiver=archiver)
             world = await observe.query_members(self._members, self._cached.world)
             if fresh:
                 # The Kubernetes objects showed no need for a certificate, but the members report https URLs.

@@ -16,7 +16,8 @@ from .. import names
 from ..api.base import Manifest
 
 MAX_AGE_SECONDS = 1800.0  # This limit also frees the results for deleted clusters.
-UNWATCHED_KINDS = ("ControllerRevision", "Job", "Lease")  # An idle cluster does not read these kinds.
+# An idle cluster does not read these kinds, except for the Deployment of its archiver.
+UNWATCHED_KINDS = ("ControllerRevision", "Deployment", "Job", "Lease")
 WARNINGS = "type=Warning"
 
 

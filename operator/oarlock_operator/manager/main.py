@@ -19,6 +19,7 @@ from prometheus_client import ProcessCollector
 from .. import names
 from ..admin_client import MemberClient
 from ..api.base import Manifest
+from ..archiver.observe import ArchiverObserver, fetch_status_over_http
 from ..backups.observe import fetch_progress_over_http
 from ..backups.reconcile import BackupReconciler
 from ..controller.reconcile import Reconciler
@@ -215,6 +216,9 @@ async def operate(settings: Settings) -> None:
             ),
             metrics=metrics,
             default_image=settings.node_image,
+            observe_archiver=ArchiverObserver(
+                kube, settings.image, partial(fetch_status_over_http, http), time.monotonic
+            ),
             monotonic=time.monotonic,
             wall=lambda: datetime.now(UTC),
             operator_namespace=settings.namespace,

@@ -175,6 +175,20 @@ def _plan_steps(world: ObservedState, diagnosis: Diagnosis) -> Iterator[ChildSte
     for volume in world.volumes:
         yield from _plan_claim(world, diagnosis, volume)
     yield from _recreate_statefulset(world, diagnosis)
+    yield from _plan_archiver(world)
+
+
+def _plan_archiver(world: ObservedState) -> Iterator[ChildStep]:
+    """Yields the steps for the archiver's Deployment. They are optional, because the members do not depend on it."""
+    archiver = world.archiver
+    if archiver is None or (archiver.live is not None and "deletionTimestamp" in archiver.live["metadata"]):
+        return
+    if archiver.update is not None:
+        if archiver.live is not None and (fields := take_over(archiver.live)) is not None:
+            yield TakeFields(fields.manifest, optional=True)
+        yield Apply(pin_uid(archiver.update, archiver.live), optional=True)
+    elif archiver.live is not None and world.cluster.spec.archive is None:
+        yield DeleteChild(archiver.live, optional=True)
 
 
 def _plan_network_policy(world: ObservedState) -> Iterator[ChildStep]:

@@ -18,6 +18,7 @@ from .. import names
 from ..api.base import Manifest
 from ..api.spec import Spec
 from ..api.status import Status
+from .archiver import ObservedArchiver
 from .timing import DEFAULT_TIMING, Timing, slowest_timing
 from .tls_stage import TlsStage
 from .users import ObservedAuth
@@ -256,6 +257,7 @@ class ObservedState:
     children_differ: bool = False  # whether this reconcile has to write a child object
     refused: str = ""  # why Kubernetes rejected the desired Pod template in a dry run
     access: ObservedAuth | None = None  # None if the tokens cannot be read from a leader
+    archiver: ObservedArchiver | None = None  # None if the cluster has no archive
 
     def with_members(self, observations: tuple[MemberObservation, ...], barrier: Barrier | None) -> ObservedState:
         return replace(self, observations=observations, barrier=barrier)

@@ -18,6 +18,7 @@ from oarlock.wire.admin_models import ConfigurationModel
 from oarlock.wire.machine_summary import summarize_machine
 
 from .. import names
+from ..api.archive import ARCHIVING
 from ..api.status import (
     AUTH_LEFT_ENABLED,
     AUTH_LEFT_ENABLED_MESSAGE,
@@ -67,7 +68,12 @@ def build_status(
         diagnosis,
         stall or stall_detection.Stall(),
     )
-    condition_values = (available, progressing, conditions.report_degraded(world, diagnosis))
+    condition_values = [available, progressing, conditions.report_degraded(world, diagnosis)]
+    archive = world.archiver.report if world.archiver is not None else None
+    if archive is not None:
+        condition_values.append(
+            conditions.ConditionValue(ARCHIVING, archive.is_archiving, archive.reason, archive.message)
+        )
     outcome = convergence.assess(world, diagnosis, decision, available, progressing)
     before = {condition.type: condition for condition in cluster.status.conditions}
     leading = leader.status if leader is not None else None
@@ -93,6 +99,7 @@ def build_status(
         rotate_token=request_of(world.children.get(f"Secret/{names.admin_secret(cluster.name)}")),
         auth_left_enabled=auth_left_enabled.is_left_enabled(world, diagnosis) or None,
         tls=_build_tls(world),
+        archive=archive.status if archive is not None else None,
         members=members,
         conditions=tuple(
             kstatus.build_condition(condition_value, before.get(condition_value.type), cluster.generation, now)

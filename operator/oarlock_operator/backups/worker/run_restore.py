@@ -1,4 +1,4 @@
-"""Bootstraps a cluster from a stored backup.
+"""Bootstraps a cluster from a stored backup, or from a backup that it extracts from an archive.
 
 It downloads the snapshot and runs `oarlock cluster bootstrap --from`. That command validates the file, sends it to the
 seed member, and compares the restored data with the backup. The seed member is the first member of the new cluster.
@@ -8,11 +8,8 @@ node ID. If there is no manifest, the file is verified with its embedded checksu
 
 from __future__ import annotations
 
-import asyncio
 import hashlib
 import json
-import os
-import sys
 import tempfile
 from pathlib import Path
 
@@ -23,9 +20,9 @@ from ... import names
 from ...admin_client import MemberClient, url_of
 from ...state.observed import Endpoint
 from ..job_protocol import SECRETS, JobOrder, RestoreResult
+from .archives import extract
+from .commands import run_oarlock
 from .stored_backups import AttemptFailed, find_manifest
-
-PROGRAM = (sys.executable, "-c", "from oarlock.cli import main; main()")
 
 
 async def restore(
@@ -43,17 +40,13 @@ async def restore(
         )
     with tempfile.TemporaryDirectory() as directory:
         file = Path(directory) / "backup.snapshot"
-        name = await (_fetch_file(store, beginning.file, file) if beginning.file else _fetch_backup(store, file))
-        command = [
-            *PROGRAM,
-            "cluster",
-            "bootstrap",
-            "--from",
-            file,
-            "--peer",
-            url_of(seed, names.PEER_PORT),
-        ]
-        command += ["--token-file", f"{secrets}/token", "--request-id", beginning.request_id, "--output", "json"]
+        name, point = "", None
+        if order.target is not None:
+            point = await extract(order.destination, order.target, file)
+        else:
+            name = await (_fetch_file(store, beginning.file, file) if beginning.file else _fetch_backup(store, file))
+        command = ["cluster", "bootstrap", "--from", file, "--peer", url_of(seed, names.PEER_PORT)]
+        command += ["--token-file", f"{secrets}/token", "--request-id", beginning.request_id]
         command += ["--cluster-id", beginning.cluster_id, "--min-voters", beginning.min_voters]
         command += ["--prefix", beginning.key_prefix] if beginning.key_prefix else []
         command += ["--keep-tokens"] if beginning.keep_tokens else []
@@ -62,23 +55,15 @@ async def restore(
         minimum = max(beginning.min_revision, 0 if beginning.keep_revision else order.known_revision)
         command += ["--min-revision", minimum] if minimum else []
         trusted = {"OARLOCK_CA_FILE": f"{secrets}/ca.crt"} if seed.host else {}
-        process = await asyncio.create_subprocess_exec(
-            *map(str, command),
-            stdout=asyncio.subprocess.PIPE,
-            stderr=asyncio.subprocess.PIPE,
-            env={**os.environ, **trusted},
-        )
         try:
-            stdout, stderr = await process.communicate()
-        finally:
-            if process.returncode is None:
-                process.kill()
-    if process.returncode:
-        raise AttemptFailed("Refused", _parse_error(stderr).replace(str(file), f"{store.location.rstrip('/')}/{name}"))
+            stdout = await run_oarlock(command, trusted)
+        except AttemptFailed as error:
+            message = str(error).replace(str(file), f"{store.location.rstrip('/')}/{name}")
+            raise AttemptFailed(error.reason, message) from None
     response = BootstrapResponse.model_validate(json.loads(stdout))
     if response.restored is None:
         raise AttemptFailed("Refused", f"{response.node_id} bootstrapped a cluster without the backup")
-    return RestoreResult.model_validate(response.restored.model_dump())
+    return RestoreResult.model_validate(response.restored.model_dump() | {"point": point})
 
 
 async def _fetch_backup(store: BackupStore, target: Path) -> str:
@@ -124,12 +109,3 @@ async def _download(store: BackupStore, name: str, expected_bytes: int, target: 
             "provide more space with spec.job.scratch"
         ) from error
     return size, digest.hexdigest()
-
-
-def _parse_error(stderr: bytes) -> str:
-    """Returns the error in the last line of stderr. That line is JSON unless the program crashed."""
-    last = (stderr.decode(errors="replace").strip().splitlines() or ["no reason given"])[-1]
-    try:
-        return str(json.loads(last)["detail"])
-    except (ValueError, LookupError, TypeError):
-        return last
