@@ -23,6 +23,8 @@ from typing import Literal
 
 from charts.elections import elections
 
+from oarlock_operator.api.archive import INACTIVE_REASONS
+
 GAP = "3m"  # The time for which the last value of a missing series still counts.
 RUNBOOK = "docs/runbook.md"
 CLUSTER = "{{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }}"
@@ -44,6 +46,12 @@ def by_cluster(function: str, series: str, *labels: str) -> str:
     named = f'label_replace({series}, "cluster", "$1", "job", "(.+)")'
     named = f'label_replace({named}, "cluster", "$1", "pod", "(.+)-[0-9]+")'
     return by_resource(function, named, *labels)
+
+
+def by_archive(function: str, series: str, *labels: str) -> str:
+    """Aggregates a series of the archivers to one value for each cluster."""
+    named = f'label_replace({series}, "cluster", "$1", "job", "(.+)")'
+    return by_resource(function, f'label_replace({named}, "cluster", "$1", "pod", "(.+)-archiver-.+")', *labels)
 
 
 def by_resource(function: str, series: str, *labels: str) -> str:
@@ -110,6 +118,13 @@ UNSEEN = f"""\
 time() - max by (namespace, cluster) (last_over_time(oarlock_operator_cluster_seen_timestamp_seconds[1d])) > 120
 # Only clusters with running members count, so that a deleted cluster does not fire the alert.
 and on (namespace, cluster) {bridged(by_cluster, "oarlock_member_ready")}"""
+
+NOT_ARCHIVING = f'oarlock_operator_condition{{type="Archiving",status!="True",reason!~"{"|".join(INACTIVE_REASONS)}"}}'
+ARCHIVER_UP = '(up{pod=""} and on (job, instance) present_over_time(oarlock_archive_lag_seconds[1d]))'
+ARCHIVER_FAILING = f"""\
+{bridged(by_resource, NOT_ARCHIVING)}
+# Outside Kubernetes: all targets that were archivers within the last day are down.
+or {by_archive("max", ARCHIVER_UP)} == 0"""
 
 ALERTS = (
     Alert(
@@ -270,6 +285,31 @@ ALERTS = (
         f"A backup of cluster {CLUSTER} on the schedule {{{{ $labels.schedule }}}} "
         "was due {{ $value | humanizeDuration }} ago, and no backup has succeeded since.",
         "A backup of a RaftBackupSchedule was due more than one hour ago, and no backup has succeeded since.",
+    ),
+    Alert(
+        "OarlockArchiveLag",
+        "warning",
+        5,
+        f"{bridged(by_archive, 'oarlock_archive_lag_seconds')} > 120",
+        f"The archive of cluster {CLUSTER} is {{{{ $value | humanizeDuration }}}} behind. "
+        "Newer writes cannot be restored.",
+        "An archive is more than 2 minutes behind its cluster.",
+    ),
+    Alert(
+        "OarlockArchiveGap",
+        "warning",
+        1,
+        f"time() - ({bridged(by_archive, 'oarlock_archive_last_gap_timestamp_seconds')} > 0) < 3600",
+        f"The archive of cluster {CLUSTER} has a new gap. The points in that gap cannot be restored.",
+        "A gap in an archive ended within the last hour.",
+    ),
+    Alert(
+        "OarlockArchiverFailing",
+        "warning",
+        10,
+        ARCHIVER_FAILING,
+        f"The archiver of cluster {CLUSTER} has been missing or failing for 10 minutes.",
+        "An archiver is not running, or the condition `Archiving` reports a different problem.",
     ),
     Alert(
         "OarlockRolloutStalled",

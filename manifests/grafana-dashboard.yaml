@@ -3345,6 +3345,300 @@ data:
           "type": "prometheus",
           "uid": "${datasource}"
          },
+         "description": "How much of the recent past could not be restored if every member were lost now. Normal: at most a few seconds more than the upload interval.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 8,
+            "lineWidth": 1,
+            "showPoints": "auto"
+           },
+           "unit": "s"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 8,
+          "w": 8,
+          "x": 0,
+          "y": 128
+         },
+         "id": 57,
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "max(oarlock_archive_lag_seconds{namespace=\"$namespace\",pod=~\"$cluster-archiver-.+\"})",
+           "instant": false,
+           "legendFormat": "lag",
+           "range": true,
+           "refId": "A"
+          }
+         ],
+         "title": "Archive lag",
+         "transparent": false,
+         "type": "timeseries"
+        },
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "description": "The restorable period of the current timeline. Normal: the earliest point becomes as old as the retention period, the newest base is at most a day old, and the latest point is at most a minute old.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 8,
+            "lineWidth": 1,
+            "showPoints": "auto"
+           },
+           "unit": "s"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 8,
+          "w": 8,
+          "x": 8,
+          "y": 128
+         },
+         "id": 58,
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "time() - max(oarlock_archive_earliest_timestamp_seconds{namespace=\"$namespace\",pod=~\"$cluster-archiver-.+\"})",
+           "instant": false,
+           "legendFormat": "earliest point",
+           "range": true,
+           "refId": "A"
+          },
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "time() - max(oarlock_archive_base_timestamp_seconds{namespace=\"$namespace\",pod=~\"$cluster-archiver-.+\"})",
+           "instant": false,
+           "legendFormat": "newest base",
+           "range": true,
+           "refId": "B"
+          },
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "time() - max(oarlock_archive_latest_timestamp_seconds{namespace=\"$namespace\",pod=~\"$cluster-archiver-.+\"})",
+           "instant": false,
+           "legendFormat": "latest point",
+           "range": true,
+           "refId": "C"
+          }
+         ],
+         "title": "Age of restorable points",
+         "transparent": false,
+         "type": "timeseries"
+        },
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "description": "Periods that cannot be restored, and failed attempts to read the log or to use the store. Normal: no gaps, and failures only during an election.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 8,
+            "lineWidth": 1,
+            "showPoints": "auto"
+           },
+           "unit": "short"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 8,
+          "w": 8,
+          "x": 16,
+          "y": 128
+         },
+         "id": 59,
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "max(oarlock_archive_gaps{namespace=\"$namespace\",pod=~\"$cluster-archiver-.+\"})",
+           "instant": false,
+           "legendFormat": "gaps",
+           "range": true,
+           "refId": "A"
+          },
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "sum by (namespace) (rate(oarlock_archive_failures_total{namespace=\"$namespace\",pod=~\"$cluster-archiver-.+\"}[$__rate_interval]))",
+           "instant": false,
+           "legendFormat": "failures per second",
+           "range": true,
+           "refId": "B"
+          }
+         ],
+         "title": "Archive gaps and failures",
+         "transparent": false,
+         "type": "timeseries"
+        },
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "description": "The data that the archiver stores, and the data that waits for its upload. Normal: the rate follows the writes, with a peak for each base, and almost nothing waits.",
+         "fieldConfig": {
+          "defaults": {
+           "custom": {
+            "axisSoftMin": 0,
+            "drawStyle": "line",
+            "fillOpacity": 8,
+            "lineWidth": 1,
+            "showPoints": "auto"
+           },
+           "unit": "bytes"
+          },
+          "overrides": []
+         },
+         "gridPos": {
+          "h": 8,
+          "w": 8,
+          "x": 0,
+          "y": 136
+         },
+         "id": 60,
+         "options": {
+          "legend": {
+           "calcs": [
+            "lastNotNull",
+            "max"
+           ],
+           "displayMode": "table",
+           "placement": "bottom",
+           "showLegend": true
+          },
+          "tooltip": {
+           "mode": "multi",
+           "sort": "desc"
+          }
+         },
+         "repeatDirection": "h",
+         "targets": [
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "sum by (namespace) (rate(oarlock_archive_uploaded_bytes_total{namespace=\"$namespace\",pod=~\"$cluster-archiver-.+\"}[$__rate_interval]))",
+           "instant": false,
+           "legendFormat": "uploaded per second",
+           "range": true,
+           "refId": "A"
+          },
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
+           "expr": "max(oarlock_archive_spool_bytes{namespace=\"$namespace\",pod=~\"$cluster-archiver-.+\"})",
+           "instant": false,
+           "legendFormat": "waiting",
+           "range": true,
+           "refId": "B"
+          }
+         ],
+         "title": "Archive uploads",
+         "transparent": false,
+         "type": "timeseries"
+        }
+       ],
+       "title": "Archive",
+       "type": "row"
+      },
+      {
+       "collapsed": true,
+       "gridPos": {
+        "h": 1,
+        "w": 24,
+        "x": 0,
+        "y": 144
+       },
+       "id": 61,
+       "panels": [
+        {
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
          "description": "HTTP requests per second on all selected members, by route, including probes and scrapes. Normal: the rate at which your clients send requests.",
          "fieldConfig": {
           "defaults": {
@@ -3363,9 +3657,9 @@ data:
           "h": 8,
           "w": 12,
           "x": 0,
-          "y": 128
+          "y": 145
          },
-         "id": 57,
+         "id": 62,
          "options": {
           "legend": {
            "calcs": [
@@ -3422,9 +3716,9 @@ data:
           "h": 8,
           "w": 12,
           "x": 12,
-          "y": 128
+          "y": 145
          },
-         "id": 58,
+         "id": 63,
          "options": {
           "legend": {
            "calcs": [
@@ -3481,9 +3775,9 @@ data:
           "h": 8,
           "w": 12,
           "x": 0,
-          "y": 136
+          "y": 153
          },
-         "id": 59,
+         "id": 64,
          "options": {
           "legend": {
            "calcs": [
@@ -3540,9 +3834,9 @@ data:
           "h": 8,
           "w": 12,
           "x": 12,
-          "y": 136
+          "y": 153
          },
-         "id": 60,
+         "id": 65,
          "interval": "1m",
          "options": {
           "legend": {
@@ -3600,9 +3894,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 144
+          "y": 161
          },
-         "id": 61,
+         "id": 66,
          "options": {
           "legend": {
            "calcs": [
@@ -3681,9 +3975,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 8,
-          "y": 144
+          "y": 161
          },
-         "id": 62,
+         "id": 67,
          "options": {
           "legend": {
            "calcs": [
@@ -3762,9 +4056,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 16,
-          "y": 144
+          "y": 161
          },
-         "id": 63,
+         "id": 68,
          "interval": "1m",
          "options": {
           "legend": {
@@ -3831,9 +4125,9 @@ data:
         "h": 1,
         "w": 24,
         "x": 0,
-        "y": 152
+        "y": 169
        },
-       "id": 64,
+       "id": 69,
        "panels": [
         {
          "datasource": {
@@ -3858,9 +4152,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 153
+          "y": 170
          },
-         "id": 65,
+         "id": 70,
          "options": {
           "legend": {
            "calcs": [
@@ -3917,9 +4211,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 8,
-          "y": 153
+          "y": 170
          },
-         "id": 66,
+         "id": 71,
          "options": {
           "legend": {
            "calcs": [
@@ -3976,9 +4270,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 16,
-          "y": 153
+          "y": 170
          },
-         "id": 67,
+         "id": 72,
          "options": {
           "legend": {
            "calcs": [
@@ -4035,9 +4329,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 161
+          "y": 178
          },
-         "id": 68,
+         "id": 73,
          "options": {
           "legend": {
            "calcs": [
@@ -4105,9 +4399,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 8,
-          "y": 161
+          "y": 178
          },
-         "id": 69,
+         "id": 74,
          "options": {
           "legend": {
            "calcs": [
@@ -4164,9 +4458,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 16,
-          "y": 161
+          "y": 178
          },
-         "id": 70,
+         "id": 75,
          "interval": "1m",
          "options": {
           "legend": {
@@ -4233,9 +4527,9 @@ data:
         "h": 1,
         "w": 24,
         "x": 0,
-        "y": 169
+        "y": 186
        },
-       "id": 71,
+       "id": 76,
        "panels": [
         {
          "datasource": {
@@ -4260,9 +4554,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 170
+          "y": 187
          },
-         "id": 72,
+         "id": 77,
          "options": {
           "legend": {
            "calcs": [
@@ -4330,9 +4624,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 8,
-          "y": 170
+          "y": 187
          },
-         "id": 73,
+         "id": 78,
          "interval": "1m",
          "options": {
           "legend": {
@@ -4390,9 +4684,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 16,
-          "y": 170
+          "y": 187
          },
-         "id": 74,
+         "id": 79,
          "options": {
           "legend": {
            "calcs": [
@@ -4447,9 +4741,9 @@ data:
         "h": 1,
         "w": 24,
         "x": 0,
-        "y": 178
+        "y": 195
        },
-       "id": 75,
+       "id": 80,
        "panels": [
         {
          "datasource": {
@@ -4474,9 +4768,9 @@ data:
           "h": 8,
           "w": 12,
           "x": 0,
-          "y": 179
+          "y": 196
          },
-         "id": 76,
+         "id": 81,
          "options": {
           "legend": {
            "calcs": [
@@ -4544,9 +4838,9 @@ data:
           "h": 8,
           "w": 12,
           "x": 12,
-          "y": 179
+          "y": 196
          },
-         "id": 77,
+         "id": 82,
          "options": {
           "legend": {
            "calcs": [
@@ -4612,9 +4906,9 @@ data:
         "h": 1,
         "w": 24,
         "x": 0,
-        "y": 187
+        "y": 204
        },
-       "id": 78,
+       "id": 83,
        "panels": [
         {
          "datasource": {
@@ -4639,9 +4933,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 188
+          "y": 205
          },
-         "id": 79,
+         "id": 84,
          "options": {
           "legend": {
            "calcs": [
@@ -4709,9 +5003,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 8,
-          "y": 188
+          "y": 205
          },
-         "id": 80,
+         "id": 85,
          "options": {
           "legend": {
            "calcs": [
@@ -4750,7 +5044,7 @@ data:
           "type": "prometheus",
           "uid": "${datasource}"
          },
-         "description": "Timers whose command failed, commands that ran for more than 0.1 seconds, commands that the leader aborted after a timeout, and failed attempts to activate a new version of the state machine. Normal: all series are 0. Otherwise, see the leader's log.",
+         "description": "Timers whose command failed, commands that ran for more than 0.1 seconds, commands and queries aborted after a timeout, and failed attempts to activate a new version of the state machine. Normal: all series are 0. Otherwise, see the leader's log.",
          "fieldConfig": {
           "defaults": {
            "custom": {
@@ -4768,9 +5062,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 16,
-          "y": 188
+          "y": 205
          },
-         "id": 81,
+         "id": 86,
          "interval": "1m",
          "options": {
           "legend": {
@@ -4827,11 +5121,22 @@ data:
             "type": "prometheus",
             "uid": "${datasource}"
            },
+           "expr": "sum by (pod) ((last_over_time(oarlock_query_timeouts_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]) - last_over_time(oarlock_query_timeouts_total{namespace=\"$namespace\",pod=~\"$pod\"}[1h] offset $__interval) >= 0 unless on (pod, instance) last_over_time(process_start_time_seconds{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]) - last_over_time(process_start_time_seconds{namespace=\"$namespace\",pod=~\"$pod\"}[1h] offset $__interval) > 0) or last_over_time(oarlock_query_timeouts_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]))",
+           "instant": false,
+           "legendFormat": "{{pod}} query timed out",
+           "range": true,
+           "refId": "D"
+          },
+          {
+           "datasource": {
+            "type": "prometheus",
+            "uid": "${datasource}"
+           },
            "expr": "sum by (pod) ((last_over_time(oarlock_machine_activation_failures_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]) - last_over_time(oarlock_machine_activation_failures_total{namespace=\"$namespace\",pod=~\"$pod\"}[1h] offset $__interval) >= 0 unless on (pod, instance) last_over_time(process_start_time_seconds{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]) - last_over_time(process_start_time_seconds{namespace=\"$namespace\",pod=~\"$pod\"}[1h] offset $__interval) > 0) or last_over_time(oarlock_machine_activation_failures_total{namespace=\"$namespace\",pod=~\"$pod\"}[$__interval]))",
            "instant": false,
            "legendFormat": "{{pod}} activation failed",
            "range": true,
-           "refId": "D"
+           "refId": "E"
           }
          ],
          "title": "Failed timers and slow commands",
@@ -4861,9 +5166,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 196
+          "y": 213
          },
-         "id": 82,
+         "id": 87,
          "options": {
           "legend": {
            "calcs": [
@@ -4931,9 +5236,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 8,
-          "y": 196
+          "y": 213
          },
-         "id": 83,
+         "id": 88,
          "options": {
           "legend": {
            "calcs": [
@@ -4990,9 +5295,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 16,
-          "y": 196
+          "y": 213
          },
-         "id": 84,
+         "id": 89,
          "options": {
           "legend": {
            "calcs": [
@@ -5036,9 +5341,9 @@ data:
         "h": 1,
         "w": 24,
         "x": 0,
-        "y": 204
+        "y": 221
        },
-       "id": 85,
+       "id": 90,
        "panels": [
         {
          "datasource": {
@@ -5063,9 +5368,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 205
+          "y": 222
          },
-         "id": 86,
+         "id": 91,
          "interval": "1m",
          "options": {
           "legend": {
@@ -5145,9 +5450,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 8,
-          "y": 205
+          "y": 222
          },
-         "id": 87,
+         "id": 92,
          "options": {
           "legend": {
            "calcs": [
@@ -5215,9 +5520,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 16,
-          "y": 205
+          "y": 222
          },
-         "id": 88,
+         "id": 93,
          "options": {
           "legend": {
            "calcs": [
@@ -5261,9 +5566,9 @@ data:
         "h": 1,
         "w": 24,
         "x": 0,
-        "y": 213
+        "y": 230
        },
-       "id": 89,
+       "id": 94,
        "panels": [
         {
          "datasource": {
@@ -5288,9 +5593,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 214
+          "y": 231
          },
-         "id": 90,
+         "id": 95,
          "options": {
           "legend": {
            "calcs": [
@@ -5347,9 +5652,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 8,
-          "y": 214
+          "y": 231
          },
-         "id": 91,
+         "id": 96,
          "options": {
           "legend": {
            "calcs": [
@@ -5406,9 +5711,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 16,
-          "y": 214
+          "y": 231
          },
-         "id": 92,
+         "id": 97,
          "interval": "1m",
          "options": {
           "legend": {
@@ -5499,9 +5804,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 222
+          "y": 239
          },
-         "id": 93,
+         "id": 98,
          "interval": "1m",
          "options": {
           "legend": {
@@ -5559,9 +5864,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 8,
-          "y": 222
+          "y": 239
          },
-         "id": 94,
+         "id": 99,
          "interval": "1m",
          "options": {
           "legend": {
@@ -5630,9 +5935,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 16,
-          "y": 222
+          "y": 239
          },
-         "id": 95,
+         "id": 100,
          "interval": "1m",
          "options": {
           "legend": {
@@ -5690,9 +5995,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 230
+          "y": 247
          },
-         "id": 96,
+         "id": 101,
          "options": {
           "legend": {
            "calcs": [
@@ -5736,9 +6041,9 @@ data:
         "h": 1,
         "w": 24,
         "x": 0,
-        "y": 238
+        "y": 255
        },
-       "id": 97,
+       "id": 102,
        "panels": [
         {
          "datasource": {
@@ -5763,9 +6068,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 239
+          "y": 256
          },
-         "id": 98,
+         "id": 103,
          "options": {
           "legend": {
            "calcs": [
@@ -5822,9 +6127,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 8,
-          "y": 239
+          "y": 256
          },
-         "id": 99,
+         "id": 104,
          "options": {
           "legend": {
            "calcs": [
@@ -5881,9 +6186,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 16,
-          "y": 239
+          "y": 256
          },
-         "id": 100,
+         "id": 105,
          "options": {
           "legend": {
            "calcs": [
@@ -5951,9 +6256,9 @@ data:
           "h": 8,
           "w": 16,
           "x": 0,
-          "y": 247
+          "y": 264
          },
-         "id": 101,
+         "id": 106,
          "options": {
           "legend": {
            "calcs": [
@@ -6010,9 +6315,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 16,
-          "y": 247
+          "y": 264
          },
-         "id": 102,
+         "id": 107,
          "interval": "1m",
          "options": {
           "legend": {
@@ -6057,9 +6362,9 @@ data:
         "h": 1,
         "w": 24,
         "x": 0,
-        "y": 255
+        "y": 272
        },
-       "id": 103,
+       "id": 108,
        "panels": [
         {
          "datasource": {
@@ -6084,9 +6389,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 256
+          "y": 273
          },
-         "id": 104,
+         "id": 109,
          "options": {
           "legend": {
            "calcs": [
@@ -6143,9 +6448,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 8,
-          "y": 256
+          "y": 273
          },
-         "id": 105,
+         "id": 110,
          "options": {
           "legend": {
            "calcs": [
@@ -6213,9 +6518,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 16,
-          "y": 256
+          "y": 273
          },
-         "id": 106,
+         "id": 111,
          "interval": "1m",
          "options": {
           "legend": {
@@ -6273,9 +6578,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 264
+          "y": 281
          },
-         "id": 107,
+         "id": 112,
          "options": {
           "legend": {
            "calcs": [
@@ -6343,9 +6648,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 8,
-          "y": 264
+          "y": 281
          },
-         "id": 108,
+         "id": 113,
          "interval": "1m",
          "options": {
           "legend": {
@@ -6403,9 +6708,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 16,
-          "y": 264
+          "y": 281
          },
-         "id": 109,
+         "id": 114,
          "interval": "1m",
          "options": {
           "legend": {
@@ -6463,9 +6768,9 @@ data:
           "h": 8,
           "w": 8,
           "x": 0,
-          "y": 272
+          "y": 289
          },
-         "id": 110,
+         "id": 115,
          "options": {
           "legend": {
            "calcs": [
@@ -6522,9 +6827,9 @@ data:
           "h": 8,
           "w": 16,
           "x": 8,
-          "y": 272
+          "y": 289
          },
-         "id": 111,
+         "id": 116,
          "interval": "1m",
          "options": {
           "legend": {

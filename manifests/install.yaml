@@ -109,6 +109,277 @@ spec:
             default: {}
             description: The desired state of the cluster.
             properties:
+              archive:
+                description: Continuous backup. If set, the Deployment NAME-archiver
+                  copies every write to an archive, from which any point can be restored.
+                  A change does not restart any member. Removing the field keeps the
+                  archive. Members with images up to 0.3.0 cannot be archived.
+                properties:
+                  destination:
+                    description: Location of the archive. Give each cluster its own
+                      prefix or path, apart from its backups.
+                    properties:
+                      persistentVolumeClaim:
+                        description: A directory on a PersistentVolumeClaim.
+                        properties:
+                          claimName:
+                            description: Name of the PersistentVolumeClaim, which
+                              must be in the same namespace.
+                            maxLength: 253
+                            minLength: 1
+                            type: string
+                          path:
+                            default: ""
+                            description: Directory on the volume, relative to its
+                              root.
+                            maxLength: 512
+                            pattern: ^([A-Za-z0-9_-][A-Za-z0-9._-]*(/[A-Za-z0-9_-][A-Za-z0-9._-]*)*/?)?$
+                            type: string
+                        required:
+                        - claimName
+                        type: object
+                      s3:
+                        description: A location in Amazon S3 or in S3-compatible object
+                          storage.
+                        properties:
+                          bucket:
+                            description: Name of the bucket.
+                            maxLength: 63
+                            minLength: 3
+                            pattern: ^[a-z0-9][a-z0-9.-]*$
+                            type: string
+                          checksums:
+                            default: true
+                            description: Whether to send a SHA-256 checksum with each
+                              upload. The checksum is required if the bucket uses
+                              Object Lock. Set this field to false for a service that
+                              does not support checksums.
+                            type: boolean
+                          credentialsSecretName:
+                            description: Name of a Secret with the keys AWS_ACCESS_KEY_ID
+                              and AWS_SECRET_ACCESS_KEY. The Secret can also contain
+                              AWS_SESSION_TOKEN. If a private CA signed the service's
+                              certificate, add that CA as ca.crt. If this field is
+                              unset, serviceAccountName must name a ServiceAccount
+                              that has an AWS IAM role (Amazon EKS).
+                            maxLength: 253
+                            minLength: 1
+                            type: string
+                          endpoint:
+                            description: URL of the S3-compatible service, such as
+                              `https://minio.example.com`. Defaults to Amazon S3.
+                            maxLength: 512
+                            pattern: ^https?://[^/?#\s]+$
+                            type: string
+                          prefix:
+                            default: ""
+                            description: Prefix of the object keys. It is treated
+                              as a directory in the bucket.
+                            maxLength: 512
+                            pattern: ^([A-Za-z0-9_-][A-Za-z0-9._-]*(/[A-Za-z0-9_-][A-Za-z0-9._-]*)*/?)?$
+                            type: string
+                          region:
+                            default: us-east-1
+                            description: Region of the bucket.
+                            maxLength: 64
+                            minLength: 1
+                            type: string
+                          virtualHostedStyle:
+                            default: false
+                            description: Whether to use virtual-hosted-style requests,
+                              which have the bucket name in the host name instead
+                              of the path.
+                            type: boolean
+                        required:
+                        - bucket
+                        type: object
+                    type: object
+                    x-kubernetes-validations:
+                    - message: exactly one of persistentVolumeClaim and s3 must be
+                        set
+                      rule: has(self.persistentVolumeClaim) != has(self.s3)
+                  encryptTo:
+                    default: []
+                    description: Public keys from `age-keygen`. If set, new objects
+                      are encrypted, and a restore needs one of the private keys.
+                    items:
+                      pattern: ^age1[a-z0-9]{58}$
+                      type: string
+                    maxItems: 16
+                    type: array
+                  intervalSeconds:
+                    default: 5
+                    description: Interval between uploads, in seconds. If every member
+                      is lost, about one interval of writes is lost.
+                    format: int32
+                    maximum: 60
+                    minimum: 1
+                    type: integer
+                  job:
+                    description: Settings for the archiver's Pod, which override those
+                      of spec.job. The scratch space must hold twice the size of the
+                      data, plus 1 GiB.
+                    properties:
+                      affinity:
+                        description: Affinity rules of the Job's Pod.
+                        type: object
+                        x-kubernetes-preserve-unknown-fields: true
+                      annotations:
+                        additionalProperties:
+                          type: string
+                        description: Annotations for the Job's Pod.
+                        maxProperties: 64
+                        type: object
+                      containerSecurityContext:
+                        description: Security context of the Job's container. If set,
+                          it completely replaces the default. Set it to {} for no
+                          security context.
+                        type: object
+                        x-kubernetes-preserve-unknown-fields: true
+                      env:
+                        description: Additional environment variables for the Job's
+                          container, such as HTTPS_PROXY for access to S3.
+                        items:
+                          properties:
+                            name:
+                              description: Name of the environment variable.
+                              maxLength: 253
+                              minLength: 1
+                              type: string
+                              x-kubernetes-validations:
+                              - message: the names POD_NAME, POD_UID and POD_IP, and
+                                  names that start with OARLOCK_ (except OARLOCK_MACHINE),
+                                  are reserved for the operator
+                                rule: '!(self.startsWith(''OARLOCK_'') && self !=
+                                  ''OARLOCK_MACHINE'' || self in [''POD_NAME'', ''POD_UID'',
+                                  ''POD_IP''])'
+                            value:
+                              description: Value of the environment variable.
+                              maxLength: 32768
+                              type: string
+                            valueFrom:
+                              description: Source of the environment variable's value,
+                                as in a Pod spec.
+                              type: object
+                              x-kubernetes-preserve-unknown-fields: true
+                          required:
+                          - name
+                          type: object
+                        maxItems: 32
+                        type: array
+                      imagePullSecrets:
+                        description: Secrets for pulling the Job's image, which is
+                          the operator's image.
+                        items:
+                          properties:
+                            name:
+                              description: Name of the Secret.
+                              maxLength: 253
+                              type: string
+                          required:
+                          - name
+                          type: object
+                        maxItems: 16
+                        type: array
+                      labels:
+                        additionalProperties:
+                          type: string
+                        description: Additional labels for the Job's Pod. The operator's
+                          own labels take precedence.
+                        maxProperties: 64
+                        type: object
+                      nodeSelector:
+                        additionalProperties:
+                          type: string
+                        description: Labels that a Node must have to run the Job's
+                          Pod.
+                        maxProperties: 64
+                        type: object
+                      priorityClassName:
+                        description: Name of the PriorityClass for the Job's Pod.
+                        maxLength: 253
+                        type: string
+                      resources:
+                        description: Compute resources of the Job's container. By
+                          default, the container requests 200m CPU and 128Mi memory,
+                          and is limited to 500m CPU and 384Mi memory. If this field
+                          is set, it replaces all of these defaults. Set this field
+                          to {} to let a LimitRange supply the values.
+                        properties:
+                          limits:
+                            additionalProperties:
+                              anyOf:
+                              - type: integer
+                              - type: string
+                              pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
+                              x-kubernetes-int-or-string: true
+                            description: Maximum amount of compute resources allowed.
+                            maxProperties: 16
+                            type: object
+                          requests:
+                            additionalProperties:
+                              anyOf:
+                              - type: integer
+                              - type: string
+                              pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
+                              x-kubernetes-int-or-string: true
+                            description: Minimum amount of compute resources required.
+                            maxProperties: 16
+                            type: object
+                        type: object
+                      scratch:
+                        description: Temporary space for restoring a backup, and for
+                          checking a new backup that is stored in S3. By default,
+                          the Job uses the free space on the Node's disk. A new backup
+                          that does not fit is kept, and is reported as Unchecked.
+                        properties:
+                          size:
+                            anyOf:
+                            - type: integer
+                            - type: string
+                            description: Size of the scratch space. It must exceed
+                              the size of a backup.
+                            pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
+                            x-kubernetes-int-or-string: true
+                          storageClassName:
+                            description: If set, the scratch space is an ephemeral
+                              volume of this StorageClass. Otherwise, it is on the
+                              Node's disk.
+                            maxLength: 253
+                            minLength: 1
+                            type: string
+                        required:
+                        - size
+                        type: object
+                      securityContext:
+                        description: Security context of the Job's Pod. If set, it
+                          completely replaces the default. Set it to {} for no security
+                          context.
+                        type: object
+                        x-kubernetes-preserve-unknown-fields: true
+                      tolerations:
+                        description: Tolerations of the Job's Pod.
+                        items:
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                        maxItems: 64
+                        type: array
+                    type: object
+                  keep:
+                    default: 7d
+                    description: How far back every point stays restorable, in hours
+                      or days, such as `36h` or `30d`.
+                    pattern: ^[1-9][0-9]{0,3}[hd]$
+                    type: string
+                  serviceAccountName:
+                    description: Name of the archiver's ServiceAccount. Use it to
+                      give the archiver an AWS IAM role.
+                    maxLength: 253
+                    minLength: 1
+                    type: string
+                required:
+                - destination
+                type: object
               auth:
                 description: Client authentication settings. If unset, the operator
                   neither enables nor disables authentication, and issues no tokens.
@@ -139,9 +410,9 @@ spec:
                 properties:
                   restore:
                     description: The stored backup to restore into the new cluster.
-                      The path or prefix must name the directory of a single backup.
-                      The RaftBackup's status.location shows that directory. The members'
-                      volumes must be empty.
+                      The path or prefix must name the directory of a single backup,
+                      as in a RaftBackup's status.location, or an archive if target
+                      is set. The members' volumes must be empty.
                     properties:
                       bumpRevision:
                         description: Exact amount by which the revision is raised.
@@ -272,6 +543,43 @@ spec:
                         maxLength: 253
                         minLength: 1
                         type: string
+                      target:
+                        description: The point to restore. If set, the location is
+                          an archive (see spec.archive), not a backup.
+                        properties:
+                          identitySecretName:
+                            description: Name of a Secret whose key `identity` holds
+                              the age private keys for an encrypted archive.
+                            maxLength: 253
+                            minLength: 1
+                            type: string
+                          latest:
+                            default: false
+                            description: Whether to restore the latest archived point.
+                            type: boolean
+                          revision:
+                            description: Revision to restore.
+                            format: int64
+                            maximum: 9007199254740991
+                            minimum: 0
+                            type: integer
+                          time:
+                            description: Time to restore, with an offset, such as
+                              `2027-01-31T14:05:00Z`.
+                            format: date-time
+                            type: string
+                          timeline:
+                            description: Timeline to use, as `oarlock archive list`
+                              shows it. It is needed only if several match.
+                            maxLength: 512
+                            minLength: 1
+                            type: string
+                        type: object
+                        x-kubernetes-validations:
+                        - message: exactly one of time, revision and latest must be
+                            set
+                          rule: '[has(self.time), has(self.revision), has(self.latest)
+                            && self.latest].exists_one(given, given)'
                     type: object
                     x-kubernetes-validations:
                     - message: exactly one of persistentVolumeClaim and s3 must be
@@ -281,6 +589,9 @@ spec:
                         minRevision
                       rule: '!(has(self.keepRevision) && self.keepRevision && (has(self.bumpRevision)
                         || has(self.minRevision)))'
+                    - message: target cannot be combined with keepRevision or file
+                      rule: '!has(self.target) || !((has(self.keepRevision) && self.keepRevision)
+                        || (has(self.file) && size(self.file) > 0))'
                 type: object
               commandTimeoutSeconds:
                 description: Number of seconds after which the leader aborts a running
@@ -1171,6 +1482,14 @@ spec:
                     - name
                     x-kubernetes-list-type: map
                 type: object
+              queryTimeoutSeconds:
+                description: Number of seconds after which a member aborts a running
+                  query of a custom state machine. If unset, the timeout is 5 seconds.
+                  Older images ignore this field. A change starts a rolling update.
+                format: int32
+                maximum: 86400
+                minimum: 1
+                type: integer
               replicas:
                 default: 3
                 description: 'Number of voting members. Use an odd number: 3 members
@@ -1472,6 +1791,34 @@ spec:
               observedGeneration: 0
             description: The observed state of the cluster.
             properties:
+              archive:
+                description: The restorable times of spec.archive.
+                properties:
+                  earliestTime:
+                    description: Earliest restorable time of this timeline.
+                    format: date-time
+                    type: string
+                  gaps:
+                    default: 0
+                    description: Number of periods of this timeline that cannot be
+                      restored.
+                    type: integer
+                  latestTime:
+                    description: Latest restorable time. It is updated once a minute,
+                      so the archive usually reaches further.
+                    format: date-time
+                    type: string
+                  location:
+                    description: Location of the archive.
+                    type: string
+                  timeline:
+                    default: ""
+                    description: Timeline that the archiver writes. A restore or a
+                      quorum recovery starts a new one.
+                    type: string
+                required:
+                - location
+                type: object
               authLeftEnabled:
                 description: True if authentication, which the operator enabled, is
                   still enabled although spec.auth has been removed. To disable authentication,
@@ -1536,7 +1883,8 @@ spec:
                   changing the cluster. Degraded is True when the cluster tolerates
                   fewer failures than it should, or when another part of its spec
                   is not met. Reconciling is True until the spec is in effect. Stalled
-                  is True instead if the spec could not be applied.
+                  is True instead if the spec could not be applied. With spec.archive,
+                  Archiving is True while new writes reach the archive.
                 items:
                   properties:
                     lastTransitionTime:
@@ -1569,8 +1917,8 @@ spec:
                       - Unknown
                       type: string
                     type:
-                      description: 'Type of the condition: Available, Progressing,
-                        Degraded, Reconciling or Stalled.'
+                      description: Type of the condition, such as Available, Reconciling
+                        or Stalled.
                       type: string
                   required:
                   - type
@@ -3225,6 +3573,10 @@ rules:
   - apiGroups: [apps]
     resources: [statefulsets]
     verbs: [get, list, watch, create, patch, delete]
+  # The archiver of spec.archive, which also has no Kubernetes permissions.
+  - apiGroups: [apps]
+    resources: [deployments]
+    verbs: [get, create, patch, delete]
   # A rollback reads the last working Pod template from its ControllerRevision.
   - apiGroups: [apps]
     resources: [controllerrevisions]

@@ -68,6 +68,7 @@ REPLACED: dict[str, Schema] = {
     "finalBackupDestination": {"type": ["object", "null"]},
     "job": {"type": ["object", "null"]},
     "backupSchedule.job": OPTIONAL,
+    "archive.job": OPTIONAL,
     "bootstrap.restore": {"type": "object"},
 }
 # The constraints that the CRD expresses as CEL rules or defaults.
@@ -77,6 +78,10 @@ ADDED: dict[str, Schema] = {
     "backupSchedule.destination": {"maxProperties": 1},
     "backupSchedule.destination.persistentVolumeClaim": {"required": ["claimName"]},
     "backupSchedule.destination.s3": {"required": ["bucket"]},
+    "archive": OPTIONAL,
+    "archive.destination": {"maxProperties": 1},
+    "archive.destination.persistentVolumeClaim": {"required": ["claimName"]},
+    "archive.destination.s3": {"required": ["bucket"]},
     "tls.clientCA": {"oneOf": [{"maxProperties": 0}, {"required": ["secretName"]}, {"required": ["configMapName"]}]},
 }
 

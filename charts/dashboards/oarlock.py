@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import json
 
-from charts.dashboards import clients, consensus, machines, overview, service
+from charts.dashboards import archive, clients, consensus, machines, overview, service
 from charts.dashboards.kit import assembled, source_variable, variable
 from grafana_foundation_sdk.cog.encoder import JSONEncoder
 
@@ -17,6 +17,7 @@ NAME = "oarlock-dashboard"
 LEFT_OUT = {
     "oarlock_operator_condition": "It exists for alerts. `kubectl raft status` shows the conditions with messages.",
     "oarlock_peer_duplicates": "It is zero unless the alert OarlockDuplicateMember fires.",
+    "oarlock_archive_last_gap_timestamp_seconds": "It exists for the alert OarlockArchiveGap.",
     "oarlock_access_rights": "It is a setting, which the member's status also shows.",
     "oarlock_operator_backup_due_timestamp_seconds": "It exists for the alert OarlockBackupTooOld.",
     "oarlock_operator_backup_last_success_timestamp_seconds": "`kubectl get raftbackupschedules` shows it.",
@@ -42,6 +43,7 @@ ROWS = {
     "Replication": consensus.replication,
     "Disk": service.disk,
     "Snapshots": service.snapshots,
+    "Archive": archive.archive,
     "HTTP": service.http,
     "etcd API": clients.etcd_api,
     "Overload": clients.overload,

@@ -53,6 +53,10 @@ etcdMetrics: null
 # 30 seconds. Older images ignore this field. A change starts a rolling update.
 commandTimeoutSeconds: null
 
+# Number of seconds after which a member aborts a running query of a custom state machine. If unset, the timeout is 5
+# seconds. Older images ignore this field. A change starts a rolling update.
+queryTimeoutSeconds: null
+
 # Memory that all requests and responses of a member may use together, in MiB. It must be below the memory limit in
 # `resources`. If unset, it is a third of that limit, or 512 MiB without a limit. Images up to 0.3.0 ignore this field.
 # A change starts a rolling update.
@@ -121,6 +125,11 @@ networkPolicy: {}
 # The backup to restore into a new cluster, as in spec.bootstrap of a RaftCluster. This value is ignored after the
 # cluster has been bootstrapped.
 bootstrap: {}
+
+# Continuous backup, as in spec.archive of a RaftCluster, such as
+# `{destination: {s3: {bucket: backups, prefix: archive/db, credentialsSecretName: s3}}, keep: 7d}`. If empty, the
+# cluster is not archived. A change restarts no member.
+archive: {}
 
 # If set to Required, the RaftCluster is deleted only after a final backup has been stored and verified. This also
 # applies to `helm uninstall`. If the value is empty or None, no final backup is taken.

@@ -68,6 +68,9 @@ EXAMPLES: dict[str, tuple[Any, ...]] = {
     "repository": ("oarlock/node", "localhost:5000/a", "[::1]:5000/a"),
     "keepRevisions": (0, 1_000_000_000, "all"),
     "clientCA": ({"secretName": "2027"}, {"configMapName": "no", "key": "010"}),
+    "keep": ("1h", "9999d"),
+    "encryptTo": ([], ["age1" + "q" * 58]),
+    "target": ({"latest": True}, {"revision": 0, "identitySecretName": "2027"}, {"time": "2027-01-31T15:05:00+01:00"}),
     "schedule": ("* * * * *", "@daily"),
 }
 
@@ -106,6 +109,7 @@ def _object(rng: random.Random, schema: Schema, definitions: Schema | None) -> d
     chosen = {key for key in fields if key in schema.get("required", ()) or rng.random() < 0.6}
     if {"persistentVolumeClaim", "s3"} <= fields.keys():
         chosen = (chosen | {"persistentVolumeClaim", "s3"}) - {rng.choice(("persistentVolumeClaim", "s3"))}
+    chosen |= {"destination"} if "encryptTo" in fields else set()
     for key, needed in (("volumeMounts", "volumes"), ("finalBackup", "finalBackupDestination")):
         chosen |= {needed} if key in chosen else set()
     made = {key: value(rng, field, key, definitions) for key, field in fields.items() if key in chosen}
@@ -113,6 +117,8 @@ def _object(rng: random.Random, schema: Schema, definitions: Schema | None) -> d
         made.pop("clientCA", None)
     if heartbeat := made.get("heartbeatIntervalMilliseconds"):
         made["heartbeatIntervalMilliseconds"] = min(heartbeat, (made.get("electionTimeoutMilliseconds") or 1000) // 3)
+    if made.get("keepRevision") or made.get("file"):
+        made.pop("target", None)
     if made.get("keepRevision"):
         made.pop("bumpRevision", None)
         made.pop("minRevision", None)

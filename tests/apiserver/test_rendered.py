@@ -27,7 +27,10 @@ from tests.e2e.cluster import until
 from tests.operator import spec_cases
 
 from oarlock_operator import crd, names
+from oarlock_operator.api.archive import ArchiveStatus
 from oarlock_operator.api.base import Manifest
+from oarlock_operator.api.status import Status
+from oarlock_operator.archiver.observe import ArchiverObserver
 from oarlock_operator.backups import job_manifest, observed_state
 from oarlock_operator.backups.job_protocol import JobOrder
 from oarlock_operator.controller import act, observe
@@ -36,6 +39,7 @@ from oarlock_operator.diagnosis.diagnose import diagnose
 from oarlock_operator.k8s.client import Kube
 from oarlock_operator.planner import children
 from oarlock_operator.resources import client_secrets, pdb, statefulset
+from oarlock_operator.state.archiver import ObservedArchiver
 from oarlock_operator.state.observed import Cluster, ObservedState
 
 SEEDS = range(int(os.environ.get("OARLOCK_RENDER_SEEDS", "16")))
@@ -75,6 +79,18 @@ async def create(kube: Kube, kind: str, namespace: str, name: str, spec: Manifes
     return await kube.create({"apiVersion": names.API_VERSION, "kind": kind, "metadata": meta, "spec": spec})
 
 
+async def observe_archiver(kube: Kube, world: ObservedState) -> ObservedArchiver | None:
+    """Observes the archiver as if `status.archive` had been written, after which its Deployment is created."""
+
+    async def fetch_status(ip: str) -> None:
+        raise AssertionError("no Pod runs")
+
+    cluster = replace(world.cluster, status=Status(archive=ArchiveStatus(location="")))
+    return await ArchiverObserver(kube, "oarlock/operator:1", fetch_status, lambda: 0.0)(
+        replace(world, cluster=cluster), True
+    )
+
+
 async def create_children(kube: Kube, cluster: Cluster) -> ObservedState:
     """Performs the operator's own steps until nothing differs, which also shows that it does not write forever."""
     for _ in range(8):
@@ -82,6 +98,7 @@ async def create_children(kube: Kube, cluster: Cluster) -> ObservedState:
         assert world is not None
         world = replace(world, default_image="oarlock/node:1", operator_namespace="2027", now=1.8e9)
         world = replace(world, new_defaults=await choose_defaults(kube, world))
+        world = replace(world, archiver=await observe_archiver(kube, world))
         if not (steps := children.plan_children(world, diagnose(world))):
             return world
         for step in steps:
@@ -100,7 +117,7 @@ def jobs(cluster: Cluster, raw: Manifest) -> Iterator[Manifest]:
             "oarlock/operator:1",
         )
     if cluster.spec.bootstrap is not None and (restore := cluster.spec.bootstrap.restore) is not None:
-        order = JobOrder(action="restore", cluster=cluster.name, destination=restore)
+        order = JobOrder(action="restore", cluster=cluster.name, destination=restore, target=restore.target)
         yield job_manifest.build_restore_job(cluster, order, "oarlock/operator:1", restore.service_account_name)
 
 

@@ -66,6 +66,8 @@ OPERATOR = {
     "oarlock_operator_cluster_seen_timestamp_seconds": "0+30",
     'oarlock_operator_backup_due_timestamp_seconds{schedule="nightly"}': "90000",
 }
+ARCHIVER = {"up": "1", "oarlock_archive_lag_seconds": "5", "oarlock_archive_last_gap_timestamp_seconds": "0"}
+ARCHIVER_NUMBER = 8  # the key of the archiver in `Changes`
 GONE = "stale"
 
 Changes = Mapping[int | None, Mapping[str, str]]
@@ -108,6 +110,8 @@ class Scenario:
             own = {**MEMBER, **(LEADS if n == LEADER else {})}
             own.pop(f'oarlock_raft_peer_in_contact{{peer="db-{n}-c0ffee"}}', None)
             found += self._of(own, self.changes.get(n, {}), self.labels(n))
+        archiver = self.labels(ARCHIVER_NUMBER) | ({"pod": "db-archiver-5d8f7-24567"} if self.kubernetes else {})
+        found += self._of(ARCHIVER, self.changes.get(ARCHIVER_NUMBER, {}), archiver)
         if self.kubernetes:
             about = {"namespace": "shop", "cluster": "db", "job": "oarlock", "instance": "10.0.0.9:8080"}
             found += self._of(OPERATOR, self.changes.get(None, {}), about)

@@ -14,6 +14,8 @@ import pytest
 import yaml
 from prometheus_client import generate_latest
 from tests.charts.alerting import (
+    ARCHIVER,
+    ARCHIVER_NUMBER,
     BEGIN,
     END,
     GONE,
@@ -39,6 +41,7 @@ from tests.support.process_cluster import cluster
 
 from charts import alerts
 from oarlock.api.metrics.machine import MACHINE_METRICS
+from oarlock.archive.metrics import ARCHIVER_METRICS
 from oarlock.cli.commands.dev_ca import DevCa
 from oarlock_operator.metrics import Metrics
 
@@ -228,6 +231,31 @@ CASES = {
         {None: {condition("Stalled", "SecretTaken", kind="RaftUser", name="web"): APPEARS}},
         {**CLUSTER, "reason": "SecretTaken", "kind": "RaftUser", "name": "web"},
     ),
+    "the archive is behind": Case(
+        *("ArchiveLag", "warning", 5),
+        "The archive of cluster shop/db is 3m 0s behind. Newer writes cannot be restored.",
+        {ARCHIVER_NUMBER: {"oarlock_archive_lag_seconds": "180"}},
+    ),
+    "the archive has a new gap": Case(
+        *("ArchiveGap", "warning", 1),
+        "The archive of cluster shop/db has a new gap. The points in that gap cannot be restored.",
+        {ARCHIVER_NUMBER: {"oarlock_archive_last_gap_timestamp_seconds": str(BEGAN)}},
+    ),
+    "the archiver has no Pod": Case(
+        *("ArchiverFailing", "warning", 10),
+        "The archiver of cluster shop/db has been missing or failing for 10 minutes.",
+        {
+            ARCHIVER_NUMBER: dict.fromkeys(ARCHIVER, GONE),
+            None: {condition("Archiving", "NotRunning", "False"): APPEARS},
+        },
+    ),
+    "the archiver is down outside Kubernetes": Case(
+        *("ArchiverFailing", "warning", 10),
+        "The archiver of cluster db has been missing or failing for 10 minutes.",
+        {ARCHIVER_NUMBER: dict.fromkeys(ARCHIVER, GONE) | {"up": "0"}},
+        {"cluster": "db"},
+        kubernetes=False,
+    ),
     "no operator": Case(
         *("OperatorBlind", "warning", 7),
         "The operator has not observed cluster shop/db for 7m 30s, "
@@ -319,6 +347,10 @@ INTENDED = {
             condition("Stalled", "StorageFailed", kind="RaftBackup"): "1",
         }
     },
+    "the archiver is hibernated": {
+        ARCHIVER_NUMBER: dict.fromkeys(ARCHIVER, GONE),
+        None: {condition("Archiving", "Hibernated", "False"): "1"},
+    },
     "a rolling update": rolling_update(),
     "three changes of the leader": {1: {LEADER_TERM: f"{THREE_CHANGES} 6x0"}},
     "a restore at a higher term": {
@@ -391,9 +423,10 @@ async def test_alerts_use_only_exported_metrics(tmp_path: pathlib.Path) -> None:
     text += generate_latest(Metrics().registry).decode()
     exported = set(re.findall(r"^# TYPE (\S+)", text, re.M))
     exported |= {metric.name for metric in MACHINE_METRICS}
+    exported |= {metric.name for metric in ARCHIVER_METRICS}
     asked = set(re.findall(r"\boarlock_\w+", " ".join(alert.expression for alert in alerts.ALERTS)))
     assert {name.removesuffix("_bucket") for name in asked} - exported - {CERTIFICATE} == set()
-    series = {name.partition("{")[0] for name in (*MEMBER, *LEADS, *OPERATOR)}
+    series = {name.partition("{")[0] for name in (*MEMBER, *LEADS, *ARCHIVER, *OPERATOR)}
     assert asked - series == set(), "a scenario without it proves nothing"
 
 

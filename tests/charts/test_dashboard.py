@@ -20,6 +20,7 @@ from tests.charts.rendering import OPERATOR, manifests
 from tests.support import grafana
 from tests.support.in_process_member import running_member
 
+from oarlock.archive.metrics import ARCHIVER_METRICS
 from oarlock.typed import TypedMachine
 from oarlock_operator.metrics import Metrics
 
@@ -86,6 +87,7 @@ def test_panel_has_a_unit_legend_description_and_data_source(panel: dict) -> Non
 def test_queries_select_only_the_chosen_cluster(query: grafana.Query) -> None:
     for metric, selected in re.findall(r"\b((?:oarlock|process)_\w+)(?:\{([^}]*)\})?", query.expression):
         members = 'pod=~"$cluster-[0-9]+"' if query in FIRST_SCREEN else 'pod=~"$pod"'
+        members = 'pod=~"$cluster-archiver-.+"' if query.of_archiver else members
         wanted = 'cluster="$cluster"' if metric.startswith(grafana.OPERATOR) else members
         whole = metric in ("oarlock_operator_clusters", "oarlock_operator_log_lines_dropped_total")  # of no cluster
         assert whole or ('namespace="$namespace"' in selected and wanted in selected), query
@@ -97,6 +99,7 @@ async def test_every_metric_is_on_a_panel_or_left_out_on_purpose(tmp_path: Path)
     families = dict(re.findall(r"^# TYPE (\S+) (\S+)$", told, re.M))
     for family in Metrics().registry.collect():
         families[f"{family.name}_total" if family.type == "counter" else family.name] = family.type
+    families |= {metric.name: metric.type for metric in ARCHIVER_METRICS}
     exist = {name.removesuffix("_total"): SERIES[kind] for name, kind in families.items()}
     series = {name + ending for name, endings in exist.items() for ending in endings}
     assert len(exist) > 60

@@ -69,7 +69,9 @@ async def test_every_dashboard_query_about_members_returns_data(tmp_path: pathli
             loaded = await eventful(running, prometheus)
             values = grafana.chosen(prometheus, "default", "three")
             assert values["pod"] == f"({'|'.join(NAMES)})"
-            asked = [query for query in grafana.queries() if not query.of_operator and not query.of_machine]
+            asked = [
+                query for query in grafana.queries() if not (query.of_operator or query.of_machine or query.of_archiver)
+            ]
             assert grafana.complaints(prometheus, asked, values, begin, time.time()) == []
 
             latest = [query for query in asked if query.instant]

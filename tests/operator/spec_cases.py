@@ -115,25 +115,37 @@ TLS = {
     "clientCA.configMapName": "clients",
     "clientCA.key": Case("other.crt", {"clientCA.configMapName": "clients"}),
 }
-CLUSTER = CHILDREN | _cases(
-    {
-        **extreme_settings("minimum"),
-        **_cases(TLS, "tls.", {"tls": {}, "auth": {}}),
-        "tls.mode": "Required",
-        "replicas": 2,
-        "hibernated": True,
-        "image": "a:2",
-        "minReadySeconds": 300,
-        "dnsCacheSeconds": Case(300, {"replicas": 3}),
-        "storage.size": Case("20Gi", reported="CannotShrinkVolumes"),
-        "storage.storageClassName": Case("fast", reported="StorageClassKept"),
-        "storage.retention.whenDeleted": "Delete",
-        "storage.retention.whenScaled": "Delete",
-        "snapshots.entries": 100,
-        "snapshots.intervalSeconds": 30,
-        "auth.enabled": Case(True, reported="AuthLeftEnabled"),
-        "auth.userNamespaces": Case(["shop"], {"auth": {}}),
-    }
+ARCHIVE_OPTIONS = {
+    "intervalSeconds": 1,
+    "keep": "36h",
+    "encryptTo": ["age1" + "q" * 58],
+    "serviceAccountName": "writer",
+}
+ARCHIVE = _cases(DESTINATION, "archive.destination.")
+ARCHIVE |= _cases(ARCHIVE_OPTIONS | JOB, "archive.", {"archive.destination.s3": BUCKET})
+CLUSTER = (
+    CHILDREN
+    | ARCHIVE
+    | _cases(
+        {
+            **extreme_settings("minimum"),
+            **_cases(TLS, "tls.", {"tls": {}, "auth": {}}),
+            "tls.mode": "Required",
+            "replicas": 2,
+            "hibernated": True,
+            "image": "a:2",
+            "minReadySeconds": 300,
+            "dnsCacheSeconds": Case(300, {"replicas": 3}),
+            "storage.size": Case("20Gi", reported="CannotShrinkVolumes"),
+            "storage.storageClassName": Case("fast", reported="StorageClassKept"),
+            "storage.retention.whenDeleted": "Delete",
+            "storage.retention.whenScaled": "Delete",
+            "snapshots.entries": 100,
+            "snapshots.intervalSeconds": 30,
+            "auth.enabled": Case(True, reported="AuthLeftEnabled"),
+            "auth.userNamespaces": Case(["shop"], {"auth": {}}),
+        }
+    )
 )
 FINAL_BACKUP = {
     "finalBackup": Case("Required", {"finalBackupDestination.s3": BUCKET}),
@@ -141,6 +153,8 @@ FINAL_BACKUP = {
 }
 RESTORE_OPTIONS = {"file": "a.db", "keyPrefix": "a/", "keepTokens": True, "keepRevision": True}
 RESTORE_OPTIONS |= {"bumpRevision": 5, "minRevision": 5}
+RESTORE_OPTIONS |= {"target.time": "2027-01-31T14:05:00Z", "target.revision": 0, "target.latest": True}
+RESTORE_OPTIONS |= _cases({"timeline": "a", "identitySecretName": "key"}, "target.", {"target.latest": True})
 RESTORE = _cases(DESTINATION | ACCOUNT | _cases(RESTORE_OPTIONS, given=CLAIM), "bootstrap.restore.")
 USER = _cases(
     {

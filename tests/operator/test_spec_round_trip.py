@@ -95,7 +95,7 @@ class RunningCluster(AuthSim):
 
     def describe(self) -> Manifest:
         seen: Manifest = {condition.type: (condition.status, condition.reason) for condition in status(self).conditions}
-        for kind in ("Service", "NetworkPolicy", "PodDisruptionBudget", "Pod"):
+        for kind in ("Service", "NetworkPolicy", "PodDisruptionBudget", "Pod", "Deployment"):
             for child in self.seen_all(kind):
                 meta = child["metadata"]
                 seen[f"{kind}/{meta['name']}"] = child["spec"], meta["labels"], meta["annotations"]

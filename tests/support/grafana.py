@@ -42,6 +42,10 @@ class Query:
         return "oarlock_machine_" in self.expression
 
     @property
+    def of_archiver(self) -> bool:
+        return "oarlock_archive_" in self.expression
+
+    @property
     def metrics(self) -> set[str]:
         return set(re.findall(r"\b(?:oarlock|process)_\w+", self.expression))
 

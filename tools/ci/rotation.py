@@ -59,6 +59,7 @@ SCENARIOS = {
     "backups": ("tests/e2e/scenarios/backups.py",),
     "backup records": ("tests/e2e/scenarios/backup_records.py",),
     "bucket": ("tests/e2e/scenarios/restore_from_store.py",),
+    "archive": ("tests/e2e/scenarios/archive.py",),
     "downgrades": ("tests/e2e/scenarios/downgrades.py",),
     "upgrades": ("tests/e2e/scenarios/upgrades.py", "-k", "not from-0.2.0"),
     "upgrades from 0.2.0": ("tests/e2e/scenarios/upgrades.py", "-k", "from-0.2.0"),

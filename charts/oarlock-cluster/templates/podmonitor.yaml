@@ -30,4 +30,22 @@ spec:
           targetLabel: job
       tlsConfig:
         insecureSkipVerify: true
+{{- if .Values.archive }}
+---
+apiVersion: monitoring.coreos.com/v1
+kind: PodMonitor
+metadata:
+  name: {{ include "oarlock-cluster.name" . }}-archiver
+  namespace: {{ .Release.Namespace | quote }}
+  labels:
+    {{- merge (include "oarlock-cluster.labels" . | fromYaml) (.Values.metrics.monitorLabels | default dict) | toYaml | nindent 4 }}
+spec:
+  selector:
+    matchLabels:
+      oarlock.dev/archiver-of: {{ include "oarlock-cluster.name" . | quote }}
+      monitoring.oarlock.dev/own-monitor: "true"
+  podMetricsEndpoints:
+    - port: metrics
+      path: /metrics
+{{- end }}
 {{- end }}

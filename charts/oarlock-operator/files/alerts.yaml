@@ -186,6 +186,35 @@ groups:
         annotations:
           summary: "A backup of cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }} on the schedule {{ $labels.schedule }} was due {{ $value | humanizeDuration }} ago, and no backup has succeeded since."
           runbook_url: docs/runbook.md#oarlockbackuptooold
+      - alert: OarlockArchiveLag
+        expr: |-
+          (max by (namespace, cluster) (label_replace(label_replace(oarlock_archive_lag_seconds, "cluster", "$1", "job", "(.+)"), "cluster", "$1", "pod", "(.+)-archiver-.+"))
+            or max by (namespace, cluster) (label_replace(label_replace(last_over_time(oarlock_archive_lag_seconds[3m]), "cluster", "$1", "job", "(.+)"), "cluster", "$1", "pod", "(.+)-archiver-.+"))) > 120
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The archive of cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }} is {{ $value | humanizeDuration }} behind. Newer writes cannot be restored."
+          runbook_url: docs/runbook.md#oarlockarchivelag
+      - alert: OarlockArchiveGap
+        expr: |-
+          time() - ((max by (namespace, cluster) (label_replace(label_replace(oarlock_archive_last_gap_timestamp_seconds, "cluster", "$1", "job", "(.+)"), "cluster", "$1", "pod", "(.+)-archiver-.+"))
+            or max by (namespace, cluster) (label_replace(label_replace(last_over_time(oarlock_archive_last_gap_timestamp_seconds[3m]), "cluster", "$1", "job", "(.+)"), "cluster", "$1", "pod", "(.+)-archiver-.+"))) > 0) < 3600
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The archive of cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }} has a new gap. The points in that gap cannot be restored."
+          runbook_url: docs/runbook.md#oarlockarchivegap
+      - alert: OarlockArchiverFailing
+        expr: |-
+          (max by (namespace, cluster) (oarlock_operator_condition{type="Archiving",status!="True",reason!~"Hibernated|WaitingForCluster|Disabled"})
+            or max by (namespace, cluster) (last_over_time(oarlock_operator_condition{type="Archiving",status!="True",reason!~"Hibernated|WaitingForCluster|Disabled"}[3m])))
+          # Outside Kubernetes: all targets that were archivers within the last day are down.
+          or max by (namespace, cluster) (label_replace(label_replace((up{pod=""} and on (job, instance) present_over_time(oarlock_archive_lag_seconds[1d])), "cluster", "$1", "job", "(.+)"), "cluster", "$1", "pod", "(.+)-archiver-.+")) == 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The archiver of cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }} has been missing or failing for 10 minutes."
+          runbook_url: docs/runbook.md#oarlockarchiverfailing
       - alert: OarlockRolloutStalled
         expr: |-
           (max by (namespace, cluster, reason) (oarlock_operator_condition{status="True",kind="RaftCluster",type="Stalled",reason!="MigrationFailed"})

@@ -195,6 +195,13 @@ spec:
                 description: Number of seconds after which the leader aborts a running command of a custom state machine.
                   If unset, the timeout is 30 seconds. Older images ignore this field. A change starts a rolling update.
                 format: int32
+              queryTimeoutSeconds:
+                maximum: 86400
+                minimum: 1
+                type: integer
+                description: Number of seconds after which a member aborts a running query of a custom state machine. If unset,
+                  the timeout is 5 seconds. Older images ignore this field. A change starts a rolling update.
+                format: int32
               requestMemoryMib:
                 maximum: 1048576
                 minimum: 32
@@ -928,8 +935,8 @@ spec:
                 properties:
                   restore:
                     description: The stored backup to restore into the new cluster. The path or prefix must name the directory
-                      of a single backup. The RaftBackup's status.location shows that directory. The members' volumes must
-                      be empty.
+                      of a single backup, as in a RaftBackup's status.location, or an archive if target is set. The members'
+                      volumes must be empty.
                     properties:
                       persistentVolumeClaim:
                         properties:
@@ -1004,6 +1011,39 @@ spec:
                         maxLength: 255
                         pattern: ^([A-Za-z0-9_-][A-Za-z0-9._:+-]*)?$
                         type: string
+                      target:
+                        properties:
+                          time:
+                            type: string
+                            description: Time to restore, with an offset, such as `2027-01-31T14:05:00Z`.
+                            format: date-time
+                          revision:
+                            maximum: 9007199254740991
+                            minimum: 0
+                            type: integer
+                            description: Revision to restore.
+                            format: int64
+                          latest:
+                            default: false
+                            description: Whether to restore the latest archived point.
+                            type: boolean
+                          timeline:
+                            maxLength: 512
+                            minLength: 1
+                            type: string
+                            description: Timeline to use, as `oarlock archive list` shows it. It is needed only if several
+                              match.
+                          identitySecretName:
+                            maxLength: 253
+                            minLength: 1
+                            type: string
+                            description: Name of a Secret whose key `identity` holds the age private keys for an encrypted
+                              archive.
+                        type: object
+                        description: The point to restore. If set, the location is an archive (see spec.archive), not a backup.
+                        x-kubernetes-validations:
+                        - message: exactly one of time, revision and latest must be set
+                          rule: '[has(self.time), has(self.revision), has(self.latest) && self.latest].exists_one(given, given)'
                       keyPrefix:
                         default: ''
                         description: If set, only keys with this prefix are restored. By default, all keys are restored.
@@ -1048,6 +1088,9 @@ spec:
                       rule: has(self.persistentVolumeClaim) != has(self.s3)
                     - message: keepRevision cannot be combined with bumpRevision or minRevision
                       rule: '!(has(self.keepRevision) && self.keepRevision && (has(self.bumpRevision) || has(self.minRevision)))'
+                    - message: target cannot be combined with keepRevision or file
+                      rule: '!has(self.target) || !((has(self.keepRevision) && self.keepRevision) || (has(self.file) && size(self.file)
+                        > 0))'
                 type: object
               job:
                 properties:
@@ -1186,6 +1229,249 @@ spec:
                 description: Pod settings for the Jobs that back up and restore this cluster, including the final backup.
                   By default, the Jobs inherit some settings from spec.pod. If you set a field here, it replaces the inherited
                   value.
+              archive:
+                properties:
+                  destination:
+                    properties:
+                      persistentVolumeClaim:
+                        properties:
+                          claimName:
+                            description: Name of the PersistentVolumeClaim, which must be in the same namespace.
+                            maxLength: 253
+                            minLength: 1
+                            type: string
+                          path:
+                            default: ''
+                            description: Directory on the volume, relative to its root.
+                            maxLength: 512
+                            pattern: ^([A-Za-z0-9_-][A-Za-z0-9._-]*(/[A-Za-z0-9_-][A-Za-z0-9._-]*)*/?)?$
+                            type: string
+                        required:
+                        - claimName
+                        type: object
+                        description: A directory on a PersistentVolumeClaim.
+                      s3:
+                        properties:
+                          bucket:
+                            description: Name of the bucket.
+                            maxLength: 63
+                            minLength: 3
+                            pattern: ^[a-z0-9][a-z0-9.-]*$
+                            type: string
+                          prefix:
+                            default: ''
+                            description: Prefix of the object keys. It is treated as a directory in the bucket.
+                            maxLength: 512
+                            pattern: ^([A-Za-z0-9_-][A-Za-z0-9._-]*(/[A-Za-z0-9_-][A-Za-z0-9._-]*)*/?)?$
+                            type: string
+                          endpoint:
+                            maxLength: 512
+                            pattern: ^https?://[^/?#\s]+$
+                            type: string
+                            description: URL of the S3-compatible service, such as `https://minio.example.com`. Defaults to
+                              Amazon S3.
+                          region:
+                            default: us-east-1
+                            description: Region of the bucket.
+                            maxLength: 64
+                            minLength: 1
+                            type: string
+                          credentialsSecretName:
+                            maxLength: 253
+                            minLength: 1
+                            type: string
+                            description: Name of a Secret with the keys AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. The Secret
+                              can also contain AWS_SESSION_TOKEN. If a private CA signed the service's certificate, add that
+                              CA as ca.crt. If this field is unset, serviceAccountName must name a ServiceAccount that has
+                              an AWS IAM role (Amazon EKS).
+                          checksums:
+                            default: true
+                            description: Whether to send a SHA-256 checksum with each upload. The checksum is required if
+                              the bucket uses Object Lock. Set this field to false for a service that does not support checksums.
+                            type: boolean
+                          virtualHostedStyle:
+                            default: false
+                            description: Whether to use virtual-hosted-style requests, which have the bucket name in the host
+                              name instead of the path.
+                            type: boolean
+                        required:
+                        - bucket
+                        type: object
+                        description: A location in Amazon S3 or in S3-compatible object storage.
+                    type: object
+                    description: Location of the archive. Give each cluster its own prefix or path, apart from its backups.
+                    x-kubernetes-validations:
+                    - message: exactly one of persistentVolumeClaim and s3 must be set
+                      rule: has(self.persistentVolumeClaim) != has(self.s3)
+                  intervalSeconds:
+                    default: 5
+                    description: Interval between uploads, in seconds. If every member is lost, about one interval of writes
+                      is lost.
+                    format: int32
+                    maximum: 60
+                    minimum: 1
+                    type: integer
+                  keep:
+                    default: 7d
+                    description: How far back every point stays restorable, in hours or days, such as `36h` or `30d`.
+                    pattern: ^[1-9][0-9]{0,3}[hd]$
+                    type: string
+                  encryptTo:
+                    default: []
+                    description: Public keys from `age-keygen`. If set, new objects are encrypted, and a restore needs one
+                      of the private keys.
+                    items:
+                      pattern: ^age1[a-z0-9]{58}$
+                      type: string
+                    maxItems: 16
+                    type: array
+                  serviceAccountName:
+                    maxLength: 253
+                    minLength: 1
+                    type: string
+                    description: Name of the archiver's ServiceAccount. Use it to give the archiver an AWS IAM role.
+                  job:
+                    properties:
+                      resources:
+                        properties:
+                          requests:
+                            additionalProperties:
+                              anyOf:
+                              - type: integer
+                              - type: string
+                              pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
+                              x-kubernetes-int-or-string: true
+                            maxProperties: 16
+                            type: object
+                            description: Minimum amount of compute resources required.
+                          limits:
+                            additionalProperties:
+                              anyOf:
+                              - type: integer
+                              - type: string
+                              pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
+                              x-kubernetes-int-or-string: true
+                            maxProperties: 16
+                            type: object
+                            description: Maximum amount of compute resources allowed.
+                        type: object
+                        description: Compute resources of the Job's container. By default, the container requests 200m CPU
+                          and 128Mi memory, and is limited to 500m CPU and 384Mi memory. If this field is set, it replaces
+                          all of these defaults. Set this field to {} to let a LimitRange supply the values.
+                      scratch:
+                        properties:
+                          size:
+                            anyOf:
+                            - type: integer
+                            - type: string
+                            description: Size of the scratch space. It must exceed the size of a backup.
+                            pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
+                            x-kubernetes-int-or-string: true
+                          storageClassName:
+                            maxLength: 253
+                            minLength: 1
+                            type: string
+                            description: If set, the scratch space is an ephemeral volume of this StorageClass. Otherwise,
+                              it is on the Node's disk.
+                        required:
+                        - size
+                        type: object
+                        description: Temporary space for restoring a backup, and for checking a new backup that is stored
+                          in S3. By default, the Job uses the free space on the Node's disk. A new backup that does not fit
+                          is kept, and is reported as Unchecked.
+                      labels:
+                        additionalProperties:
+                          type: string
+                        maxProperties: 64
+                        type: object
+                        description: Additional labels for the Job's Pod. The operator's own labels take precedence.
+                      annotations:
+                        additionalProperties:
+                          type: string
+                        maxProperties: 64
+                        type: object
+                        description: Annotations for the Job's Pod.
+                      nodeSelector:
+                        additionalProperties:
+                          type: string
+                        maxProperties: 64
+                        type: object
+                        description: Labels that a Node must have to run the Job's Pod.
+                      tolerations:
+                        items:
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                        maxItems: 64
+                        type: array
+                        description: Tolerations of the Job's Pod.
+                      affinity:
+                        type: object
+                        x-kubernetes-preserve-unknown-fields: true
+                        description: Affinity rules of the Job's Pod.
+                      priorityClassName:
+                        maxLength: 253
+                        type: string
+                        description: Name of the PriorityClass for the Job's Pod.
+                      imagePullSecrets:
+                        items:
+                          properties:
+                            name:
+                              description: Name of the Secret.
+                              maxLength: 253
+                              type: string
+                          required:
+                          - name
+                          type: object
+                        maxItems: 16
+                        type: array
+                        description: Secrets for pulling the Job's image, which is the operator's image.
+                      securityContext:
+                        type: object
+                        x-kubernetes-preserve-unknown-fields: true
+                        description: Security context of the Job's Pod. If set, it completely replaces the default. Set it
+                          to {} for no security context.
+                      containerSecurityContext:
+                        type: object
+                        x-kubernetes-preserve-unknown-fields: true
+                        description: Security context of the Job's container. If set, it completely replaces the default.
+                          Set it to {} for no security context.
+                      env:
+                        items:
+                          properties:
+                            name:
+                              description: Name of the environment variable.
+                              maxLength: 253
+                              minLength: 1
+                              type: string
+                              x-kubernetes-validations:
+                              - message: the names POD_NAME, POD_UID and POD_IP, and names that start with OARLOCK_ (except
+                                  OARLOCK_MACHINE), are reserved for the operator
+                                rule: '!(self.startsWith(''OARLOCK_'') && self != ''OARLOCK_MACHINE'' || self in [''POD_NAME'',
+                                  ''POD_UID'', ''POD_IP''])'
+                            value:
+                              maxLength: 32768
+                              type: string
+                              description: Value of the environment variable.
+                            valueFrom:
+                              type: object
+                              x-kubernetes-preserve-unknown-fields: true
+                              description: Source of the environment variable's value, as in a Pod spec.
+                          required:
+                          - name
+                          type: object
+                        maxItems: 32
+                        type: array
+                        description: Additional environment variables for the Job's container, such as HTTPS_PROXY for access
+                          to S3.
+                    type: object
+                    description: Settings for the archiver's Pod, which override those of spec.job. The scratch space must
+                      hold twice the size of the data, plus 1 GiB.
+                required:
+                - destination
+                type: object
+                description: Continuous backup. If set, the Deployment NAME-archiver copies every write to an archive, from
+                  which any point can be restored. A change does not restart any member. Removing the field keeps the archive.
+                  Members with images up to 0.3.0 cannot be archived.
               finalBackup:
                 default: None
                 description: Whether to back up the cluster before it is deleted. With Required, the deletion of the RaftCluster
@@ -1566,6 +1852,31 @@ spec:
                 - location
                 type: object
                 description: The newest successful backup of this cluster's data.
+              archive:
+                properties:
+                  location:
+                    description: Location of the archive.
+                    type: string
+                  timeline:
+                    default: ''
+                    description: Timeline that the archiver writes. A restore or a quorum recovery starts a new one.
+                    type: string
+                  earliestTime:
+                    type: string
+                    description: Earliest restorable time of this timeline.
+                    format: date-time
+                  latestTime:
+                    type: string
+                    description: Latest restorable time. It is updated once a minute, so the archive usually reaches further.
+                    format: date-time
+                  gaps:
+                    default: 0
+                    description: Number of periods of this timeline that cannot be restored.
+                    type: integer
+                required:
+                - location
+                type: object
+                description: The restorable times of spec.archive.
               snapshotNow:
                 description: The most recent snapshot request that has completed. The operator copies the value of the oarlock.dev/snapshot-now
                   annotation here once every participating member has taken a snapshot.
@@ -1700,11 +2011,12 @@ spec:
                 description: Conditions of the cluster. Available is True when the cluster serves clients. Progressing is
                   True while the operator is changing the cluster. Degraded is True when the cluster tolerates fewer failures
                   than it should, or when another part of its spec is not met. Reconciling is True until the spec is in effect.
-                  Stalled is True instead if the spec could not be applied.
+                  Stalled is True instead if the spec could not be applied. With spec.archive, Archiving is True while new
+                  writes reach the archive.
                 items:
                   properties:
                     type:
-                      description: 'Type of the condition: Available, Progressing, Degraded, Reconciling or Stalled.'
+                      description: Type of the condition, such as Available, Reconciling or Stalled.
                       type: string
                     status:
                       description: Status of the condition.

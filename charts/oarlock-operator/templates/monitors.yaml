@@ -57,4 +57,28 @@ spec:
           targetLabel: job
       tlsConfig:
         insecureSkipVerify: true
+---
+apiVersion: monitoring.coreos.com/v1
+kind: PodMonitor
+metadata:
+  name: {{ include "oarlock-operator.name" . | trunc 54 | trimSuffix "-" }}-archiver
+  namespace: {{ .Release.Namespace | quote }}
+  labels:
+    {{- include "oarlock-operator.labelsWith" (list .Values.metrics.monitorLabels .) | nindent 4 }}
+spec:
+  namespaceSelector:
+    {{- with include "oarlock-operator.namespaces" . }}
+    matchNames: {{ splitList "," . | toJson }}
+    {{- else }}
+    any: true
+    {{- end }}
+  selector:
+    matchExpressions:
+      - key: oarlock.dev/archiver-of
+        operator: Exists
+      - key: monitoring.oarlock.dev/own-monitor
+        operator: DoesNotExist
+  podMetricsEndpoints:
+    - port: metrics
+      path: /metrics
 {{- end }}

@@ -47,6 +47,10 @@ rules:
   - apiGroups: [apps]
     resources: [statefulsets]
     verbs: [get, list, watch, create, patch, delete]
+  # The archiver of spec.archive, which also has no Kubernetes permissions.
+  - apiGroups: [apps]
+    resources: [deployments]
+    verbs: [get, create, patch, delete]
   # A rollback reads the last working Pod template from its ControllerRevision.
   - apiGroups: [apps]
     resources: [controllerrevisions]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from oarlock.archive.names import split_timeline, timeline_name
 from oarlock.wire.archive_models import ArchiverStatus
 
 from .. import names
@@ -32,7 +33,8 @@ def report_response(cluster: Cluster, response: ArchiverStatus) -> ArchiveReport
     assert cluster.spec.archive is not None
     limit_seconds = cluster.spec.archive.interval_seconds + LAG_SECONDS
     # An archiver starts with the times of the previous timeline, which do not protect a restored cluster.
-    has_base = response.latest_time is not None and response.cluster_id == cluster.status.cluster_id
+    is_own_timeline = split_timeline(response.timeline)[0] == timeline_name(cluster.status.cluster_id)
+    has_base = response.latest_time is not None and is_own_timeline
     is_current = has_base and response.lag_seconds <= limit_seconds
     if response.problem in LASTING_PROBLEMS or (response.problem in BRIEF_PROBLEMS and not is_current):
         report = build_report(cluster, False, response.problem, f"The archiver reports: {response.message}.")

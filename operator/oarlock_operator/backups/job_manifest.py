@@ -17,12 +17,12 @@ import hashlib
 import json
 from typing import Any
 
-from .. import names
+from .. import names, quantities
 from ..api.job import JobSettings
 from ..state.observed import Cluster
 from . import job_pod
 from .job_pod import cluster_settings, dump_settings
-from .job_protocol import ORDER_VARIABLE, JobOrder
+from .job_protocol import ORDER_VARIABLE, SCRATCH_VARIABLE, JobOrder
 from .observed_state import Backup, ObservedBackups
 
 FINISHED_TTL_SECONDS = 600
@@ -85,6 +85,10 @@ def _apply_settings(manifest: dict[str, Any], order: JobOrder, job_settings: dic
     """
     with_scratch = order.action == "restore" or (order.action == "take" and order.destination.s3 is not None)
     job_pod.apply_settings(manifest["spec"]["template"], job_settings, with_scratch=with_scratch)
+    if with_scratch and "scratch" in job_settings:
+        size_bytes = int(quantities.evaluate_quantity(job_settings["scratch"]["size"]))
+        (container,) = manifest["spec"]["template"]["spec"]["containers"]
+        container["env"].append({"name": SCRATCH_VARIABLE, "value": str(size_bytes)})
     digest = hashlib.sha256(json.dumps(job_settings, sort_keys=True).encode()).hexdigest()[:16]
     manifest["metadata"]["annotations"] = {names.JOB_ANNOTATION: digest}
 

@@ -8,13 +8,13 @@ from __future__ import annotations
 import hashlib
 from typing import Any
 
-from .. import names, quantities
+from .. import names
 from ..api.archive import RestoreTarget
 from ..api.base import Manifest
 from ..api.destination import Destination
 from ..api.job import JobSettings
 from ..api.spec import Spec
-from .job_protocol import EPHEMERAL_VARIABLE, IDENTITY, NAMESPACE_VARIABLE, SCRATCH_VARIABLE, SECRETS
+from .job_protocol import EPHEMERAL_VARIABLE, IDENTITY, NAMESPACE_VARIABLE, SECRETS
 from .store_mounts import build_store_mounts
 
 USER = 65532
@@ -146,7 +146,7 @@ def apply_settings(template: Manifest, job_settings: dict[str, Any], *, with_scr
 
 
 def _provide_scratch(pod: dict[str, Any], scratch: dict[str, Any]) -> None:
-    """Sets the volume of the Pod's temporary directory, and passes the size of that volume to the program.
+    """Sets the volume of the Pod's temporary directory, and passes the Pod's storage limit to the program.
 
     The program must know the limits of an emptyDir in advance. A write beyond them succeeds, and the kubelet then
     evicts the Pod.
@@ -164,7 +164,3 @@ def _provide_scratch(pod: dict[str, Any], scratch: dict[str, Any]) -> None:
         limit = {"resourceFieldRef": {"resource": "limits.ephemeral-storage"}}
         container["env"].append({"name": EPHEMERAL_VARIABLE, "valueFrom": limit})
     pod["volumes"] = [{"name": "tmp", **source} if volume["name"] == "tmp" else volume for volume in pod["volumes"]]
-    if scratch:
-        container["env"].append(
-            {"name": SCRATCH_VARIABLE, "value": str(int(quantities.evaluate_quantity(scratch["size"])))}
-        )

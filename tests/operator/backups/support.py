@@ -12,7 +12,7 @@ from tests.operator.fake.cluster import NAME, Sim
 from oarlock_operator import names
 from oarlock_operator.api.backup import ScheduleSpec
 from oarlock_operator.api.base import Manifest
-from oarlock_operator.backups.observe import ROOT_CA
+from oarlock_operator.backups.job_protocol import ROOT_CA
 
 PLACE = {"persistentVolumeClaim": {"claimName": "backups"}}
 BACKUP: dict[str, Any] = {"cluster": {"name": "demo"}, "destination": PLACE}

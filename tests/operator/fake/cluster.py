@@ -17,6 +17,7 @@ from tests.operator import oracles
 from tests.operator.fake import controllers, raft
 from tests.operator.fake.admin_api import FakeMembers, state_of
 from tests.operator.fake.api_server import FakeKube, allowed_disruptions
+from tests.operator.fake.archiver import READY_POD, archiver_observer
 from tests.operator.fake.auth import Book
 from tests.operator.fake.controllers import OUT_OF_SERVICE, copied
 from tests.operator.fake.raft import Disk, Group, Oracle
@@ -24,6 +25,7 @@ from tests.operator.fake.tls import Files, has_client_ca
 
 from oarlock.wire import admin_models
 from oarlock.wire.admin_models import Drain, State
+from oarlock.wire.archive_models import ArchiverStatus
 from oarlock_operator import names
 from oarlock_operator.admin_client import MemberClient
 from oarlock_operator.api.base import Manifest
@@ -72,6 +74,8 @@ class Sim:
         self.drains_hang = False  # If this is True, no drain finishes.
         self.drains: dict[str, tuple[float, float]] = {}  # When the delay ends and when the drain expires, by Pod UID
         self.duplicates: list[str] = []  # node ids of second processes that the members have rejected
+        self.archiver_pod: Manifest = READY_POD  # the status of the archiver's Pod
+        self.archiver_status: ArchiverStatus | None = None
         self.book = Book()
         self.cluster_version = 2
         self.snapshots_fail = False
@@ -470,6 +474,7 @@ class Sim:
             lease=lease,
             metrics=Metrics(),
             default_image=image,
+            observe_archiver=archiver_observer(self),
             monotonic=lambda: self.now,
             wall=self.wall,
             rollout_limiter=turns,

@@ -10,6 +10,7 @@ from collections.abc import Callable, Coroutine
 from typing import Any
 
 from tests.operator.controller.support import AuthSim
+from tests.operator.fake.archiver import archiver_observer
 from tests.operator.fake.cluster import NAME, NAMESPACE, FakeKube, FakeMembers, Sim
 from tests.operator.fake.controllers import copied
 from tests.operator.oracles import OperatorView
@@ -71,6 +72,7 @@ class RunningOperator:
                 lease=ClusterLease(FakeKube(sim), NAMESPACE, NAME, uid, view.identity, clock, in_background=True),
                 metrics=metrics,
                 default_image="oarlock/node:test",
+                observe_archiver=archiver_observer(sim),
                 monotonic=clock,
                 wall=sim.wall,
             ),

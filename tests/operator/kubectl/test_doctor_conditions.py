@@ -7,7 +7,7 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
-from tests.operator.kubectl.support import STALE, changed, condition, dependent, drawn, having, stamp
+from tests.operator.kubectl.support import GOOD, STALE, changed, condition, dependent, drawn, having, stamp
 from tests.support import manual
 
 from oarlock_kubectl.doctor.report import examine
@@ -150,3 +150,17 @@ def test_conditions_that_replace_ready_are_understood() -> None:
     (finding,) = examine(having(dependent("RaftBackupSchedule", ("Degraded", "True", "BackupFailed"))))
     assert "BackupFailed" in finding.why
     assert codes(having(dependent("RaftUser", ("Reconciling", "False", "ClusterPaused"), age=120))) == []
+
+
+@pytest.mark.parametrize(
+    ("status", "reason", "is_reported"),
+    [("True", "UpToDate", False), ("False", "Starting", False), ("False", "NotOwner", True)],
+)
+def test_status_and_doctor_show_the_archive(status: str, reason: str, is_reported: bool) -> None:
+    archive = {"location": "s3://backups", "earliestTime": "A", "latestTime": "B", "gaps": 2}
+    observed = changed(
+        spec={"archive": {"destination": {"s3": {"bucket": "backups"}}}},
+        status={"archive": archive, "conditions": [*GOOD, condition("Archiving", status, reason)]},
+    )
+    assert "archive: s3://backups, restorable from A to B, gaps: 2" in drawn(observed)
+    assert [finding.code for finding in examine(observed)] == ["ArchiverFailing"] * is_reported

@@ -15,11 +15,13 @@ from oarlock.cli.output import CommandError
 from oarlock_kubectl import recover
 from oarlock_kubectl.app import app
 from oarlock_kubectl.kubectl import BACKUPS, CLUSTERS, FoundObjects
-from oarlock_kubectl.listing_pod import ListingPod, StoreListing
-from oarlock_kubectl.restore import command
+from oarlock_kubectl.listing_pod import ListingPod, StoreListing, build_pod
+from oarlock_kubectl.restore import command, replacement
 from oarlock_kubectl.restore.source import locate_stored_backup
 from oarlock_kubectl.store_options import parse_location
 from oarlock_operator import names
+from oarlock_operator.api.spec import Spec
+from oarlock_operator.backups.job_protocol import Rehearsal
 
 S3 = {"bucket": "backups", "prefix": "raft", "endpoint": "https://minio.example.com", "credentialsSecretName": "s3"}
 SPEC = {"replicas": 5, "storage": {"size": "20Gi"}, "tls": {"secretName": "three-tls"}, "hibernated": True}
@@ -108,7 +110,7 @@ def kept() -> list[pathlib.Path]:
 @pytest.fixture(autouse=True)
 def quick(monkeypatch: pytest.MonkeyPatch, tmp_path: pathlib.Path) -> None:
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
-    for module in (recover, command):
+    for module in (recover, replacement):
         monkeypatch.setattr(module, "PAUSE_SECONDS", 0.0)
 
 
@@ -200,7 +202,7 @@ def test_nothing_is_deleted_if_the_backup_disappears_during_confirmation(monkeyp
 
 def test_restore_continues_if_the_old_cluster_is_deleted_during_confirmation(monkeypatch: pytest.MonkeyPatch) -> None:
     there = Namespace("three")
-    monkeypatch.setattr(command, "_confirm", lambda *_, **__: there.clusters.clear())
+    monkeypatch.setattr(replacement, "_confirm", lambda *_, **__: there.clusters.clear())
     assert run(monkeypatch, there, "three", "--from", "one", "--yes").exit_code == 0
     assert there.done == ["create three"]
 
@@ -232,7 +234,7 @@ def test_failed_backups_and_invalid_locations_are_rejected() -> None:
 
 @pytest.mark.parametrize("observed", [1, 0], ids=["reconciled", "no-operator"])
 def test_a_restore_in_place_keeps_the_ca(monkeypatch: pytest.MonkeyPatch, observed: int) -> None:
-    monkeypatch.setattr(command, "OPERATOR_SECONDS", 5.0 * observed)
+    monkeypatch.setattr(replacement, "OPERATOR_SECONDS", 5.0 * observed)
     there = Namespace("three", claims=("data-three-0",))
     old = there.clusters["three"]
     old["spec"] = {"tls": {}, "storage": {"retention": {"whenDeleted": "Delete"}}}
@@ -278,3 +280,81 @@ def test_option_that_an_older_operator_ignored_is_an_error(monkeypatch: pytest.M
     there.known_revision = None
     done = run(monkeypatch, there, "copy", "--from", "one", "--bump-revision", "5")
     assert (done.exit_code != 0, "too old" in done.output) == (True, True)
+
+
+# ---- archives
+
+MOMENT = "2026-01-01T00:00:00.000Z"
+
+
+class ArchivedNamespace(Namespace):
+    """Has the available cluster `three`, and stands in for the Pod that replays its archive."""
+
+    def __init__(self, monkeypatch: pytest.MonkeyPatch, fault: str = ""):
+        super().__init__("three", claims=("data-three-0",))
+        self.fault, self.targets = fault, list[Any]()
+        archiving = AVAILABLE | {"type": "Archiving", "status": str(fault != "not being archived")}
+        spec, status = {"archive": {"destination": {"s3": S3}}}, {"conditions": [AVAILABLE, archiving]}
+        self.clusters["three"] |= {"spec": spec, "status": status | {"knownRevision": 10**13}}
+        monkeypatch.setattr(ListingPod, "rehearse", self.rehearse)
+
+    def rehearse(self, restore: Any, spec: Spec) -> Rehearsal:
+        if self.fault == "damaged":
+            raise CommandError("a chunk is damaged", reason="not_restorable")
+        self.targets.append(restore["target"])
+        first = 8 if self.fault == "removed from the archive" and restore["target"] is None else 1
+        span = {"start": {"revision": first, "time": MOMENT}, "end": {"revision": 9, "time": MOMENT}}
+        timeline = {"timeline": "a", "ranges": [span], "gaps": [], "bases": 1, "size_bytes": 1, "encrypted": False}
+        point = {"timeline": "a", "index": 7, "revision": 7, "time": MOMENT}
+        return Rehearsal.model_validate({"listing": {"location": "", "timelines": [timeline]}, "point": point})
+
+
+def test_restore_in_place_uses_exactly_the_rehearsed_point(monkeypatch: pytest.MonkeyPatch) -> None:
+    there = ArchivedNamespace(monkeypatch)
+    result = run(monkeypatch, there, "three", "--time", "10m ago", "--yes")
+    assert there.done == ["delete three", "delete data-three-0", "create three"], result.output
+    spec = there.clusters["three"]["spec"]
+    restore = spec["bootstrap"]["restore"]
+    assert restore["target"] == {"time": there.targets[0]["time"], "timeline": "a"}
+    assert restore["target"]["time"].endswith("Z")
+    assert (restore["minRevision"], restore["s3"], "archive" in spec) == (10**13, S3, True)
+
+
+@pytest.mark.parametrize("fault", ["damaged", "removed from the archive", "not being archived"])
+def test_restore_from_an_archive_deletes_nothing_without_proof(monkeypatch: pytest.MonkeyPatch, fault: str) -> None:
+    there = ArchivedNamespace(monkeypatch, fault)
+    result = run(monkeypatch, there, "three", "--latest", "--yes")
+    assert (result.exit_code, there.done) == (1, [])
+    assert fault in result.output
+
+
+def test_copy_does_not_inherit_the_archive(monkeypatch: pytest.MonkeyPatch) -> None:
+    there = ArchivedNamespace(monkeypatch)
+    there.claims = []
+    assert run(monkeypatch, there, "copy", "--archive", "three", "--revision", "0").exit_code == 0
+    assert list(there.clusters["copy"]["spec"]) == ["bootstrap"]
+    assert there.targets == [{"revision": 0}]
+
+
+@pytest.mark.parametrize(
+    ("options", "message"),
+    [
+        ("", "one of --time"),
+        ("--latest --revision 0", "one of --time"),
+        ("--time 2027-01-31T14:05", "ambiguous"),
+        ("--from one --revision 0", "with --archive"),
+        ("--latest --credentials s3", "s3:// location"),
+        ("--latest --archive other", "no RaftCluster other"),
+    ],
+)
+def test_unclear_point_is_rejected(monkeypatch: pytest.MonkeyPatch, options: str, message: str) -> None:
+    there = ArchivedNamespace(monkeypatch)
+    assert message in run(monkeypatch, there, "three", "--yes", *options.split()).output
+    assert there.done == there.targets == []
+
+
+def test_rehearsal_has_the_limits_of_the_restore_job() -> None:
+    job = {"resources": {"limits": {"memory": "1Gi"}}, "scratch": {"size": "9Gi"}}
+    pod = build_pod({"s3": S3, "target": {"latest": True}}, "a:1", 60, rehearse_for=Spec.model_validate({"job": job}))
+    assert pod["spec"]["containers"][0]["resources"] == job["resources"]
+    assert {"name": "tmp", "emptyDir": {"sizeLimit": "9Gi"}} in pod["spec"]["volumes"]

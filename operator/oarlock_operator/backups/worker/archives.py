@@ -14,6 +14,8 @@ from ..job_protocol import CLAIM, IDENTITY, S3_SECRET, Rehearsal, format_archive
 from .commands import run_oarlock
 from .stored_backups import AttemptFailed
 
+IDENTITY_ADVICE = "a Secret with the private key with --identity-secret, or in target.identitySecretName"
+
 
 async def extract(destination: Destination, target: RestoreTarget, file: Path) -> Extracted:
     """Writes the state at the target to a verified backup file. Raises AttemptFailed."""
@@ -39,7 +41,7 @@ async def _run(command: str, destination: Destination, *arguments: str) -> bytes
         return await run_oarlock(["archive", command, format_archive_url(destination, CLAIM), *arguments], _trust())
     except AttemptFailed as error:
         message = str(error).replace("TMPDIR", "the scratch space (spec.job.scratch)")
-        message = message.replace("--identity", "--identity-secret (target.identitySecretName)")
+        message = message.replace("the file with the private key with --identity", IDENTITY_ADVICE)
         raise AttemptFailed("NotRestorable", message) from None
 
 
