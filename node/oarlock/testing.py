@@ -130,7 +130,7 @@ class LocalMember(Generic[M]):
         """
         signature = query_of(self._machine.cls, query).signature
         signature.bind(arguments, named)
-        return _Results(lambda: self.query(query, *arguments, **named), signature.value_json)
+        return _Results(lambda: self.query(query, *arguments, **named), signature.value_response)
 
     @contextmanager
     def read(self) -> Iterator[M]:

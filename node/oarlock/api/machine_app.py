@@ -16,7 +16,7 @@ from time import perf_counter
 from typing import Any, Final, cast
 from urllib.parse import parse_qsl, unquote
 
-from msgspec import Struct
+from msgspec import UNSET, Struct, UnsetType
 
 from oarlock.api import machine_state, permissions
 from oarlock.api.command_options import COMMAND_OPTIONS, command_options
@@ -35,7 +35,7 @@ from oarlock.api.query_stream import QueryStream, stream_type
 from oarlock.api.routing.base_app import RawApp
 from oarlock.api.routing.dispatch import Endpoint, Request, bind_routes, index_endpoints, method_not_allowed
 from oarlock.api.routing.event_stream import ProgressMessage, heartbeat_of, open_stream
-from oarlock.api.routing.parameters import CONSISTENCY, IDEMPOTENCY, MIN_REVISION
+from oarlock.api.routing.parameters import CONSISTENCY, DETAILS, IDEMPOTENCY, MIN_REVISION
 from oarlock.api.routing.route import QueryCheck, Route, Success, json_of, stream_of
 from oarlock.codec import InvalidArguments
 from oarlock.errors import Error, NotYet, Rejected
@@ -68,6 +68,7 @@ class CallResponse(Struct):
 
     result: Any
     revision: int
+    details: dict[str, Any] | UnsetType = UNSET
 
 
 def is_machine_path(raw_path: bytes) -> bool:
@@ -126,7 +127,8 @@ class MachineApp(RawApp):
     async def run_command(self, call: Call, request: Request) -> Response:
         options, body = command_options(request.scope["query_string"]), await self.read_body(request)
         request.headers.context.caller.check_call(call.name)  # A missing permission is reported first.
-        arguments, context = _parse_body_arguments(call, body), request.headers.write_context(fences=False)
+        arguments = _parse_body_arguments(call, body, request.headers)
+        context = request.headers.write_context(fences=False)
         attempt, order = partial(self._calls.run, context, call, arguments), options.wait_order
         if not options.wait_seconds:
             return _command_response(call, await attempt(LAST_ATTEMPT if options.last_attempt else None), order)
@@ -145,7 +147,7 @@ class MachineApp(RawApp):
             self._find_call(path[len(COMMANDS) :], self._machine.cls._commands, "command")
         )
         headers.context.caller.check_call(call.name)
-        arguments, context = _parse_body_arguments(call, body), headers.write_context(fences=False)
+        arguments, context = _parse_body_arguments(call, body, headers), headers.write_context(fences=False)
         return self._calls.prepare(context, call, arguments, respond), _unchanged
 
     # -- queries ----------------------------------------------------------------------------------------------------
@@ -156,7 +158,7 @@ class MachineApp(RawApp):
         usage, submitted_at = request.headers.context.usage, perf_counter()
         outcome = await self._calls.evaluate(
             Group(usage.flow[1], call.name),
-            lambda state: call.signature.value_json(call.run_query(state, arguments)),
+            lambda state: call.signature.value_response(call.run_query(state, arguments)),
             (request.scope["query_string"], body),
         )
         if outcome.error is not None:
@@ -201,7 +203,7 @@ class MachineApp(RawApp):
                     f"with POST, the arguments belong in the body; remove {', '.join(parameters)} from the URL"
                 )
             body = await self.read_body(request)
-            arguments = _parse_body_arguments(call, body)
+            arguments = _parse_body_arguments(call, body, request.headers)
         else:
             arguments = _parse_query_arguments(call, parameters)
         return arguments, freshness_of(options), body
@@ -235,7 +237,7 @@ def call_error(call: Call, error: BaseException) -> Exception:
 
 def _command_response(call: Call, result: Result, wait_order: int = 0) -> Response:
     if result.status == Status.OK:
-        return _response(call.signature.result_json(result.body), result.revision)
+        return _response(call.signature.result_response(result.body), result.revision)
     error = machine_error(call, result)
     if error is None:
         raise error_for(result)
@@ -265,9 +267,11 @@ def _unchanged(response: Response) -> Response:
     return response
 
 
-def _parse_body_arguments(call: Call, body: bytes) -> dict[str, Any]:
+def _parse_body_arguments(call: Call, body: bytes, headers: RequestHeaders) -> dict[str, Any]:
     try:
         arguments = call.signature.from_json(body)
+        if details := headers.get(b"oarlock-details"):
+            arguments = call.signature.with_details(arguments, details)
     except BaseException as error:
         raise _argument_error(call, error) from None
     if len(body) <= CHECKED_BYTES:
@@ -297,7 +301,7 @@ COMMAND: Final = Route(
     tag="Commands",
     summary="Run the command {name}",
     description="Runs the command `{name}`, and returns its result and the revision of the state machine.",
-    parameters=(IDEMPOTENCY, *COMMAND_OPTIONS),
+    parameters=(IDEMPOTENCY, DETAILS, *COMMAND_OPTIONS),
     responses=(Success(200, "The result of the command.", json_of(CallResponse)),),
     query_check=QueryCheck.IN_HANDLER,
     writes=True,
@@ -322,6 +326,7 @@ POST_QUERY: Final = replace(
     GET_QUERY,
     method="POST",
     operation_id="post_{name}",
+    parameters=(*GET_QUERY.parameters, DETAILS),
     description=f"{GET_QUERY.description} With POST, the arguments are sent as JSON in the body.",
 )
 ROUTES: Final = (COMMAND, GET_QUERY, POST_QUERY, *machine_state.ROUTES, *permissions.ROUTES, *load.ROUTES)

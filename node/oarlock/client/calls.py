@@ -229,13 +229,13 @@ class Calls:
         call = encode_call("query", query, arguments, named)
         started_at, may_be_slow = time.monotonic(), call.path not in self._quick_queries
         self._quick_queries.discard(call.path)
-        steps = self.send("POST", call.path, call.body, JSON, may_be_slow=may_be_slow)
+        steps = self.send("POST", call.path, call.body, call.headers, may_be_slow=may_be_slow)
         if len(self.endpoints.urls) > 1:  # A single URL may be a load balancer, which could pass a probe to any member.
             steps = wait_while_responsive(steps, call.path)
         result = result_of((yield from steps))
         if time.monotonic() - started_at < QUICK_SECONDS:
             self._quick_queries.add(call.path)
-        return call.result(result)
+        return call.result(*result)
 
     @cached_property
     def _quick_queries(self) -> set[str]:

@@ -31,7 +31,6 @@ log = logging.getLogger("oarlock.client")
 
 REQUEST_SECONDS = 5.0  # the longest wait of one request
 SHORTEST_REQUEST_SECONDS = 1.0
-_JSON = {"content-type": "application/json"}
 
 
 class CommandCall:
@@ -98,18 +97,18 @@ class CommandCall:
             return self._call.path + query_of(parameters)
 
         return self._retrier.send(
-            "POST", path, self._call.body, _JSON, write=self._write, wait=wait, is_waiting_command=wait > 0
+            "POST", path, self._call.body, self._call.headers, write=self._write, wait=wait, is_waiting_command=wait > 0
         )
 
     def _result(self, response: httpx.Response) -> Any:
         try:
-            value = result_of(response)
+            value, details = result_of(response)
         except Error as error:
             is_stored = isinstance(error, Rejected) or error.code == "machine_error"
             if self._write.may_be_applied and not is_stored:
                 error.outcome, error.retryable = "unknown", False
             raise
-        return self._call.result(value)
+        return self._call.result(value, details)
 
 
 def _problem(response: httpx.Response) -> dict[str, Any]:

@@ -33,7 +33,7 @@ class LiveQueryState(StreamState[Any]):
 
     def request(self) -> AttemptStep:
         seconds = self._choose_endpoint()
-        headers = {**HEADERS, "content-type": "application/json"}
+        headers = {**HEADERS, **self._call.headers}
         return AttemptStep("POST", self._url + self._call.path, headers, self._call.body, seconds)
 
     def opened(self, response: httpx.Response) -> None:
@@ -63,7 +63,7 @@ class LiveQueryState(StreamState[Any]):
         for result in results:
             if (encoded := msgspec.json.encode(result)) != self._reported:
                 self._reported = encoded
-                yield self._call.result(result)
+                yield self._call.result(*result)
         if failure is not None:
             raise failure
 
@@ -71,7 +71,7 @@ class LiveQueryState(StreamState[Any]):
         self._lines += 1
         self._reached_cluster = True
         self._record_recovery()
-        return [message["result"]] if "result" in message else []
+        return [(message["result"], message.get("details"))] if "result" in message else []
 
     def ended(self, cause: Exception | None) -> None:
         if isinstance(cause, Error) and cause.status == 409 and cause.outcome == "not_applied":

@@ -90,10 +90,11 @@ def was_found(response: httpx.Response, absent: str) -> bool:
     return False
 
 
-def result_of(response: httpx.Response) -> Any:
-    """Returns the result of a state machine's command or query. Raises Rejected or Error if it failed."""
+def result_of(response: httpx.Response) -> tuple[Any, Any]:
+    """Returns the result of a command or query, and its details or None. Raises Rejected or Error if it failed."""
     if response.is_success:
-        return response.json()["result"]
+        body = response.json()
+        return body["result"], body.get("details")
     error = error_of(response)
     if error.status == 409 and error.outcome == "not_applied":
         if error.code == "not_yet":

@@ -25,19 +25,20 @@ _PLURAL = {"command": "commands", "query": "queries"}
 
 
 class EncodedCall(NamedTuple):
-    """The path and the JSON body of a request. `signature` is None for a call by name."""
+    """The path, the JSON body and the headers of a request. `signature` is None for a call by name."""
 
     kind: Kind
     path: str
     body: bytes
     signature: Signature | None
+    headers: dict[str, str]
 
-    def result(self, value: Any) -> Any:
+    def result(self, value: Any, details: Any = None) -> Any:
         """Converts the parsed JSON of a result to the declared type. Raises Error if it does not have that type."""
         if self.signature is None:
             return value
         try:
-            return self.signature.result_from_json(value)
+            return self.signature.result_from_json(value, details)
         except ValueError as error:
             raise Error(
                 f"the {self.kind} succeeded, but its result does not have the type that this program's class declares:"
@@ -57,7 +58,7 @@ def encode_call(kind: Kind, method: Method, arguments: tuple[Any, ...], named: M
             raise TypeError(
                 f"a call by name takes only keyword arguments; name the arguments, or pass the method {method} itself"
             )
-        return EncodedCall(kind, call_path(_PLURAL[kind], method), to_json(named), None)
+        return EncodedCall(kind, call_path(_PLURAL[kind], method), to_json(named), None, _headers(method, named))
     if not callable(method) or inspect.ismethod(method) or inspect.isclass(method) or not hasattr(method, "__name__"):
         raise TypeError(f"{method!r} is not a {kind}; pass a method of the class, such as Bank.open, or its name")
     if (marked := getattr(getattr(method, _MARK, None), "kind", kind)) != kind:
@@ -65,10 +66,26 @@ def encode_call(kind: Kind, method: Method, arguments: tuple[Any, ...], named: M
         raise TypeError(f"{method.__name__} is a @{marked}, not a @{kind}; call it with `{remedy}`")
     signature = signature_of(method)
     try:
-        body = signature.to_json(signature.bind(arguments, named))
+        bound = signature.bind(arguments, named)
+        body = signature.to_json(bound)
     except ValueError as error:
         raise TypeError(f"{signature.name}: {error}") from None
-    return EncodedCall(kind, call_path(_PLURAL[kind], signature.name), body, signature)
+    headers = _headers(signature.name, bound if signature.may_have_details else {})
+    return EncodedCall(kind, call_path(_PLURAL[kind], signature.name), body, signature, headers)
+
+
+def _headers(name: str, arguments: Mapping[str, Any]) -> dict[str, str]:
+    """Returns the headers of a call, which carry the properties of its arguments that JSON omits."""
+    headers = {"content-type": "application/json"}
+    if not all(isinstance(value, (str, int, float)) for value in arguments.values()):
+        from oarlock.codec import details
+
+        if (found := details.collect(arguments, in_response=False)) is not None:
+            try:
+                headers["oarlock-details"] = details.to_header(found)
+            except ValueError as error:
+                raise TypeError(f"{name}: {error}") from None
+    return headers
 
 
 @functools.lru_cache(maxsize=4096)

@@ -127,6 +127,12 @@ def _fields(cls: type) -> tuple[tuple[str, str, Any], ...]:
     )
 
 
+@functools.cache
+def field_names(cls: type) -> tuple[str, ...]:
+    """Returns the names of all fields of a class such as a dataclass or a pydantic model."""
+    return tuple(declaration.name for declaration in _declarations(cls))
+
+
 def _declarations(cls: type) -> Iterator[classes.Declaration]:
     if classes.is_record_class(cls):
         yield from classes.declarations(cls)

@@ -362,10 +362,10 @@ def _is_for_pydantic(metadata: Any) -> bool:
 def _pydantic_scalar(cls: type) -> Node | None:
     import pydantic
 
-    from oarlock.codec import models, validators
+    from oarlock.codec import validators, withheld
 
     if cls in (pydantic.SecretStr, pydantic.SecretBytes):
-        return models.Hidden(cls, STRING if cls is pydantic.SecretStr else BYTES)
+        return withheld.Hidden(cls, STRING if cls is pydantic.SecretStr else BYTES)
     return validators.marker_node(cls)
 
 

@@ -1,4 +1,4 @@
-"""Defines the `Node` classes that convert pydantic's models and its `SecretStr` and `SecretBytes` types.
+"""Defines the `Node` classes that convert pydantic's models.
 
 This module is imported only if a declared type involves pydantic.
 
@@ -15,7 +15,7 @@ import msgspec
 import pydantic
 from pydantic.fields import FieldInfo
 
-from oarlock.codec import wire
+from oarlock.codec import withheld
 from oarlock.codec.classes import CONSTANT_FACTORIES, Declaration
 from oarlock.codec.node import (
     RESPONSE,
@@ -24,6 +24,7 @@ from oarlock.codec.node import (
     Mode,
     Node,
     Sent,
+    Withheld,
     Wrapper,
     changed,
     core_of,
@@ -33,7 +34,7 @@ from oarlock.codec.node import (
 )
 from oarlock.codec.records import MISSING, Field, Record
 from oarlock.codec.scalars import Constants
-from oarlock.codec.untyped import ANY, EXTRA_KEY, MASK, PRIVATE_KEY, RESPONSE_KEY, UNSET_KEY, with_floats
+from oarlock.codec.untyped import ANY, EXTRA_KEY, PRIVATE_KEY, RESPONSE_KEY, UNSET_KEY, with_floats
 from oarlock.codec.validators import Validated, pydantic_code
 from oarlock.codec.wire import MAX_DEPTH
 
@@ -96,6 +97,10 @@ def _has_validators(cls: Any) -> bool:
         or decorators.validators
         or decorators.root_validators
     )
+
+
+def _model_mode(mode: Mode) -> Mode:
+    return changed(mode, in_model=True) if mode.request or mode.binding else mode
 
 
 def _restore_mode(cls: Any, mode: Mode) -> Mode:
@@ -166,7 +171,9 @@ class Model(Record):
         return super().convert(value, depth, mode)
 
     def write(self, value: Any, depth: int, mode: Mode) -> Any:
-        written = super().write(value, depth, changed(mode, in_model=True) if mode.request else mode)
+        if type(getattr(value, "__pydantic_fields_set__", None)) is withheld.ReceivedFields and mode.binding:
+            self._check_excluded(value)
+        written = super().write(value, depth, _model_mode(mode))
         if not self.is_variant(value):
             return written
         if mode.json and not mode.request:
@@ -191,6 +198,16 @@ class Model(Record):
         if value.__pydantic_private__:
             written[PRIVATE_KEY] = self._private_attributes(value, depth, changed(mode, loose=False))
         return written
+
+    def _check_excluded(self, value: Any) -> None:
+        """Raises Withheld if a model from a response still has a placeholder in an excluded field."""
+        for field in self.fields if self.is_variant(value) else ():
+            if field.response_key is None and field.name not in value.__pydantic_fields_set__:
+                raise Withheld(
+                    "Responses omit this excluded field, so the model lacks its real value; assign the field, or use a"
+                    " command that changes only the other fields",
+                    f".{field.name}",
+                )
 
     def _private_attributes(self, value: Any, depth: int, mode: Mode) -> dict[str, Any]:
         """Returns the private attributes that can be stored.
@@ -246,7 +263,7 @@ class Model(Record):
             instance = super().read(data, _restore_mode(self.cls, mode))
         except Mismatch:
             if mode.json and self._serializes:
-                return _run_validation(self.cls, data, mode, as_json=True)
+                return withheld.with_marks(_run_validation(self.cls, data, mode, as_json=True))
             raise
         if not self._is_dataclass:
             self._restore_state(instance, data, mode)
@@ -262,6 +279,9 @@ class Model(Record):
                 extra = {key: item for key, item in data.items() if key not in known_keys}
             instance.__pydantic_extra__.update(extra)
             set_fields.update(extra)
+        if mode.json and (excluded := {field.name for field in self.fields if field.response_key is None}):
+            derived = excluded & instance.__pydantic_fields_set__  # `model_post_init` has assigned these fields.
+            set_fields = withheld.ReceivedFields(set_fields | derived)
         object.__setattr__(instance, "__pydantic_fields_set__", set_fields)
         if PRIVATE_KEY in data and not mode.json and instance.__pydantic_private__ is not None:
             declared = self._model.__private_attributes__
@@ -328,7 +348,7 @@ class Root(Wrapper):
             if not mode.lenient or isinstance(value, pydantic.BaseModel):
                 raise self.unexpected(value)
             value = _run_validation(self._model, value, mode, as_json=False)
-        return self.inner.write(value.root, depth, changed(mode, in_model=True) if mode.request else mode)
+        return self.inner.write(value.root, depth, _model_mode(mode))
 
     def read(self, data: Any, mode: Mode) -> Any:
         if not mode.fresh:
@@ -343,34 +363,3 @@ class Root(Wrapper):
         if mode.sent is not None:
             mode.sent[id(instance)] = Sent(instance, data=data)
         return instance
-
-
-class Hidden(Node):
-    """The node for pydantic's `SecretStr` and `SecretBytes`.
-
-    Stored rows and requests contain the secret itself. In responses, the secret is masked.
-    """
-
-    native = regular = False
-    kinds = frozenset({"string"})
-
-    def __init__(self, cls: type, content: Node) -> None:
-        self.cls: Any = cls
-        self.content, self.name, self.classes = content, cls.__name__, (cls,)
-        self.foreign = content.foreign
-        self.schema = {"type": "string", "x-python": cls.__name__}
-
-    def write(self, value: Any, depth: int, mode: Mode) -> Any:
-        if type(value) in self.classes:
-            value = value.get_secret_value()
-        elif not mode.lenient or type(value) not in self.content.classes:
-            raise self.unexpected(value)
-        if mode.json and not mode.request:
-            return MASK
-        data = self.content.write(value, MAX_DEPTH, mode)
-        return data if mode.json else wire.extension(wire.Code.SECRET, data)
-
-    def read(self, data: Any, mode: Mode) -> Any:
-        if mode.json and not mode.request and data == MASK:
-            return self.cls(MASK if str in self.content.classes else MASK.encode())
-        return self.cls(self.content.read(data.data if type(data) is wire.Secret else data, mode))

@@ -47,6 +47,10 @@ class Mismatch(Exception):
         return f"{self.reason} - at `{path}`" if path else self.reason
 
 
+class Withheld(Mismatch):
+    """A value is a placeholder for data that a response has withheld."""
+
+
 def too_deep() -> Mismatch:
     return Mismatch(f"A value can be nested in at most {MAX_DEPTH} levels, and cannot contain itself")
 
@@ -88,10 +92,12 @@ class Mode(msgspec.Struct, frozen=True):
     """If True, the plain data is JSON instead of MessagePack."""
     request: bool = False
     """True if the JSON is a request with arguments, and False if it is a response with a result."""
+    binding: bool = False
+    """True if `write` is checking the arguments of a Python call."""
     in_model: bool = False
-    """If True, the value is part of a pydantic model in a JSON request.
+    """If True, the value is part of a pydantic model in a JSON request, or in the arguments of a Python call.
 
-    pydantic parses that JSON, and uses its own rules to choose among the alternatives of a union.
+    pydantic parses the JSON, and uses its own rules to choose among the alternatives of a union.
     """
     text: bool = False
     """If True, a string may represent a number, a boolean or null, as in a URL."""

@@ -24,6 +24,7 @@ from oarlock.codec.node import (
     Mode,
     Node,
     Sent,
+    Withheld,
     core_of,
     item_step,
     too_deep,
@@ -221,7 +222,7 @@ class Record(Fielded):
                 except Mismatch as error:
                     # A default need not have the declared type. Such a default is omitted, so that decoding restores it
                     # unchanged.
-                    if self.as_array or not field.holds_default(item, self.values_of(value)):
+                    if self.as_array or type(error) is Withheld or not field.holds_default(item, self.values_of(value)):
                         raise error.at(f".{field.name}") from None
                     if mode.json and not mode.request:
                         written[key] = ANY.write(item, MAX_DEPTH, mode)

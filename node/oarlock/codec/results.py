@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import decimal
 import re
+from contextlib import suppress
 from typing import Any
 
 import msgspec
 
-from oarlock.codec import wire
+from oarlock.codec import details, wire
 from oarlock.codec.node import RESPONSE, Mismatch, Mode, Node, too_deep
 from oarlock.codec.untyped import ANY, content_of
 from oarlock.codec.values import Converter
@@ -31,6 +33,8 @@ class Results:
         nodes = self._converter.nodes
         self._is_regular = all(node.regular for node in nodes)
         self._has_floats = any("number" in node.kinds for node in nodes)
+        self._may_have_details = details.may_have_details(nodes)
+        self._decimal_context = decimal.getcontext()  # for computed fields and serializers
 
     def encode(self, value: Any) -> bytes:
         """Encodes a result. Raises ValueError if it cannot be converted to the declared type, or to JSON."""
@@ -48,7 +52,7 @@ class Results:
         except Mismatch as error:
             raise ValueError(error.describe(self._name)) from None
 
-    def body_json(self, body: bytes) -> bytes:
+    def body_json(self, body: bytes, *, with_details: bool = False) -> bytes:
         """Returns the JSON for an encoded result, even if a newer version of the class produced the result."""
         if self.root is ANY and not _NOT_FINITE.search(body):
             try:
@@ -56,7 +60,8 @@ class Results:
             except wire.MALFORMED:
                 pass
         try:
-            return self.value_json(self._converter.decode(body))
+            value = self._converter.decode(body)
+            return self.value_json(value) + (self.details_field(value) if with_details else b"")
         except BaseException:  # The command has taken effect, so a failing validator must not hide its result.
             return _encode_json(ANY.write(content_of(wire.decode(body)), 3 * MAX_DEPTH, RESPONSE))
 
@@ -75,7 +80,8 @@ class Results:
                 pass
         try:
             try:
-                return _encode_json(self.root.write(value, MAX_DEPTH, RESPONSE))
+                with decimal.localcontext(self._decimal_context):
+                    return _encode_json(self.root.write(value, MAX_DEPTH, RESPONSE))
             except Mismatch:
                 return _encode_json(ANY.write(value, MAX_DEPTH, RESPONSE))
         except (Mismatch, RecursionError) as error:
@@ -85,8 +91,20 @@ class Results:
         except (TypeError, ValueError, RecursionError):
             raise ValueError(failure.describe(self._name)) from None
 
-    def from_json(self, value: Any) -> Any:
+    def details_field(self, value: Any) -> bytes:
+        """Returns a comma and the JSON field `details` for a result, or no bytes if the result has no details."""
+        if self._may_have_details:
+            with suppress(Mismatch, RecursionError):  # The result of a query may exceed the nesting limit.
+                if (found := details.collect({"result": value}, in_response=True)) is not None:
+                    return b',"details":' + _encode_json(found)
+        return b""
+
+    def from_json(self, value: Any, details_json: Any = None) -> Any:
         try:
-            return self.root.read(value, RESPONSE)
+            result = self.root.read(value, RESPONSE)
+            if details_json is None:
+                return result
+            parsed = msgspec.convert(details_json, details.Details)
+            return details.restore({"result": result}, parsed, in_response=True)["result"]
         except Mismatch as error:
             raise ValueError(error.describe(self._name)) from None

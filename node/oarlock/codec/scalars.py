@@ -20,6 +20,7 @@ from oarlock.codec.node import Mismatch, Mode, Node
 MAX_DIGITS = 4000  # Python and msgspec convert at most 4,300 digits between an integer and JSON.
 _TOO_LARGE = 10**MAX_DIGITS
 _NOT_FINITE = {"NaN": math.nan, "Infinity": math.inf, "-Infinity": -math.inf}
+_NAN_ARGUMENT = "An argument cannot be NaN; send a number or None"
 _MINUTE, _MICROSECOND = dt.timedelta(minutes=1), dt.timedelta(microseconds=1)
 PRIMITIVES = frozenset({type(None), bool, int, float, str, bytes})
 
@@ -91,7 +92,28 @@ class Float(Scalar):
             raise Mismatch("Number out of range")
         if mode.json and not mode.request and type(data) is str and data in _NOT_FINITE:
             return _NOT_FINITE[data]
-        return super().read(data, mode)
+        value = super().read(data, mode)
+        if mode.request and math.isnan(value):  # A query string can contain the text `nan`.
+            raise Mismatch(_NAN_ARGUMENT)
+        return value
+
+
+class DecimalNumber(Scalar):
+    """A Decimal. An argument must not be NaN, which would spread through every sum that includes it.
+
+    Within a model, pydantic makes this check, unless the model has `allow_inf_nan`.
+    """
+
+    def plain(self, value: Decimal, mode: Mode) -> Any:
+        if mode.binding and not mode.in_model and value.is_nan():
+            raise Mismatch(_NAN_ARGUMENT)
+        return value
+
+    def read(self, data: Any, mode: Mode) -> Any:
+        value = super().read(data, mode)
+        if mode.request and value.is_nan():
+            raise Mismatch(_NAN_ARGUMENT)
+        return value
 
 
 class String(Scalar):
@@ -121,7 +143,10 @@ class Binary(Scalar):
 
 
 class Datetime(Scalar):
-    """A datetime. The stored form has the UTC offset and the name of a `ZoneInfo` zone. JSON has only the offset."""
+    """A datetime. The stored form has the UTC offset and the name of a `ZoneInfo` zone.
+
+    JSON has only the offset, and `details.py` carries the name beside it.
+    """
 
     def plain(self, value: dt.datetime, mode: Mode) -> Any:
         offset = value.utcoffset()
@@ -203,7 +228,8 @@ SCALARS: dict[type, Scalar] = {
     for node in (
         *(NONE, BOOLEAN, INTEGER, FLOAT, STRING, BYTES, Binary(bytearray), Binary(memoryview)),
         *(Datetime(dt.datetime), Time(dt.time), Scalar(dt.date, format="date")),
-        *(Scalar(dt.timedelta, format="duration"), Scalar(UUID, format="uuid"), Scalar(Decimal, format="decimal")),
+        *(Scalar(dt.timedelta, format="duration"), Scalar(UUID, format="uuid")),
+        DecimalNumber(Decimal, format="decimal"),
     )
 }
 

@@ -6,7 +6,9 @@ Constraints and validators apply once, when the arguments arrive through `bind`,
 from __future__ import annotations
 
 import copy
+import decimal
 import inspect
+import re
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from typing import Annotated, Any, TypeAlias
@@ -14,7 +16,7 @@ from typing import Annotated, Any, TypeAlias
 import msgspec
 from msgspec import UNSET
 
-from oarlock.codec import canonical, hints, wire
+from oarlock.codec import canonical, details, hints, wire
 from oarlock.codec.classes import Declaration
 from oarlock.codec.compiler import Compiler, compile_type, crashes_msgspec, finish_nodes
 from oarlock.codec.fitting import parse_older_schema
@@ -32,8 +34,11 @@ Arguments: TypeAlias = dict[str, Any]
 """The validated arguments of a call. Parameters that the caller omitted are not included."""
 
 _BINDING = Mode(quick=True, lenient=True)
+_CHECKING = changed(_BINDING, binding=True)
 _BOUND = Mode(constraints=True, validators=True)
 _QUERY = changed(REQUEST, text=True)
+# msgspec accepts NaN for a Decimal. It can be spelled with a payload, with underscores, or with JSON's escapes.
+_MAY_HAVE_NAN = re.compile(rb"n_*a_*n(?![a-z])|\\u00[4-6]", re.IGNORECASE)
 
 
 class InvalidArguments(ValueError):
@@ -116,6 +121,9 @@ class Signature:
         self._is_validated = bool(validated) or self._converter.is_hooked
         nested = [field for part in nodes[:-1] if isinstance(part, Fielded) for field in part.fields]
         self._is_volatile = self._is_validated or any(field.is_volatile for field in nested)
+        self._has_decimals = any(decimal.Decimal in part.classes for part in nodes)
+        self._decimal_context = decimal.getcontext()  # Validators use it on every thread.
+        self.may_have_details = details.may_have_details(nodes)
         self._named = canonical.named_classes(nodes)
         self._decode_natively: Callable[[bytes], Any] | None = None
         self._parse_natively: Callable[[bytes], Any] | None = None
@@ -149,9 +157,10 @@ class Signature:
             except TypeError as error:
                 raise TypeError(f"{self.name}: {error}") from None
         try:
-            data = self._converter.encode(provided, _BINDING)
+            data = self._converter.encode(provided, _CHECKING)
             if self._is_validated:
-                return _received_arguments(self._converter.read(data, _BOUND), provided, {})
+                with decimal.localcontext(self._decimal_context):
+                    return _received_arguments(self._converter.read(data, _BOUND), provided, {})
             if all(type(value) in self._passes[name] for name, value in provided.items()):
                 return provided
             return _received_arguments(self._decode(data), provided, {})
@@ -161,7 +170,8 @@ class Signature:
     def from_json(self, body: bytes) -> Arguments:
         """Parses and validates a JSON object of arguments. An empty body counts as `{}`. Raises InvalidArguments."""
         body = body.strip() or b"{}"
-        if self._parse_natively is not None and b'"$type"' not in body:
+        may_have_nan = self._has_decimals and _MAY_HAVE_NAN.search(body)
+        if self._parse_natively is not None and b'"$type"' not in body and not may_have_nan:
             try:
                 return self._provided_arguments(self._parse_natively(body))
             except wire.MALFORMED:
@@ -184,10 +194,22 @@ class Signature:
         """
         return self._parse(dict(parameters), _QUERY)
 
+    def with_details(self, arguments: Arguments, header: bytes) -> Arguments:
+        """Applies the header Oarlock-Details. Raises InvalidArguments.
+
+        The fingerprint stays the same, because a retry may reach a member that ignores the header.
+        """
+        try:
+            restored = details.restore(arguments, details.from_header(header), in_response=False)
+        except (Mismatch, RecursionError) as error:
+            raise InvalidArguments((error if isinstance(error, Mismatch) else too_deep()).describe("")) from None
+        return _received_arguments(restored, arguments, arguments.sent if isinstance(arguments, _Received) else {})
+
     def _parse(self, data: dict[str, Any], mode: Mode) -> Arguments:
         sent: dict[int, Sent] = {}
         try:
-            arguments: Arguments = self._root.read(data, changed(mode, sent=sent) if self._is_volatile else mode)
+            with decimal.localcontext(self._decimal_context):
+                arguments: Arguments = self._root.read(data, changed(mode, sent=sent) if self._is_volatile else mode)
         except Mismatch as error:
             raise InvalidArguments(error.describe("")) from None
         except RecursionError:
@@ -339,9 +361,17 @@ class Signature:
         """Encodes a query's return value as JSON. The value does not have to match the declared return type."""
         return self._results.value_json(value)
 
-    def result_from_json(self, value: Any) -> Any:
+    def result_response(self, body: bytes) -> bytes:
+        """Works like `value_response` for an encoded result."""
+        return self._results.body_json(body, with_details=True)
+
+    def value_response(self, value: Any) -> bytes:
+        """Returns the bytes that follow `"result":` in a response: the JSON, and the field `details` if needed."""
+        return self._results.value_json(value) + self._results.details_field(value)
+
+    def result_from_json(self, value: Any, details_json: Any = None) -> Any:
         """Converts parsed JSON to the declared type, without checking constraints. Raises ValueError if it cannot."""
-        return self._results.from_json(value)
+        return self._results.from_json(value, details_json)
 
     def describe(self, generator: Generator) -> tuple[Schema, Schema]:
         """Returns the JSON schemas of the parameters and of the result, for the OpenAPI document."""

@@ -14,7 +14,7 @@ from oarlock.service.types import Fence
 ID_LINE: Final = b"x-request-id: %s\r\n"
 
 _WRITE_OPTIONS: Final = frozenset({b"if-match", b"if-none-match", b"idempotency-key", b"oarlock-fence"})
-_SINGLE: Final = _WRITE_OPTIONS | {b"last-event-id", b"authorization"}
+_SINGLE: Final = _WRITE_OPTIONS | {b"last-event-id", b"authorization", b"oarlock-details"}
 _KNOWN: Final = _SINGLE | {
     b"accept",
     b"content-encoding",

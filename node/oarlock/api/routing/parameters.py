@@ -26,6 +26,10 @@ IDEMPOTENCY = header_parameter(
     "A unique key, ideally a UUIDv7, that makes the request safe to retry. For five minutes, a retry with the same key"
     " returns the result of the first attempt.",
 )
+DETAILS = header_parameter(
+    "Oarlock-Details",
+    "The time zones and the maximum lengths of deques in the body's arguments, which JSON cannot express.",
+)
 FENCE = header_parameter(
     "Oarlock-Fence",
     "The name of a lock and a fencing token, in the form `NAME;TOKEN`. The write fails with 412 unless the token"

@@ -58,7 +58,7 @@ def _evaluate(query: SharedQuery, views: QueryViews) -> _Evaluation:
     rows, signature = RecordingRows(views.rows), query.call.signature
     view = views.create(rows)
     value = query.call.run_query(view, signature.decode(query.arguments))
-    data = signature.value_json(value)
+    data = signature.value_response(value)
     return _Evaluation(value, data, merged_spans(rows.reads()), view.context._was_timed, view.context._was_counted)
 
 
