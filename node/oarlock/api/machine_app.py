@@ -159,7 +159,7 @@ class MachineApp(RawApp):
         outcome = await self._calls.evaluate(
             Group(usage.flow[1], call.name),
             lambda state: call.signature.value_response(call.run_query(state, arguments)),
-            (request.scope["query_string"], body),
+            (request.scope["query_string"], body, request.headers.get(b"oarlock-details")),
         )
         if outcome.error is not None:
             raise call_error(call, outcome.error)
