@@ -123,6 +123,8 @@ PLACES = [
     *("cluster recover --gone {}", "snapshot save {}/absent/file", "snapshot inspect {}"),
     *("snapshot export {} -", "snapshot export - {}/absent/file", "top -e {}", "top --token {}"),
     *("machine check /absent/file --machine {}", "machine check {} --machine oarlock:Machine"),
+    *("archive run /absent --keep {}", "archive list /absent/{}", "archive log /absent --since {}"),
+    *("archive extract /absent /dev/null --time {}", "archive verify /absent --identity {}"),
     *("top --callers -e {}", "top --callers --seconds {}"),
     *("snapshot salvage {} /absent/file", "member defragment {}"),
 ]
