@@ -11,6 +11,7 @@ import time
 from contextlib import ExitStack
 
 import httpx
+import msgspec
 import pyrage
 import pytest
 from benchmarks.etcd_api.clients import benchmark_tool, output_of
@@ -55,7 +56,7 @@ class Site:
         if result.returncode:
             return result.stderr
         with opened_state(self.root / "backup", KvMachine()) as (trees, _):
-            return [tuple(item) for item in list_page(trees).items]
+            return [msgspec.structs.astuple(item) for item in list_page(trees).items]
 
     async def etcdctl(self, *arguments):
         output = await output_of(etcdctl(), self.endpoints, "--command-timeout=30s", "-w", "json", *arguments)

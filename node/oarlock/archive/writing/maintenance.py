@@ -29,6 +29,7 @@ from oarlock.stores.interface import BackupStore, StoreError
 
 ROUND_SECONDS = 3600.0  # the longest pause between rounds, and between attempts to take a base
 RETRY_SECONDS = 2.0
+OUTAGE_RETRY_SECONDS = 30.0
 LOG_WAIT_SECONDS = 30.0
 UPLOAD_ATTEMPTS = 6
 
@@ -79,14 +80,18 @@ class Maintenance:
     async def run(self) -> None:
         """Runs until it is canceled. Raises NotOwner."""
         await self._due.wait()  # The first upload proves that the store works, before a base costs a member anything.
+        delay = RETRY_SECONDS
         while True:
             self._due.clear()
             try:
                 seconds = await self._run_round()
             except (ArchiveError, CallError, StoreError, OSError) as error:
                 self._state.report("BaseFailed", str(error))
-                await asyncio.sleep(min(ROUND_SECONDS, RETRY_SECONDS * 2 ** min(self._failed_bases, 16)))
+                await asyncio.sleep(delay)
+                # Only an attempt that may have cost a member a snapshot justifies a long pause.
+                delay = min(2 * delay, ROUND_SECONDS if self._failed_bases else OUTAGE_RETRY_SECONDS)
             else:
+                delay = RETRY_SECONDS
                 self._state.resolve("BaseFailed")
                 with suppress(TimeoutError):
                     await asyncio.wait_for(self._due.wait(), seconds)
