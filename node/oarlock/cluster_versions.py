@@ -32,6 +32,8 @@ CHANGE_RECORDS_SINCE: Final = 5
 """Each new version of a key is stored with its time and its caller (rule 22, store layout)."""
 FAILED_TIMERS_SINCE: Final = 5
 """A timer whose command fails is retried or kept (rule 41, timers and waiting commands)."""
+REVERT_SINCE: Final = 5
+"""The key-value store has the command Revert (rule 55, undo)."""
 
 LATEST_VERSION: Final = 5
 """The highest version that this release supports, for the key-value store and for custom state machines."""

@@ -42,7 +42,10 @@ TAGS = {
     "Snapshots": "Download a snapshot as a backup. With authentication, this requires an administrator's token.",
     **TOKEN_TAGS,
 }
-KV_RESOURCES = ("kv", "batch", "compact", "elections", "history", "leases", "locks", "txn", "usage", "watch")
+KV_RESOURCES = (
+    *("kv", "batch", "compact", "deleted", "elections", "history", "leases", "locks", "revert", "revisions", "txn"),
+    *("usage", "watch"),
+)
 
 Fresh = Annotated[bool, Query(description="Take a new snapshot first, unless the latest snapshot is up to date.")]
 After = Annotated[

@@ -322,6 +322,26 @@ class Begin(Struct, frozen=True, array_like=True, tag=13, gc=False):
     """
 
 
+class RevertKey(Struct, frozen=True, array_like=True, gc=False):
+    """Sets a key, or deletes it if `value` is None. `mod_revision` is the expected one, or 0 for an absent key."""
+
+    key: bytes
+    value: bytes | None
+    mod_revision: int
+
+
+class Revert(Struct, frozen=True, array_like=True, tag=14):
+    """Applies all `changes` at one revision, unless one of them has a conflict (safety rule 55, undo).
+
+    A key has a conflict if its mod_revision is not the expected one, if it has a lease, or if it was deleted after the
+    revision `since`. Returns OK with the positions of the conflicts (see `numbers_of`). Returns FUTURE if `since` does
+    not exist yet, and COMPACTED if a key must be absent but `since` has been compacted.
+    """
+
+    since: int
+    changes: tuple[RevertKey, ...]
+
+
 RangeStep: TypeAlias = RangePut | DeleteRange | Readable | RangeTxn
 
 Operation: TypeAlias = (
@@ -338,6 +358,7 @@ Operation: TypeAlias = (
     | Leave
     | RangeTxn
     | Begin
+    | Revert
 )
 
 _encoder = msgspec.msgpack.Encoder()

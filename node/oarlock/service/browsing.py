@@ -17,13 +17,13 @@ from oarlock.kv.metadata import read_metadata
 from oarlock.kv.query import PAGE_STEPS
 from oarlock.machine import Trees
 from oarlock.machine.auth import Token
-from oarlock.machine.change_records import CallerType
+from oarlock.machine.change_records import CallerType, ChangeRecord
 from oarlock.service.consensus import Consensus
 from oarlock.service.context import RequestContext
 from oarlock.service.long_operations import LongOperation, WaitForDisconnect, share_loop
 from oarlock.service.types import LINEARIZABLE
 
-__all__ = ["MAX_EXAMINED", "Browsing", "CallerType", "KeyHistory"]
+__all__ = ["MAX_EXAMINED", "Browsing", "CallerType", "KeyHistory", "as_seen_by"]
 
 MAX_EXAMINED: Final = 8 * PAGE_STEPS
 
@@ -72,7 +72,7 @@ class Browsing:
         await share_loop(self._node.scheduler, context.usage)
         changes = await self._node.cold_reads.run(browsing.list_versions, self._reader, key, before, limit + 1)
         token = self._node.auth.state.numbers.get(context.caller.number)
-        visible = [_as_seen_by(token, change) for change in changes[:limit]]
+        visible = [change._replace(record=as_seen_by(token, change.record)) for change in changes[:limit]]
         recording = self._node.environment.cluster_version >= CHANGE_RECORDS_SINCE
         with self._reader() as trees:
             return KeyHistory(visible, len(changes) > limit, read_metadata(trees).floor, recording)
@@ -91,15 +91,14 @@ class Browsing:
         return self._node.environment.reader()
 
 
-def _as_seen_by(token: Token | None, change: RecordedChange) -> RecordedChange:
+def as_seen_by(token: Token | None, record: ChangeRecord | None) -> ChangeRecord | None:
     """Removes the caller's name, unless the reader's `token` has the same name or is an administrator token.
 
     While authentication is disabled, a reader has no token. It cannot list the tokens, so it sees no names here either.
     """
-    record = change.record
     if record is None or (token is not None and (token.rights.admin or token.name == record.token_name)):
-        return change
-    return change._replace(record=record._replace(token_name=""))
+        return record
+    return record._replace(token_name="")
 
 
 def _level(

@@ -13,6 +13,7 @@ from oarlock.service.locks import Locks
 from oarlock.service.reads.ranges import Ranges
 from oarlock.service.store_usage import StoreUsage
 from oarlock.service.txn.transactions import Transactions
+from oarlock.service.undo import Undo
 from oarlock.service.watch.hub import WatchHub
 
 
@@ -28,6 +29,7 @@ class Store:
         self.batches = Batches(consensus)
         self.history = History(consensus)
         self.browsing = Browsing(consensus)
+        self.undo = Undo(consensus)
         self.usage = StoreUsage(consensus)
         self.leases = Leases(consensus)
         self.locks = Locks(consensus, self.watches)

@@ -27,6 +27,7 @@ from oarlock.kv.commands import (
     RangePut,
     RangeTxn,
     Readable,
+    Revert,
     RevokeLease,
     SeeKey,
     Target,
@@ -52,6 +53,7 @@ class Model:
         self.cluster_version = cluster_version
         self.now: dict[bytes, KeyValue] = {}
         self.leases: dict[int, tuple[int, bool, int]] = {}  # time to live, made with a key, when its time began
+        self.deleted_at: dict[bytes, int] = {}
         self.order = 0
         self.bound: dict[bytes, int] = {}  # places in queues: the revision at which they were bound
         self.changes: list[tuple[bytes, KeyValue | None]] = []  # of the last command, in order
@@ -82,6 +84,8 @@ class Model:
                 return Status.OK, b""
             case RangeTxn():
                 return self._range_txn(command)
+            case Revert():
+                return self._revert(command) if self.cluster_version >= 5 else (Status.INVALID, b"")
             case Put(key, value, if_match, if_none_match):
                 old = now.get(key)
                 if (if_none_match and old) or (if_match is not None and (old is None or old.mod_revision != if_match)):
@@ -175,6 +179,25 @@ class Model:
                     numbers.append(int(step))
         return Status.OK, pack_numbers(numbers)
 
+    def _revert(self, revert: Revert) -> tuple[int, bytes]:
+        if revert.since > self.revision:
+            return Status.FUTURE, b""
+        if revert.since < self.floor and any(change.mod_revision == 0 for change in revert.changes):
+            return Status.COMPACTED, b""
+
+        def is_unchanged(key: bytes, expected: int) -> bool:
+            if key in self.now:
+                return (self.now[key].mod_revision, self.now[key].lease) == (expected, 0)
+            return expected == 0 and self.deleted_at.get(key, 0) <= revert.since
+
+        conflicts = [at for at, one in enumerate(revert.changes) if not is_unchanged(one.key, one.mod_revision)]
+        for change in () if conflicts else revert.changes:
+            if change.value is None:
+                self._delete(change.key)
+            else:
+                self._put(change.key, change.value, 0)
+        return Status.OK, pack_numbers(conflicts)
+
     def _enter(self, enter: Enter) -> tuple[int, bytes]:
         lease = enter.lease
         if (lease in self.leases) == bool(enter.ttl_ms):
@@ -249,5 +272,6 @@ class Model:
         if self.now.pop(key, None) is None:
             return False
         self.bound.pop(key, None)
+        self.deleted_at[key] = self.revision + 1
         self.changes.append((key, None))
         return True

@@ -78,6 +78,12 @@ CALLS = [
     Call("GET", "/v1/browse?prefix=a/", READS),
     Call("GET", "/v1/browse?prefix=a&start=a/", ROOT),
     Call("GET", "/v1/history?key=a/x", READS),
+    Call("GET", "/v1/deleted?prefix=a/", READS),
+    Call("GET", "/v1/deleted?prefix=a", ROOT),
+    Call("GET", "/v1/revisions", ANY),
+    Call(
+        "POST", "/v1/revert", ROOT, {"since": 0, "changes": [{"key_b64": "YS94", "value_b64": "", "mod_revision": 1}]}
+    ),
     Call("GET", "/v1/locks", ANY),
     Call("GET", "/v1/permissions", ANY),
     Call("POST", "/v1/locks/a%2Fn", LOCKS, {"ttl_seconds": 60}),

@@ -130,6 +130,9 @@ async def use_keys_and_leases(client: ValidatingClient) -> None:
     for path in ("kv/a", "kv?prefix=dir/", f"leases/{lease}"):
         await send(f"DELETE /v1/{path}")
     await send("GET /v1/history?key=a")
+    for path in ("deleted", "deleted?limit=1", "revisions"):
+        await send(f"GET /v1/{path}")
+    await send("POST /v1/revert", {"since": 1, "changes": [{"key_b64": "YQ", "value_b64": "", "mod_revision": 0}]})
     await send("PUT /v1/kv/a", b"", if_match=1, fails=True)
     await send("POST /v1/compact", {"revision": 1})
 

@@ -174,7 +174,7 @@ def _change_json(change: RecordedChange) -> HistoryChange:
 def _add_version(body: BrowseEntry | HistoryChange, summary: KeySummary) -> None:
     body.create_revision, body.version = summary.create_revision, summary.version
     body.lease = f"{summary.lease:x}" if summary.lease else UNSET
-    body.size, body.preview, body.preview_b64 = _preview_fields(summary.preview)
+    body.size, body.preview, body.preview_b64 = preview_fields(summary.preview)
 
 
 def _lock_json(lock: LockSummary) -> LockListEntry:
@@ -182,13 +182,13 @@ def _lock_json(lock: LockSummary) -> LockListEntry:
     return LockListEntry(
         lock=name,
         lock_b64=name_b64,
-        holder=LockHolder(lock.holder.token, f"{lock.holder.lease:x}", *_preview_fields(lock.preview)),
+        holder=LockHolder(lock.holder.token, f"{lock.holder.lease:x}", *preview_fields(lock.preview)),
         waiting=min(lock.waiting, MAX_COUNTED_WAITERS),
         more_waiting=lock.waiting > MAX_COUNTED_WAITERS,
     )
 
 
-def _preview_fields(preview: Preview | None) -> tuple[int | UnsetType, OptionalText, OptionalText]:
+def preview_fields(preview: Preview | None) -> tuple[int | UnsetType, OptionalText, OptionalText]:
     """Returns the fields `size`, `preview` and `preview_b64`. A preview consists of the first bytes of a value.
 
     If the preview ends within a UTF-8 character, that character is dropped, so that a text value is still shown as

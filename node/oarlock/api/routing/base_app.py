@@ -209,9 +209,9 @@ class RawApp:
         else:
             await self.authenticate(headers, certificate_name)
 
-    async def read_body(self, request: Request) -> bytes:
+    async def read_body(self, request: Request, max_bytes: int | None = None) -> bytes:
         """Reads the body. If the declared size exceeds the limit, raises a 413 without reading anything."""
-        limit, headers = self.limits.max_body_bytes, request.headers
+        limit, headers = max_bytes or self.limits.max_body_bytes, request.headers
         declared_length = headers.get(b"content-length")
         if declared_length is not None and content_length(declared_length) > limit:
             raise body_too_large(limit)

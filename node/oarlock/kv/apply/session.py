@@ -16,10 +16,11 @@ from oarlock.cluster_versions import (
     KEYS_SINCE,
     PAGED_RECORDS_SINCE,
     RANGES_SINCE,
+    REVERT_SINCE,
     TRANSACTIONS_SINCE,
 )
 from oarlock.kv import commands
-from oarlock.kv.apply import keys, leases, locks, txn
+from oarlock.kv.apply import keys, leases, locks, revert, txn
 from oarlock.kv.apply.store import Work, WritableStore
 from oarlock.kv.commands import Operation, decode_operation
 from oarlock.machine import ApplyContext, Result, SessionWithoutVersions, Status
@@ -66,5 +67,6 @@ COMMANDS: Final[dict[type[Operation], tuple[int, Handler]]] = {
     commands.Fenced: (TRANSACTIONS_SINCE, _apply_fenced),
     commands.RangeTxn: (RANGES_SINCE, txn.apply_range_txn),
     commands.Begin: (RANGES_SINCE, keys.apply_begin),
+    commands.Revert: (REVERT_SINCE, revert.apply_revert),
 }
 """The first cluster version and the handler of each command."""
