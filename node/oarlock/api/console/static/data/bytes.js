@@ -60,9 +60,9 @@ function fromBase64(text) {
   return Uint8Array.from(atob(text), (character) => character.charCodeAt(0));
 }
 
-/** @param {Bytes} key */
-export function toBase64(key) {
-  return btoa(String.fromCharCode(...key));
+/** @param {Bytes} bytes */
+export function toBase64(bytes) {
+  return btoa(Array.from(bytes, (byte) => String.fromCharCode(byte)).join(""));
 }
 
 /**

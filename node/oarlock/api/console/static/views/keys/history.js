@@ -108,7 +108,7 @@ export function historyCard({ signal }, key, edit) {
 }
 
 /** @param {{time_ms?: number, caller_type?: string, caller?: string}} change */
-function timeAndCaller({ time_ms, caller_type = "", caller }) {
+export function timeAndCaller({ time_ms, caller_type = "", caller }) {
   const unnamed = UNNAMED_CALLERS[caller_type] ?? "(unknown)";
   return [
     time_ms === undefined ? h("span", { class: "muted" }, "(unknown)") : timestamp(time_ms),

@@ -70,6 +70,7 @@ export function prefixPage(page, prefix) {
     "div",
     { class: "row" },
     list && h("a", { href: href("usage", { prefix: showKey(prefix) }) }, "Show usage"),
+    list && h("a", { href: href("keys", { deleted: showKey(prefix) }) }, "Deleted keys"),
     permissions.admin && prefix.length === 0 && h("a", { href: href("keys", { leases: "" }) }, "Leases"),
     list && prefix.length > 0 && permissions.mayWrite(prefix) && deleteButton,
     (permissions.mayWrite(prefix) || writable !== undefined) && createButton,

@@ -1,0 +1,124 @@
+/**
+ * Restores deleted keys after a preview (safety rule 55, undo).
+ *
+ * A key that had a lease is never restored. The cluster rejects a transaction if one of its keys has been written since
+ * the deletion.
+ */
+
+import { showKey, toBase64 } from "../../data/bytes.js";
+import { preview } from "../../data/values.js";
+import { write, writeError } from "../../data/writes.js";
+import { h, replace } from "../../lib/dom.js";
+import { formatCount } from "../../lib/format.js";
+import { confirmDialog, notice, table } from "../../lib/widgets.js";
+import { readKey } from "./store.js";
+
+/** @import { Bytes } from "../../data/bytes.js" */
+/** @import { Writer } from "./store.js" */
+/** @typedef {{key: Bytes, delete_revision: number, lease?: string, size?: number, time_ms?: number}} Deletion */
+
+export const MAX_RESTORED_KEYS = 2000;
+const PREVIEW_KEYS = 10;
+const BATCH_KEYS = 128;
+const BATCH_BYTES = 1 << 20;
+
+/**
+ * @param {Deletion[]} entries The deletions, latest first.
+ * @param {number} revision The revision of the earliest deletion.
+ * @param {Writer} writer
+ */
+export async function restoreKeys(entries, revision, writer) {
+  const { signal, messages } = writer;
+  if (entries.length > MAX_RESTORED_KEYS) {
+    const command = `oarlock undo PREFIX --revision ${revision - 1} --only-deleted`;
+    const limit = formatCount(MAX_RESTORED_KEYS, "key");
+    return replace(messages, notice("warn", `The console restores at most ${limit} at a time. Run: ${command}`));
+  }
+  const wanted = entries.filter((entry) => !entry.lease);
+  if (wanted.length === 0) {
+    return replace(messages, notice("info", "Nothing can be restored, because the keys had a lease or exist again."));
+  }
+  const [batches, keys] = [inBatches(wanted), formatCount(wanted.length, "key")];
+  const message = describe(wanted, entries.length - wanted.length, batches.length);
+  replace(messages);
+  if (
+    !(await confirmDialog({ title: `Restore ${keys}?`, message, action: `Restore ${keys}`, danger: false, signal }))
+  ) {
+    return;
+  }
+  let restored = 0;
+  const progress = () => `Restored ${restored} of ${keys}.`;
+  try {
+    for (const batch of batches) {
+      replace(messages, notice("info", `${progress()} Keep this page open…`));
+      const changed = await restoreBatch(batch, writer);
+      if (changed) {
+        const reason = `The restore stopped, because ${showKey(changed.key)} has changed since its deletion.`;
+        return replace(messages, notice("warn", `${progress()} ${reason}`));
+      }
+      restored += batch.length;
+    }
+    replace(messages, notice("good", `Restored ${keys}.`));
+  } catch (error) {
+    replace(messages, writeError(error, progress()));
+  }
+}
+
+/**
+ * @param {Deletion[]} wanted
+ * @param {number} leased
+ * @param {number} transactions
+ */
+function describe(wanted, leased, transactions) {
+  const rows = wanted
+    .slice(0, PREVIEW_KEYS)
+    .map((entry) => h("tr", {}, h("td", { class: "data-name" }, showKey(entry.key)), h("td", {}, preview(entry))));
+  return h(
+    "div",
+    { class: "stack keys-restore" },
+    h("p", {}, "Each key gets the value that it had when it was deleted."),
+    table("Keys to restore", ["Key", "Value"], h("tbody", {}, rows)),
+    wanted.length > rows.length && h("p", { class: "muted" }, `The table shows the first ${rows.length} keys.`),
+    leased > 0 && notice("info", `The restore skips ${formatCount(leased, "key")} that had a lease.`),
+    transactions > 1 && notice("warn", `The restore is not atomic, because it needs ${transactions} transactions.`),
+  );
+}
+
+/**
+ * A member omits the sizes after several large values. Such a key gets its own batch.
+ * @param {Deletion[]} entries
+ */
+function inBatches(entries) {
+  /** @type {Deletion[][]} */
+  const batches = [];
+  let bytes = 0;
+  for (const entry of entries) {
+    const [last, size] = [batches.at(-1), entry.key.length + (entry.size ?? BATCH_BYTES)];
+    if (last && last.length < BATCH_KEYS && bytes + size <= BATCH_BYTES) {
+      last.push(entry);
+      bytes += size;
+    } else {
+      batches.push([entry]);
+      bytes = size;
+    }
+  }
+  return batches;
+}
+
+/**
+ * Restores all keys of a batch, or writes nothing and returns a key that has changed.
+ * @param {Deletion[]} batch The deletions, latest first.
+ * @param {Writer} writer
+ * @returns {Promise<Deletion | undefined>}
+ */
+async function restoreBatch(batch, { signal, messages }) {
+  const changes = [];
+  for (const { key, delete_revision: revision } of batch) {
+    const item = await readKey(key, signal, revision - 1);
+    if (!item) throw new Error(`${showKey(key)} did not exist at revision ${revision - 1}`);
+    changes.push({ key_b64: toBase64(key), value_b64: toBase64(item.value), mod_revision: 0 });
+  }
+  const json = { since: batch[0].delete_revision, changes };
+  const result = JSON.parse(await write("POST", "v1/revert", { json, signal }, messages));
+  return batch[result.conflicts[0]];
+}
