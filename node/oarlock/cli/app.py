@@ -20,6 +20,8 @@ COMMANDS = {  # Maps each command or command group to a module, and to the name 
     "delete": ("kv", "delete"),
     "list": ("kv", "list_keys"),
     "history": ("history", "history"),
+    "diff": ("undo", "diff"),
+    "undo": ("undo", "undo"),
     "watch": ("coordination", "watch"),
     "txn": ("coordination", "txn"),
     "lock": ("lock", "lock"),

@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Iterator
+from typing import TypeVar
 
 from oarlock.cli.output import print_note
 
 INTERVAL_SECONDS = 2.0
+
+T = TypeVar("T")
 
 
 def progress_notes(step: str, clock: Callable[[], float] = time.monotonic) -> Callable[[int, int], None]:
@@ -21,3 +24,13 @@ def progress_notes(step: str, clock: Callable[[], float] = time.monotonic) -> Ca
             next_at = clock() + INTERVAL_SECONDS
 
     return report
+
+
+def counted(label: str, items: Iterable[T], clock: Callable[[], float] = time.monotonic) -> Iterator[T]:
+    """Yields the items, and prints how many there have been. Use this function if the total is unknown."""
+    next_at = clock() + INTERVAL_SECONDS
+    for count, item in enumerate(items, 1):
+        if clock() >= next_at:
+            print_note(f"{label}: {count:,}")
+            next_at = clock() + INTERVAL_SECONDS
+        yield item

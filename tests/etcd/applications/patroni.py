@@ -110,6 +110,26 @@ async def test_restarted_patroni_keeps_its_watch_after_a_compaction(store: Store
     assert "canceled" not in hosts[0].log()
 
 
+async def test_undoing_a_configuration_change_causes_no_failover(store: Store, hosts: Hosts) -> None:
+    async def work_memory_becomes(size: str) -> None:
+        async def is_applied() -> bool:
+            return [await host.sql("SHOW work_mem") for host in hosts] == [size, size]
+
+        await until(f"work_mem is {size}", is_applied)
+
+    await start(hosts, await section_of_the_guide(store))
+    before, leader = await roles(hosts), await store.get(f"{PREFIX}leader")
+    await hosts[0].patronictl("edit-config", "--force", "--pg", "work_mem=77MB")
+    await work_memory_becomes("77MB")
+    await store.shell(f"oarlock undo {PREFIX}config --revision {leader['header']['revision']} --yes")
+    await work_memory_becomes("4MB")
+    assert f"skip    {PREFIX}leader" in await store.shell(f"oarlock diff {PREFIX} --revision 0")
+    await asyncio.sleep(TTL_SECONDS + 5)
+    await write_replicated_row(hosts, "after the undo")
+    assert await roles(hosts) == before
+    assert (await store.get(f"{PREFIX}leader"))["kvs"] == leader["kvs"]
+
+
 async def test_patroni_with_a_revoked_token_reports_the_cause(store: Store, hosts: Hosts) -> None:
     hosts[0].configure(await section_of_the_guide(store))
     await store.shell("oarlock token revoke patroni")

@@ -112,6 +112,7 @@ PLACES = [
     *("get {}", "get k --revision {}", "get k --token {}", "get k -e {}", "delete {}", "list {}", "list --limit {}"),
     *("put k v --lease {}", "put k v --ttl {}", "put k v --idempotency-key {}", "put k --file {}", "txn {}"),
     *("history {}", "history k --before {}", "history k --limit {}"),
+    *("diff {} --revision 1", "diff k --time {}", "undo k --dry-run --from {}", "undo {} --dry-run --revision 1"),
     *("usage {}", "usage --depth {}", "usage --from {}", "usage -e {}"),
     *("lease grant {}", "lease keepalive {}", "lease revoke {}", "lease list --token {}"),
     *("machine timers failed --limit {}", "machine timers retry {}", "machine timers discard {}"),

@@ -28,6 +28,8 @@ WANTED = {
     "top",
     "usage",
     "history",
+    "diff",
+    "undo",
     "get",
     "put",
     "delete",

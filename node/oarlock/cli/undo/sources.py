@@ -1,0 +1,164 @@
+"""Compares the cluster's keys with an earlier state from its history, a backup or an archive."""
+
+from __future__ import annotations
+
+import tempfile
+from collections.abc import Iterable, Iterator
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import NamedTuple
+
+from oarlock.cli.archive_access import extract_backup
+from oarlock.cli.backup_file import BackupFile, open_backup
+from oarlock.cli.output import USAGE, CommandError
+from oarlock.cli.progress import counted
+from oarlock.cli.undo.differences import Difference, Version, compare
+from oarlock.cli.undo.live_store import LiveStore, is_compacted
+from oarlock.errors import CallError
+from oarlock.kv import KvMachine
+from oarlock.kv.query import list_page
+from oarlock.machine import Trees
+from oarlock.machine.verify import opened_state
+from oarlock.times import format_time, parse_time, unix_ms
+
+_OLDER_STATES = "To reach an older state, add --archive URL, or use --from with a backup"
+
+
+@dataclass(frozen=True)
+class Source:
+    """The options that select the earlier state. The constructor raises CommandError if they contradict each other."""
+
+    revision: int | None = None
+    time: str | None = None
+    file: str | None = None
+    archive: str | None = None
+    timeline: str | None = None
+    identity: Path | None = None
+    other_cluster: bool = False
+
+    def __post_init__(self) -> None:
+        if sum(option is not None for option in (self.revision, self.time, self.file)) != 1:
+            raise CommandError("select the earlier state with exactly one of --revision, --time and --from", USAGE)
+        if self.archive is not None and self.file is not None:
+            raise CommandError("--archive needs --time or --revision instead of --from", USAGE)
+        if self.archive is None and self.timeline is not None:
+            raise CommandError("--timeline can be used only with --archive", USAGE)
+        self.parsed_time()
+
+    def parsed_time(self) -> datetime | None:
+        if self.time is None:
+            return None
+        now = datetime.now(UTC)
+        try:
+            time = parse_time(self.time, now)
+        except ValueError as error:
+            raise CommandError(f"--time: {error}", USAGE) from None
+        if time > now:
+            raise CommandError(f"--time: {self.time!r} is in the future; check the date and the offset", USAGE)
+        return time
+
+
+class Comparison(NamedTuple):
+    earlier: str  # a description of the earlier state
+    revision: int  # the revision of the current state
+    differences: Iterator[Difference]
+
+
+@contextmanager
+def compared(store: LiveStore, source: Source, *, only_deleted: bool) -> Iterator[Comparison]:
+    """Yields a comparison whose differences are read page by page, within the block. Raises CallError."""
+    with ExitStack() as stack:
+        description, earlier = _open_earlier(stack, store, source)
+        revision = store.revision()
+        found = compare(counted("earlier keys read", earlier), counted("current keys read", store.versions(revision)))
+        yield Comparison(description, revision, (one for one in found if one.current is None or not only_deleted))
+
+
+def revision_at(times: Iterable[tuple[int, int]], time_ms: int) -> tuple[int, int]:
+    """Returns the pair of `times` that was current at `time_ms`. Raises CommandError if that is unknown or ambiguous.
+
+    A clock can go backward, so a binary search could return a state that already includes the accident.
+    """
+    found = later = None
+    for entry in times:
+        if entry[1] > time_ms:
+            later = later or entry
+        elif later:
+            raise CommandError(
+                f"{format_time(time_ms)} is ambiguous, because the cluster's clock went backward from"
+                f" {_describe(*later)} to {_describe(*entry)}. Use --revision, or a time outside that period",
+                reason="ambiguous_time",
+            )
+        else:
+            found = entry
+    if found:
+        return found
+    known = f"its first recorded time is that of {_describe(*later)}" if later else "it has no recorded times"
+    message = f"the retained history does not cover {format_time(time_ms)}: {known}. {_OLDER_STATES}"
+    raise CommandError(message, reason="compacted")
+
+
+def _describe(revision: int, time_ms: int) -> str:
+    return f"revision {revision}" + (f" ({format_time(time_ms)})" if time_ms else "")
+
+
+def _open_earlier(stack: ExitStack, store: LiveStore, source: Source) -> tuple[str, Iterator[Version]]:
+    time = source.parsed_time()
+    if source.file is not None:
+        backup = stack.enter_context(open_backup(source.file))
+        description = f"{_describe(backup.report.head.revision, backup.report.written_ms)} of the backup"
+    elif source.archive is not None:
+        path = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="oarlock-"))) / "backup"
+        point = extract_backup(
+            source.archive,
+            path,
+            time=time,
+            revision=source.revision,
+            timeline=source.timeline,
+            identity=source.identity,
+        )
+        backup = stack.enter_context(open_backup(str(path)))
+        description = f"revision {point.revision} ({point.time}) of the archive"
+    else:
+        revision, time_ms = source.revision or 0, 0
+        if time is not None:
+            revision, time_ms = revision_at(store.times(), unix_ms(time))
+        return _describe(revision, time_ms), _from_history(store, revision)
+    _check_origin(backup, store, source)
+    trees, _ = stack.enter_context(opened_state(backup.path, KvMachine()))
+    return description, _from_backup(trees, store.prefixes)
+
+
+def _check_origin(backup: BackupFile, store: LiveStore, source: Source) -> None:
+    """A backup has no cluster ID, but the IDs of its members are unique (safety rule 15, IDs are never reused)."""
+    name, report = source.file or "the archive", backup.report
+    if report.machine != KvMachine.name:
+        message = f"{name} contains the custom state machine {report.machine}, which has no keys"
+        raise CommandError(message, reason="bad_backup")
+    members = report.placed.configuration.voters + report.placed.configuration.learners
+    if not source.other_cluster and store.member_ids().isdisjoint(member.id for member in members):
+        raise CommandError(
+            f"{name} may come from a different cluster, because it names none of this cluster's members. Check the"
+            " endpoint, and add --other-cluster if you mean to use this data",
+            reason="other_cluster",
+        )
+
+
+def _from_history(store: LiveStore, revision: int) -> Iterator[Version]:
+    try:
+        yield from store.versions(revision)
+    except CallError as error:
+        if is_compacted(error):
+            raise CommandError(f"{error}. {_OLDER_STATES}", problem=error.problem) from None
+        raise
+
+
+def _from_backup(trees: Trees, prefixes: Iterable[bytes]) -> Iterator[Version]:
+    for prefix in prefixes:
+        after, more = b"", True
+        while more:
+            page = list_page(trees, prefix, after)
+            yield from (Version(item.key, item.value, item.mod_revision, item.lease) for item in page.items)
+            after, more = page.after, page.more
