@@ -13,6 +13,7 @@ from oarlock.cluster_versions import REVERT_SINCE
 from oarlock.kv import RevisionUnavailable
 from oarlock.kv.commands import Revert, encode, numbers_of
 from oarlock.kv.history_search import Deletion, Deletions, Position, RevisionTimes, list_deletions, list_times
+from oarlock.kv.key_ranges import end_of_prefix
 from oarlock.machine import Status, Trees
 from oarlock.service.browsing import as_seen_by
 from oarlock.service.consensus import Consensus
@@ -69,7 +70,7 @@ class Undo:
     ) -> tuple[Deletions, int]:
         """Returns a page of deleted keys, which may be short or empty, and the revision when the search began."""
         context.usage.key = prefix
-        context.caller.check_read(prefix)
+        context.caller.check_read_range(prefix, end_of_prefix(prefix))
         await self._consensus.wait_until_fresh(context, LINEARIZABLE)
         revision, examined = self._node.revision, 0
         position = (revision, 0) if start is None or start[0] > revision else start
