@@ -10,6 +10,7 @@ import time
 from playwright.async_api import Browser, Locator, Page, Route, expect
 from tests.console.browser import Console, console_tab
 from tests.console.clusters import Served, serve
+from tests.support.process_cluster import cluster
 
 HEALTHY = "Healthy: tolerates 1 failure"
 MARKUP = '<img src=x onerror="document.title=1"><b>bold</b>'
@@ -146,8 +147,8 @@ async def test_the_overview_shows_class_versions_and_a_failed_migration(
     console.allow_disconnects()
     console.allow_statuses(503)
     releases = pathlib.Path(__file__).parents[1] / "integration/support/releases_machine.py"
-    async with serve(tmp_path, "a", options=["--machine", f"{releases}:V1"]) as served:
-        member = served.cluster.members["a"]
+    async with cluster(tmp_path, "a", options=["--machine", f"{releases}:V1"]) as running:
+        member = running.members["a"]
         page = await console.open(member.client_url)
         summary = page.get_by_role("region", name="State machine")
         await expect(summary).to_contain_text("Class version 1 is active.")

@@ -10,7 +10,9 @@ from collections.abc import Iterable
 
 from pydantic import BaseModel, ConfigDict
 
-from oarlock.wire.admin_models import Role, StatusResponse
+from oarlock.wire.admin_models import Role, State, StatusResponse
+
+_OUTSIDE_THE_CLUSTER = (State.STALE, State.COPIED, State.REMOVED)
 
 
 class MachineSummary(BaseModel):
@@ -28,7 +30,7 @@ class MachineSummary(BaseModel):
 
 def summarize_machine(statuses: Iterable[StatusResponse]) -> MachineSummary | None:
     """Returns the summary, or None if no member reports an active class version, as with the key-value store."""
-    members = [status for status in statuses if status.class_version and status.copied_from is None]
+    members = [status for status in statuses if status.class_version and status.state not in _OUTSIDE_THE_CLUSTER]
     if not members:
         return None
     latest = max(members, key=lambda status: status.applied_index)

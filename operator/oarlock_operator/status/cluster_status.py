@@ -77,7 +77,9 @@ def build_status(
     outcome = convergence.assess(world, diagnosis, decision, available, progressing)
     before = {condition.type: condition for condition in cluster.status.conditions}
     leading = leader.status if leader is not None else None
-    machine = summarize_machine(status for _, status in iter_statuses(world)) or read_machine(cluster.status)
+    # Without a leader, the only responding members may be outdated, so the last summary is kept.
+    machine = summarize_machine(status for _, status in iter_statuses(world)) if leading else None
+    machine = machine or read_machine(cluster.status)
     return Status(
         observed_generation=cluster.generation,
         selector=",".join(f"{key}={value}" for key, value in names.selector(cluster.name).items()),

@@ -20,8 +20,8 @@ def define(number: int, fault: str = "") -> type[Machine]:
             if fault == "strict" and self.limit > 10:
                 raise ValueError("the limit is too high\x1b[2J")
 
-    def index_key(user: User) -> str:
-        return {"lower": user.email.lower(), "duplicate": "private"}.get(fault, user.email)
+    changed_keys = {"lower": lambda user: user.email.lower(), "duplicate": lambda user: "private"}
+    index_key = changed_keys.get(fault, lambda user: user.email)
 
     class Users(Machine):
         version = number

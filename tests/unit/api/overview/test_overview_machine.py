@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from tests.support.overview_observations import DOWN, observe, overview
+from tests.support.overview_observations import observe, overview
 
 from oarlock.cli.top.layout import overview_lines
 
@@ -36,9 +36,10 @@ def test_a_follower_with_a_failure_or_restricted_tables_is_not_a_problem() -> No
     assert (response.problems, response.machine.restricted_tables) == ([], ["users"])
 
 
-def test_a_lagging_member_does_not_make_the_summary_outdated() -> None:
+def test_the_summary_ignores_a_lagging_member_and_the_data_of_another_cluster() -> None:
+    stale = {"state": "Stale", "class_version": 7, "applied_index": 9000}
     lagging = NEW | {"applied_index": 4999, "held_class_version": 2, "failed_timers": 3, "restricted_tables": ["users"]}
-    response = overview(observe(leader="b", a=lagging, b=NEW | {"class_version": 2}, c=DOWN))
+    response = overview(observe(leader="b", a=lagging, b=NEW | {"class_version": 2}, c=stale))
     assert response.machine.text == "Class version 2 is active."
 
 
