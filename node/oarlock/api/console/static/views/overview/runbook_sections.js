@@ -139,7 +139,7 @@ export const SECTIONS = {
     {"paragraph": [{"strong": "Fix:"}, " Deploy an image with a ", {"link": "corrected migration", "target": "guides/state-machine-upgrades.md"}, ", or return to the previous image. Returning is safe because the new version was never active."]},
   ]},
   oarlocktablesrestricted: {title: "OarlockTablesRestricted", blocks: [
-    {"paragraph": ["The leader runs a class version that is not active, and that changes or removes an index. The leader cannot maintain the active version's index, so commands that write to the indexed table may fail with status 503."]},
+    {"paragraph": ["The leader runs a class version that is not active, and that changes or removes an index. The leader cannot maintain the active version's index, so commands that write to the indexed table may fail with status 503. The same applies to an unchanged index if the active version has not recorded its function, as after an upgrade from Oarlock 0.3.0."]},
     {"paragraph": [{"strong": "Diagnose:"}, " The status names the tables, and shows whether the activation is held, has failed, or is waiting for a member with the older class. Without Kubernetes, run ", {"code": "oarlock member status"}, "."]},
     {"code": "kubectl raft status NAME"},
     {"paragraph": [{"strong": "Fix:"}, " Finish the rollout and remove any ", {"link": "hold", "target": "guides/state-machine-upgrades.md#hold-the-activation"}, ", or return to the previous class. If a member still runs the active version, you can also transfer leadership to that member."]},
