@@ -34,6 +34,8 @@ FAILED_TIMERS_SINCE: Final = 5
 """A timer whose command fails is retried or kept (rule 41, timers and waiting commands)."""
 REVERT_SINCE: Final = 5
 """The key-value store has the command Revert (rule 55, undo)."""
+USERS_SINCE: Final = 5
+"""The log and the state can hold users, roles and password hashes (rule 36, replicated permissions)."""
 
 LATEST_VERSION: Final = 5
 """The highest version that this release supports, for the key-value store and for custom state machines."""

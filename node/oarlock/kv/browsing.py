@@ -31,6 +31,7 @@ from oarlock.kv.versions import VERSIONS, value_at
 from oarlock.machine import Trees, interruption
 from oarlock.machine.change_records import ChangeRecord, decode_change_record
 from oarlock.machine.permissions import Permissions
+from oarlock.machine.roles import own_permissions
 
 PREVIEW_BYTES: Final = 128
 READ_BYTES: Final = 4 << 20
@@ -178,11 +179,12 @@ def list_versions(trees: Trees, key: bytes, before: int | None, limit: int) -> l
 def visible_lock_names(permissions: Permissions | None, prefix: bytes) -> list[NameRange]:
     """Returns the ranges of lock names that start with `prefix` and that the caller may view.
 
-    The ranges are sorted and may overlap. They follow the same rule as `Caller.check_view_lock`.
+    The ranges are sorted and may overlap. They follow the same rule as `Caller.check_view_lock`, except that
+    a grant of a role counts only if it is a prefix.
     """
     if permissions is None or permissions.admin:
         return [(prefix, prefix_end(prefix))]
-    allowed = {*permissions.read, *permissions.write, *permissions.lock}
+    allowed = {*permissions.read, *own_permissions(permissions).write, *permissions.lock}
     prefixes = {max(grant, prefix) for grant in allowed if grant.startswith(prefix) or prefix.startswith(grant)}
     # The permission to read "a/" covers the keys of the lock "a".
     names = {grant[:-1] for grant in permissions.read if grant.endswith(b"/") and grant[:-1].startswith(prefix)}

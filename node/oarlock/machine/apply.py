@@ -19,7 +19,7 @@ from typing import NamedTuple
 import lmdb
 import msgspec
 
-from oarlock.cluster_versions import AUTH_SINCE, PAGED_RECORDS_SINCE, WRITE_TIME_SINCE
+from oarlock.cluster_versions import AUTH_SINCE, PAGED_RECORDS_SINCE, USERS_SINCE, WRITE_TIME_SINCE
 from oarlock.machine import applied_metadata, state_records
 from oarlock.machine.auth import AuthSession, AuthState
 from oarlock.machine.change_records import BY_CLUSTER, BY_TOKEN, anonymous_record
@@ -30,6 +30,8 @@ from oarlock.machine.interface import ApplyContext, StateMachine, StateSummary, 
 from oarlock.machine.records import PAGES, activate_checksums
 from oarlock.machine.shared_transaction import SharedTransaction, abort_if_alive
 from oarlock.machine.tree_handles import with_own_trees
+from oarlock.machine.user_commands import decode_user_command
+from oarlock.machine.users import apply_user_command
 from oarlock.raft.types import Configuration, Entry, EntryKind, PlacedConfiguration
 
 TRANSIENT = (Status.UNKNOWN_COMMAND, Status.NO_VERSION, Status.CONFLICT)
@@ -304,6 +306,8 @@ class ApplyJob:
     def _change_access(self, command: Command, context: ApplyContext) -> Result | Generator[None, None, Result]:
         if context.cluster_version < AUTH_SINCE:
             return Result(Status.INVALID, 0)
+        if context.cluster_version >= USERS_SINCE and (change := decode_user_command(command.payload)) is not None:
+            return apply_user_command(self._access, change, command.by, context.index, context.wall_ms)
         return self._access.apply(command, context.index, context.wall_ms)
 
     def _stored_result(self, command: Command, context: ApplyContext) -> Result | None:

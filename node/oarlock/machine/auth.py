@@ -8,16 +8,19 @@ Invariants (safety rule 36, replicated permissions):
   instead of a secret, has an empty digest. No secret matches that digest.
 * This module reads no wall clock. It uses the time that the leader recorded in the log entry.
 * While authentication is disabled, only members can issue tokens. Otherwise any client could issue itself a token, and
-  use it after authentication is enabled.
+  use it after authentication is enabled. The exception is `Setup` in `user_commands.py`.
+* A token that is not a user and has no roles is stored exactly as in cluster version 2.
 """
 
 from __future__ import annotations
 
 import hmac
-from collections.abc import Generator, Mapping
+from collections.abc import Generator, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
+from functools import cache, partial
 from hashlib import blake2b, sha256
 from typing import TYPE_CHECKING, Final, TypeAlias
+from urllib.parse import quote, unquote
 
 import msgspec
 from msgspec import Struct
@@ -26,6 +29,7 @@ from oarlock.machine import state_records
 from oarlock.machine.checksums import damaged, decoded
 from oarlock.machine.command import ANYBODY, MEMBER, Command, Result, Status
 from oarlock.machine.permissions import Permissions
+from oarlock.machine.roles import Role, own_permissions, resolve
 
 if TYPE_CHECKING:
     import lmdb
@@ -43,20 +47,31 @@ A client uses such a token by presenting a TLS certificate whose common name is 
 """
 _METADATA: Final = b"access"
 _TOKENS: Final = b"token/"
+_ROLES: Final = b"role/"
 _MODULUS: Final = 1 << 128
 
 
 class Token(Struct, frozen=True, array_like=True):
+    """A token or a user. In memory, `rights` includes the permissions of the roles. In the stored record, it does not.
+
+    A user's `digest` belongs to the session token (`service/passwords.py`), and is empty until the first login.
+    """
+
     name: str
     number: int  # identifies the token in log entries, and is never reused
     digest: bytes
     rights: Permissions
     expires_ms: int  # Unix time, or 0 if the token never expires
     former: tuple[int, ...] = ()  # the numbers of this token's most recent predecessors with the same secret
+    roles: tuple[str, ...] = ()
+    is_user: bool = False
+    password_hash: bytes | None = None  # bcrypt; None if the user never has a password, and empty if none is accepted
 
 
 class IssueToken(Struct, frozen=True, array_like=True, tag=1):
     """Issues a token. If `replace` is True, the new token replaces an existing token of the same name.
+
+    The new token has no roles. A user is never replaced, because the user's password would be lost.
 
     Returns CREATED, or OK if an identical token exists. In both cases the body is the token's number. Fails with
     TOKEN_EXISTS or TOO_MANY_TOKENS.
@@ -90,6 +105,7 @@ AuthChange: TypeAlias = IssueToken | RevokeToken | SwitchAuth
 _encoder = msgspec.msgpack.Encoder()
 _change_decoder: msgspec.msgpack.Decoder[AuthChange] = msgspec.msgpack.Decoder(AuthChange)
 _token_decoder = msgspec.msgpack.Decoder(Token)
+_role_decoder = msgspec.msgpack.Decoder(Role)
 _metadata_decoder = msgspec.msgpack.Decoder(tuple[bool, int, int])
 
 
@@ -99,6 +115,18 @@ def encode_change(change: AuthChange) -> bytes:
 
 def digest_of(secret: bytes) -> bytes:
     return sha256(secret).digest()
+
+
+def token_text(name: str, secret: str) -> str:
+    """Returns `NAME.SECRET`. The name is percent-encoded, because a header can hold only ASCII."""
+    return f"{quote(name, safe='')}.{secret}"
+
+
+def with_resolved_roles(tokens: Iterable[Token], roles: Mapping[str, Role]) -> Iterator[Token]:
+    """Yields the tokens with the permissions of their roles. Tokens with the same roles share these permissions."""
+    resolved = cache(partial(resolve, roles=roles))
+    for token in tokens:
+        yield msgspec.structs.replace(token, rights=resolved(own_permissions(token.rights), token.roles, token.is_user))
 
 
 @dataclass(frozen=True, slots=True)
@@ -111,21 +139,27 @@ class AuthState:
     on: bool = False
     switched_at: int = 0
     last: int = 0  # the most recently assigned token number
-    digest: int = 0  # the sum of the digests of all token records
+    digest: int = 0  # the sum of the digests of all token and role records
     tokens: Mapping[str, Token] = field(default_factory=dict)
     numbers: Mapping[int, Token] = field(default_factory=dict)
     former: frozenset[int] = frozenset()  # the numbers of replaced tokens whose secrets are still valid
+    roles: Mapping[str, Role] = field(default_factory=dict)
 
     def find(self, secret: bytes, wall_ms: int) -> Token | None:
         """Returns the token for a secret of the form `NAME.SECRET`, or None if it is unknown or has expired."""
-        token = self.tokens.get(secret.rpartition(b".")[0].decode("ascii", "replace"))
+        token = self.tokens.get(unquote(secret.rpartition(b".")[0][: 3 * MAX_NAME_BYTES].decode("ascii", "replace")))
         if token is None or not hmac.compare_digest(digest_of(secret), token.digest) or _is_expired(token, wall_ms):
             return None
         return token
 
-    def find_certified(self, common_name: str, wall_ms: int) -> Token | None:
-        """Returns the certificate token with this name, or None if there is none or it has expired."""
+    def find_certified(self, common_name: str, wall_ms: int, *, from_client_ca: bool = False) -> Token | None:
+        """Returns the token that a certificate selects, or None if there is none or it has expired.
+
+        Only a certificate from a client CA can select a user who has a password.
+        """
         token = self.tokens.get(common_name)
+        if token is not None and token.password_hash is not None:
+            return token if from_client_ca else None
         return token if token is not None and token.digest == NO_SECRET and not _is_expired(token, wall_ms) else None
 
     def rejects(self, by: int, wall_ms: int) -> bool:
@@ -156,7 +190,7 @@ class AuthState:
     @property
     def hash_input(self) -> bytes:
         """The bytes that the authentication state adds to the state hash. They are empty until the first change."""
-        if not self.switched_at and not self.last:
+        if not self.switched_at and not self.last and not self.roles:
             return b""
         return _encoder.encode((self.on, self.switched_at, self.last, self.digest.to_bytes(16, "big")))
 
@@ -171,6 +205,7 @@ def read_auth_state(txn: lmdb.Transaction[bytes], tree: Tree) -> AuthState:
         return AuthState()
     on, switched_at, last = decoded(_metadata_decoder, metadata)
     tokens: list[Token] = []
+    roles: dict[str, Role] = {}
     digest = 0
     with txn.cursor(tree) as cursor:
         for key, stored in cursor:  # Every record is checked, because a token's key may have a damaged prefix.
@@ -178,9 +213,14 @@ def read_auth_state(txn: lmdb.Transaction[bytes], tree: Tree) -> AuthState:
             if key.startswith(_TOKENS):
                 tokens.append(decoded(_token_decoder, data))
                 digest = (digest + _digest(data)) % _MODULUS
+            elif key.startswith(_ROLES):
+                role = decoded(_role_decoder, data)
+                roles[role.name] = role
+                digest = (digest + _digest(data)) % _MODULUS
+    tokens = list(with_resolved_roles(tokens, roles))
     by_name, by_number = {token.name: token for token in tokens}, {token.number: token for token in tokens}
     former = frozenset(number for token in tokens for number in token.former)
-    return AuthState(on, switched_at, last, digest, by_name, by_number, former)
+    return AuthState(on, switched_at, last, digest, by_name, by_number, former, roles)
 
 
 class AuthSession:
@@ -208,56 +248,99 @@ class AuthSession:
         if isinstance(change, RevokeToken):
             if change.name not in state.tokens:
                 return Result(Status.NOT_FOUND, 0)
-            self._revoke(change.name)
+            self.revoke(change.name)
             return Result(Status.OK, 0)
         if change.issue is not None:
             issued = yield from self._issue(msgspec.structs.replace(change.issue, replace=True), wall_ms)
             if issued.status not in (Status.CREATED, Status.OK):
                 return issued
-        if change.on != self.state.on:
-            self.state = replace(self.state, on=change.on, switched_at=index)
-            self._write_metadata()
+        self.switch(index, on=change.on)
         return Result(Status.OK, 0)
 
-    def _issue(self, issue: IssueToken, wall_ms: int) -> Generator[None, None, Result]:
+    def switch(self, index: int, *, on: bool) -> None:
+        if on != self.state.on:
+            self.state = replace(self.state, on=on, switched_at=index)
+            self._write_metadata()
+
+    def delete_expired(self, wall_ms: int) -> Iterator[None]:
         expired = [token.name for token in self.state.tokens.values() if _is_expired(token, wall_ms)]
         for start in range(0, len(expired), STEP_TOKENS):
-            self._revoke(*expired[start : start + STEP_TOKENS])
+            self.revoke(*expired[start : start + STEP_TOKENS])
             yield
+
+    def _issue(self, issue: IssueToken, wall_ms: int) -> Generator[None, None, Result]:
+        yield from self.delete_expired(wall_ms)
         existing, former = self.state.tokens.get(issue.name), tuple[int, ...]()
         if existing is not None:
             is_identical = existing.digest == issue.digest and existing.rights == issue.rights
             if is_identical and not (issue.replace and (issue.ttl_ms or existing.expires_ms)):
                 return _token_result(Status.OK, existing.number)
-            if not issue.replace:
+            if not issue.replace or existing.is_user:
                 return _token_result(Status.TOKEN_EXISTS, existing.number)
             if existing.digest == issue.digest:
                 former = (*existing.former, existing.number)[-MAX_FORMER:]
-            self._revoke(issue.name)
+            self.revoke(issue.name)
         if len(self.state.tokens) >= MAX_TOKENS:
             return Result(Status.TOO_MANY_TOKENS, 0)
         number = self.state.last + 1
         expires_ms = wall_ms + issue.ttl_ms if issue.ttl_ms else 0
         token = Token(issue.name, number, issue.digest, issue.rights, expires_ms, former)
-        data = _encoder.encode(token)
-        state_records.write(self._txn, self._tree, _TOKENS + issue.name.encode(), data)
-        self.state = replace(_with_token(self.state, token, data), last=number)
-        self._write_metadata()
+        for _ in self.store_tokens([token]):
+            pass
         return _token_result(Status.CREATED, number)
 
-    def _revoke(self, *names: str) -> None:
+    def store_tokens(self, changed: Iterable[Token]) -> Iterator[None]:
+        """Adds or overwrites tokens, one in each step. The tables are copied only once."""
+        state = self.state
+        tokens, numbers, former = dict(state.tokens), dict(state.numbers), set(state.former)
+        digest, last = state.digest, state.last
+        for token in changed:
+            if (before := tokens.get(token.name)) is not None:
+                del numbers[before.number]
+                former.difference_update(before.former)
+                digest -= self._delete(_TOKENS + token.name.encode())
+            tokens[token.name] = numbers[token.number] = token
+            former.update(token.former)
+            digest += self._write(_TOKENS + token.name.encode(), _encode_token(token))
+            last = max(last, token.number)
+            yield
+        self.state = replace(
+            state, last=last, digest=digest % _MODULUS, tokens=tokens, numbers=numbers, former=frozenset(former)
+        )
+        self._write_metadata()
+
+    def store_role(self, name: str, role: Role | None) -> None:
+        """Adds, overwrites or deletes a role. The caller must then store the tokens that have the role."""
+        roles, digest, key = dict(self.state.roles), self.state.digest, _ROLES + name.encode()
+        if roles.pop(name, None) is not None:
+            digest -= self._delete(key)
+        if role is not None:
+            roles[name] = role
+            digest += self._write(key, _encoder.encode(role))
+        self.state = replace(self.state, digest=digest % _MODULUS, roles=roles)
+        self._write_metadata()
+
+    def revoke(self, *names: str) -> None:
         state = self.state
         tokens, numbers, digest = dict(state.tokens), dict(state.numbers), state.digest
         for name in names:
-            key = _TOKENS + name.encode()
-            data = state_records.read(self._txn, self._tree, key)
-            if data is None:
-                raise damaged(state_records.STATE, key, "is missing")
-            self._txn.delete(key, db=self._tree)
+            digest = (digest - self._delete(_TOKENS + name.encode())) % _MODULUS
             del numbers[tokens.pop(name).number]
-            digest = (digest - _digest(data)) % _MODULUS
         former = state.former.difference(number for name in names for number in state.tokens[name].former)
         self.state = replace(state, digest=digest, tokens=tokens, numbers=numbers, former=former)
+
+    def _write(self, key: bytes, data: bytes) -> int:
+        """Writes a record, and returns its digest."""
+        state_records.write(self._txn, self._tree, key, data)
+        return _digest(data)
+
+    def _delete(self, key: bytes) -> int:
+        """Deletes a record, and returns its digest."""
+        data = state_records.read(self._txn, self._tree, key)
+        if data is None:
+            raise damaged(state_records.STATE, key, "is missing")
+        self._txn.delete(key, db=self._tree)
+        return _digest(data)
 
     def _write_metadata(self) -> None:
         state = self.state
@@ -276,17 +359,18 @@ def enable_if_unknown(txn: lmdb.Transaction[bytes], tree: Tree, index: int) -> b
 
 
 def delete_tokens(txn: lmdb.Transaction[bytes], tree: Tree) -> None:
-    """Deletes all tokens. Their numbers are never reused. Does not change whether authentication is enabled."""
+    """Deletes all tokens, users and roles. Token numbers are never reused. Authentication stays on or off."""
     with txn.cursor(tree) as cursor:
-        cursor.set_range(_TOKENS)
-        while cursor.key().startswith(_TOKENS):
-            cursor.delete()
+        for prefix in (_TOKENS, _ROLES):
+            cursor.set_range(prefix)
+            while cursor.key().startswith(prefix):
+                cursor.delete()
 
 
-def _with_token(access: AuthState, token: Token, data: bytes) -> AuthState:
-    tokens, numbers = {**access.tokens, token.name: token}, {**access.numbers, token.number: token}
-    digest, former = (access.digest + _digest(data)) % _MODULUS, access.former.union(token.former)
-    return replace(access, digest=digest, tokens=tokens, numbers=numbers, former=former)
+def _encode_token(token: Token) -> bytes:
+    if token.is_user or token.roles:
+        return _encoder.encode(msgspec.structs.replace(token, rights=own_permissions(token.rights)))
+    return _encoder.encode((token.name, token.number, token.digest, token.rights, token.expires_ms, token.former))
 
 
 def _digest(data: bytes) -> int:

@@ -28,7 +28,7 @@ class Command(Struct, frozen=True, array_like=True, gc=False):
     `fingerprint` is a 16-byte digest of the request that used the key (safety rule 30, idempotency records).
 
     The fields `by` and `of_access` require cluster version 2. `by` is the number of the client's token if
-    authentication is enabled. `of_access` is True if the payload is an `AuthChange` instead of a state machine command.
+    authentication is enabled. `of_access` is True if the payload is an `AuthChange` or a `UserCommand`.
     """
 
     payload: bytes

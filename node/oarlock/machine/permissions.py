@@ -24,10 +24,7 @@ class Permissions(Struct, frozen=True, array_like=True):
     admin: bool = False
 
     def may_read(self, key: bytes) -> bool:
-        """Returns True if the token may read `key`.
-
-        Read permissions are key prefixes, so such a token may also read every key that starts with `key`.
-        """
+        """Returns True if the token may read this one key. A role can allow a key without allowing it as a prefix."""
         return self.admin or key.startswith(self.read)
 
     def may_write(self, key: bytes) -> bool:

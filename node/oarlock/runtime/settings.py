@@ -59,6 +59,7 @@ class NodeSettings:
     command_timeout_seconds: float = 30.0  # the time limit for one command of a custom state machine
     query_timeout_seconds: float = 5.0  # less than a client's default timeout, so that the client receives the error
     watch_progress_seconds: float = 10.0  # the interval of progress notifications in etcd's Watch service
+    allow_auth_setup: bool = False  # whether clients may set up, enable and disable authentication through etcd's API
     etcd_metrics: bool = False  # whether the metrics port also exports etcd's metric names
     console: bool = True  # whether the client port serves the web console
     pod_uid: str = ""

@@ -19,10 +19,11 @@ from typing import Final, NamedTuple
 
 from oarlock.event_logging import log
 from oarlock.kv.encoding import prefix_end
-from oarlock.kv.key_ranges import ONE_KEY, upper_bound
+from oarlock.kv.key_ranges import ONE_KEY, end_of_prefix, upper_bound
 from oarlock.machine.auth import AuthState
 from oarlock.machine.command import ANYBODY, MEMBER, Status
 from oarlock.machine.permissions import Permissions
+from oarlock.machine.roles import RolePermissions, covers
 from oarlock.runtime.auth_gate import ALONE_SECONDS, UNKNOWN
 from oarlock.runtime.errors import no_leader
 from oarlock.runtime.node import Node
@@ -42,8 +43,8 @@ CERTIFICATE_REQUIRED: Final = (
 class Caller(NamedTuple):
     """The client of a request. `number` identifies its token, and `permissions` is None if the client is unrestricted.
 
-    The `check_*` methods raise a ServiceError with the code `forbidden` if a permission is missing. A permission for a
-    key also covers all keys that start with that key.
+    The `check_*` methods raise a ServiceError with the code `forbidden` if a permission is missing. `check_read` and
+    `check_write` cover only one key, so an operation on a prefix must check the prefix.
 
     `lacks_certificate` is True if the member has a client CA and the client has no certificate from it. Such a client
     loses its access if token authentication is turned off, because the member then requires a certificate from every
@@ -64,25 +65,31 @@ class Caller(NamedTuple):
             raise _missing_permission("write", key)
 
     def check_read_range(self, start: bytes, end: bytes) -> None:
-        """Raises an error unless the whole key range lies within one prefix that the caller may read.
+        """Raises an error unless the caller may read the whole key range (see kv/key_ranges.py).
 
-        See kv/key_ranges.py for the format of a range.
+        For a token without roles, the range must lie within one prefix.
         """
         allowed = self.permissions
-        if allowed is not None and not (allowed.admin or _within_one_prefix(allowed.read, start, end)):
+        if allowed is not None and not (allowed.admin or _may_read_range(allowed, start, end)):
             raise _missing_permission("read", _common_prefix(start, end))
 
     def check_write_range(self, start: bytes, end: bytes) -> None:
         allowed = self.permissions
-        if allowed is not None and not (allowed.admin or _within_one_prefix(allowed.write, start, end)):
+        if allowed is not None and not (allowed.admin or _may_write_range(allowed, start, end)):
             raise _missing_permission("write", _common_prefix(start, end))
+
+    def check_read_prefix(self, prefix: bytes) -> None:
+        self.check_read_range(prefix, end_of_prefix(prefix))
+
+    def check_write_prefix(self, prefix: bytes) -> None:
+        self.check_write_range(prefix, end_of_prefix(prefix))
 
     def check_lock(self, name: bytes) -> None:
         if self.permissions is not None and not self.permissions.may_lock(name):
             raise _missing_permission("lock", name)
 
     def check_view_lock(self, name: bytes) -> None:
-        if self.permissions is not None and not self.permissions.may_read(name + b"/"):
+        if self.permissions is not None and not _may_read_range(self.permissions, name + b"/", name + b"0"):
             self.check_lock(name)
 
     def check_call(self, name: str) -> None:
@@ -93,6 +100,8 @@ class Caller(NamedTuple):
 
     def check_grant_lease(self) -> None:
         allowed = self.permissions
+        if isinstance(allowed, RolePermissions) and (allowed.is_user or allowed.writable):
+            return  # As in etcd, every user may create leases.
         if allowed is not None and not (allowed.admin or allowed.write or allowed.lock):
             raise _forbidden("this token may not create leases, because it has no write or lock permission")
 
@@ -172,7 +181,8 @@ class Authenticator:
     def _token_holder(self, auth: AuthState, credentials: bytes | None, certificate_name: str | None) -> Caller | None:
         node = self._node
         if credentials is None:
-            token = auth.find_certified(certificate_name, node.host.wall_ms()) if certificate_name else None
+            from_client_ca = is_from_client_ca(certificate_name)
+            token = auth.find_certified(certificate_name or "", node.host.wall_ms(), from_client_ca=from_client_ca)
         else:
             secret = self._secret_of(credentials)
             token = auth.find(secret, node.host.wall_ms()) if secret is not None else None
@@ -237,9 +247,20 @@ def invalidation_error(node: Node, caller: Caller) -> ServiceError:
 
 def audit(node: Node, caller: Caller, action: str, **details: object) -> None:
     """Logs an administrative action as an audit event. Only the member that received the request logs it."""
-    token = node.auth.state.numbers.get(caller.number)
-    actor = token.name if token is not None else "the cluster's token" if caller is CLUSTER else "anybody"
+    actor = caller.name or ("the cluster's token" if caller is CLUSTER else "anybody")
     log.info("administrative_action", action=action, by=actor, **details)
+
+
+def _may_read_range(allowed: Permissions, start: bytes, end: bytes) -> bool:
+    if type(allowed) is RolePermissions:
+        return covers(allowed.readable, start, upper_bound(start, end))
+    return _within_one_prefix(allowed.read, start, end)
+
+
+def _may_write_range(allowed: Permissions, start: bytes, end: bytes) -> bool:
+    if type(allowed) is RolePermissions:
+        return covers(allowed.writable, start, upper_bound(start, end))
+    return _within_one_prefix(allowed.write, start, end)
 
 
 def _within_one_prefix(prefixes: tuple[bytes, ...], start: bytes, end: bytes) -> bool:

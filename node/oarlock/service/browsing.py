@@ -49,7 +49,7 @@ class Browsing:
         examined. A short or empty page is therefore not necessarily the last page.
         """
         context.usage.key = prefix
-        context.caller.check_read(prefix)
+        context.caller.check_read_prefix(prefix)
         await self._consensus.wait_until_fresh(context, LINEARIZABLE)
         entries: list[KeySummary | Group] = []
         examined, previews = 0, PreviewReader()

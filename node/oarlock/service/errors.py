@@ -172,12 +172,12 @@ STATUS_ERRORS: Final[dict[int, tuple[str, bool, str]]] = {
     Status.FORBIDDEN: (
         "forbidden",
         False,
-        "this token may not use the lease, because it has no permission to write or lock any of the lease's keys",
+        "this token may not use the lease, because it lacks permission for the keys that are attached to the lease",
     ),
     Status.TOKEN_EXISTS: (
         "token_exists",
         False,
-        "a token with this name already exists; revoke it, or choose a different name",
+        "a token or a user with this name already exists; revoke it, or choose a different name",
     ),
     Status.TOO_MANY_TOKENS: (
         "too_many_tokens",

@@ -163,7 +163,7 @@ class Keys:
 
     async def delete_prefix(self, context: RequestContext, prefix: bytes) -> DeleteResult:
         context.usage.key, context.usage.write_steps = prefix, RANGE_STEPS
-        context.caller.check_write(prefix)
+        context.caller.check_write_prefix(prefix)
         check_version(self._node)
         command = encode(Txn((), (DeleteKeys(prefix, prefix=True),)))
         result = check_ok(await self._consensus.propose(context, command, grows=False))

@@ -10,6 +10,8 @@ from oarlock.kv.commands import GrantLease, RevokeLease, encode, numbers_of
 from oarlock.kv.leases import keys_of, leases_granted_after, list_leases, may_use_lease
 from oarlock.kv.lessor import Renew, TimeLeft, encode_lease_request
 from oarlock.machine import Result, Status
+from oarlock.machine.permissions import Permissions
+from oarlock.machine.roles import is_restricted_user
 from oarlock.service.consensus import Consensus, check_version
 from oarlock.service.context import RequestContext
 from oarlock.service.errors import check_ok, error_for
@@ -52,27 +54,25 @@ class Leases:
     async def describe(self, context: RequestContext, lease: int, *, with_keys: bool = True) -> LeaseDetails:
         """Returns the lease's TTL, its remaining time, and the first page of its keys.
 
-        If `with_keys` is True, the client must have permission to use the lease. If `with_keys` is False, no keys are
-        returned, and no permission is needed.
+        If `with_keys` is True, a user must have permission to read the keys, and any other token must have permission to
+        use the lease. If `with_keys` is False, no keys are returned, and no permission is needed.
         """
         check_version(self._node)
         ttl_ms, remaining_ms = numbers_of(check_ok(await self._consensus.ask_leader(TimeLeft(lease))).body)
         await self._consensus.wait_until_fresh(context, LINEARIZABLE)
         if not with_keys:
             return LeaseDetails(lease, ttl_ms, remaining_ms, [], more_keys=False)
+        allowed = context.caller.permissions
         with self._node.environment.reader() as trees:
-            if not may_use_lease(trees, lease, context.caller.permissions):
+            if allowed is not None and not is_restricted_user(allowed) and not may_use_lease(trees, lease, allowed):
                 raise error_for(Result(int(Status.FORBIDDEN), 0))
-            keys = keys_of(trees, lease, PAGE_SIZE + 1)
+            keys = _checked_keys(keys_of(trees, lease, PAGE_SIZE + 1), allowed)
         return LeaseDetails(lease, ttl_ms, remaining_ms, keys[:PAGE_SIZE], more_keys=len(keys) > PAGE_SIZE)
 
-    def keys_after(self, lease: int, after: bytes) -> list[bytes]:
-        """Returns the next page of a lease's keys.
-
-        This method checks no permissions, so call `describe` first, which checks them.
-        """
+    def keys_after(self, context: RequestContext, lease: int, after: bytes) -> list[bytes]:
+        """Returns the next page of a lease's keys. Call `describe` first, which checks the permission for the lease."""
         with self._node.environment.reader() as trees:
-            return keys_of(trees, lease, PAGE_SIZE, after)
+            return _checked_keys(keys_of(trees, lease, PAGE_SIZE, after), context.caller.permissions)
 
     async def page(self, context: RequestContext, after: int, freshness: Freshness) -> tuple[list[LeaseGrant], bool]:
         """Returns the leases whose IDs follow `after`, and whether there are more."""
@@ -92,6 +92,13 @@ class Leases:
         await self._consensus.wait_until_fresh(context, freshness)
         with self._node.environment.reader() as trees:
             return leases_granted_after(trees, after, PAGE_SIZE)
+
+
+def _checked_keys(keys: list[bytes], allowed: Permissions | None) -> list[bytes]:
+    """Raises an error if the caller is a user who may not read one of the keys. The error does not name that key."""
+    if allowed is not None and is_restricted_user(allowed) and not all(map(allowed.may_read, keys)):
+        raise error_for(Result(int(Status.FORBIDDEN), 0))
+    return keys
 
 
 def _keepalive_result(lease: int, result: Result) -> LeaseGrant:

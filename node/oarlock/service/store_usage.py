@@ -46,7 +46,7 @@ class StoreUsage:
         """Scans a prefix. About once a second, `on_progress` receives the number of changes that have been read."""
         node, usage = self._node, context.usage
         usage.key = query.prefix
-        context.caller.check_read(query.prefix)
+        context.caller.check_read_prefix(query.prefix)
         await self._consensus.wait_until_fresh(context, query.freshness)
         with LongOperation(node.scheduler, usage, disconnect) as operation:
             if not operation.request_memory((query.depth * query.limit + LARGEST_KEYS) * _ENTRY_BYTES):

@@ -61,8 +61,10 @@ class TokenModel(PermissionsModel):
     model_config = ConfigDict(extra="ignore", frozen=True)  # An older client must be able to read newer responses.
 
     name: str
-    sha256: str  # This is empty for a certificate token.
+    sha256: str  # This is empty for a certificate token and for a user.
     certificate: bool = False
+    user: bool = False  # True if the token was created through etcd's API, or imported from etcd.
+    roles: list[str] = []  # `read` and `write` do not include the permissions of these roles.
     expires_at: str | None = None  # RFC 3339
 
 

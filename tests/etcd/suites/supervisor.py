@@ -154,7 +154,7 @@ async def supervising(root: Path) -> AsyncIterator[Supervisor]:
 
 def _member(cluster: ProcessCluster, flags: etcd_flags.EtcdFlags) -> LaunchedMember:
     options = ["--keep-revisions", "all"]  # By default, etcd never compacts automatically.
-    options += ["--election-timeout-ms", str(ELECTION_TIMEOUT_MS)]
+    options += ["--allow-auth-setup", "--election-timeout-ms", str(ELECTION_TIMEOUT_MS)]
     if flags.progress_ms is not None:
         options += ["--watch-progress-ms", str(flags.progress_ms)]
     ports = [flags.client_port, flags.peer_port, flags.client_port + OPS_PORT_OFFSET]

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import datetime
 from collections.abc import Callable
-from typing import Final, TypeAlias
+from typing import TypeAlias
 
 from fastapi import FastAPI
 from fastapi.responses import Response
@@ -32,6 +32,7 @@ from oarlock.machine.auth import (
 )
 from oarlock.machine.command import Command
 from oarlock.machine.permissions import Permissions
+from oarlock.machine.roles import own_permissions
 from oarlock.runtime.node import Node
 from oarlock.runtime.sharing.memory import out_of_memory
 from oarlock.runtime.sharing.usage import RequestUsage
@@ -39,6 +40,7 @@ from oarlock.service.auth import ANONYMOUS, CLUSTER, Caller, audit
 from oarlock.service.consensus import check_version
 from oarlock.service.errors import error_for
 from oarlock.service.long_operations import share_loop
+from oarlock.service.users import TOKENS_PER_WRITE_STEP
 from oarlock.wire.auth_models import (
     AuthRequest,
     AuthResponse,
@@ -51,8 +53,6 @@ from oarlock.wire.auth_models import (
 from oarlock.wire.token import generate_client_token
 
 CommonHeaders: TypeAlias = Callable[[], dict[str, str]]
-
-TOKENS_PER_WRITE_STEP: Final = 200  # Applying a new token takes longer the more tokens exist.
 
 TOKEN_TAGS = {
     "Authentication": "Manage the tokens that clients authenticate with. On the client port, these operations require"
@@ -207,7 +207,7 @@ def _parse_permissions(model: PermissionsModel) -> Permissions:
 
 
 def _token_model(token: Token) -> TokenModel:
-    permissions, expires_at = token.rights, None
+    permissions, expires_at = own_permissions(token.rights), None
     if token.expires_ms:
         expires_at = datetime.datetime.fromtimestamp(token.expires_ms // 1000, datetime.UTC).isoformat()
     read, write, lock = (
@@ -215,12 +215,14 @@ def _token_model(token: Token) -> TokenModel:
     )
     return TokenModel(
         name=token.name,
-        sha256=token.digest.hex(),
-        certificate=token.digest == NO_SECRET,
+        sha256="" if token.is_user else token.digest.hex(),
+        certificate=token.digest == NO_SECRET and token.password_hash is None,
+        user=token.is_user,
+        roles=list(token.roles),
         expires_at=expires_at,
         read=read,
         write=write,
         lock=lock,
         call=list(permissions.calls),
-        admin=permissions.admin,
+        admin=token.rights.admin,
     )

@@ -1,13 +1,11 @@
-"""Serves the two supported methods of etcd's Auth service. Oarlock has tokens instead of users and roles.
+"""Serves `Authenticate` and `AuthStatus`. The other methods of etcd's Auth service are in `users.py`.
 
-etcd's Go client calls `Authenticate` again for each stream, so the method must be cheap. It does not write to the Raft
-log. Instead of issuing a new token, it returns the token that the client supplied as its password. The returned token
-is therefore valid on every member until it expires or is revoked.
+etcd's Go client calls `Authenticate` again for each stream, so the method must be cheap. If the client supplies a token
+as its password, the method returns that token. A user who has a real password gets a session token
+(`service/passwords.py`). Both are valid on every member.
 """
 
 from __future__ import annotations
-
-from typing import Final
 
 from oarlock.api.etcd.errors import etcd_error
 from oarlock.api.etcd.headers import Headers
@@ -16,26 +14,12 @@ from oarlock.api.rpc import Code
 from oarlock.etcd_messages import etcdserverpb as pb
 from oarlock.service.auth import ANONYMOUS, Authenticator
 from oarlock.service.consensus import Consensus
-
-_CREATE: Final = "Oarlock has tokens instead of users and roles, so use `oarlock token create`"
-_LIST: Final = "Oarlock has tokens instead of users and roles, so use `oarlock token list`"
-_REVOKE: Final = "Oarlock has tokens instead of users and roles, so use `oarlock token revoke`"
-
-AUTH_ALTERNATIVES: Final = {
-    "AuthEnable": "use `oarlock auth enable`, which requires the cluster token",
-    "AuthDisable": "use `oarlock auth disable`, which requires the cluster token",
-    **dict.fromkeys(("UserAdd", "UserGrantRole", "RoleAdd", "RoleGrantPermission"), _CREATE),
-    **dict.fromkeys(("UserGet", "UserList", "RoleGet", "RoleList"), _LIST),
-    **dict.fromkeys(("UserDelete", "RoleDelete"), _REVOKE),
-    **dict.fromkeys(
-        ("UserChangePassword", "UserRevokeRole", "RoleRevokePermission"), f"{_CREATE} and `oarlock token revoke`"
-    ),
-}
-"""What to do instead of each unsupported method of the Auth service."""
+from oarlock.service.users import Users
 
 
 class AuthService:
-    def __init__(self, consensus: Consensus, headers: Headers) -> None:
+    def __init__(self, consensus: Consensus, users: Users, headers: Headers) -> None:
+        self._users = users
         self._consensus, self._node, self._headers = consensus, consensus.node, headers
         self._authenticator = Authenticator(consensus.node, lambda token: token)
 
@@ -55,6 +39,9 @@ class AuthService:
 
     async def authenticate(self, rpc: Rpc, request: pb.AuthenticateRequest) -> Response:
         token, certificate_name = token_of(request.name, request.password), rpc.call.certificate_name
+        user = self._node.auth.state.tokens.get(request.name)
+        if user is not None and user.is_user:  # A session token is not a password.
+            token = ""
         caller = self._authenticator.find(token.encode(), certificate_name)
         # The token may have been issued a moment ago, or authentication enabled while this member was disconnected.
         if caller is None or caller is ANONYMOUS:
@@ -63,7 +50,7 @@ class AuthService:
         if caller is ANONYMOUS:
             raise etcd_error(Code.FAILED_PRECONDITION, "authentication is not enabled")
         if caller is None:
-            raise etcd_error(Code.INVALID_ARGUMENT, "authentication failed, invalid user ID or password")
+            token = await self._users.log_in(rpc.context, request.name, request.password)
         return pb.AuthenticateResponse(header=self._headers.current(), token=token)
 
     async def status(self, rpc: Rpc, _: pb.AuthStatusRequest) -> Response:

@@ -13,9 +13,13 @@ from typing import Final
 from oarlock.api.rpc import Code, RpcError
 from oarlock.error_codes import http_status
 from oarlock.event_logging import log
+from oarlock.machine.auth import MAX_NAME_BYTES, MAX_TOKENS
+from oarlock.machine.roles import MAX_BOUND_BYTES, MAX_GRANTS, MAX_ROLES
+from oarlock.machine.user_commands import Reason, UserError
 from oarlock.runtime.errors import Outcome, RequestError
 from oarlock.service.deadlines import DeadlineExceeded
 from oarlock.service.errors import ResultTooLarge
+from oarlock.service.users import SetupNotAllowed
 
 OUTCOME_TRAILER: Final = b"oarlock-outcome"
 TIMED_OUT: Final = "request timed out"
@@ -43,6 +47,42 @@ _ETCD_ERRORS: Final = {
 }
 """Maps Oarlock's error codes to the equivalent errors of etcd."""
 
+_USER_ERRORS: Final = {
+    Reason.EMPTY_USER: (Code.INVALID_ARGUMENT, "etcdserver: user name is empty"),
+    Reason.EMPTY_ROLE: (Code.INVALID_ARGUMENT, "etcdserver: role name is empty"),
+    Reason.USER_EXISTS: (Code.FAILED_PRECONDITION, "etcdserver: user name already exists"),
+    Reason.ROLE_EXISTS: (Code.FAILED_PRECONDITION, "etcdserver: role name already exists"),
+    Reason.NO_USER: (Code.FAILED_PRECONDITION, "etcdserver: user name not found"),
+    Reason.NO_ROLE: (Code.FAILED_PRECONDITION, "etcdserver: role name not found"),
+    Reason.ROLE_NOT_GRANTED: (Code.FAILED_PRECONDITION, "etcdserver: role is not granted to the user"),
+    Reason.PERMISSION_NOT_GRANTED: (Code.FAILED_PRECONDITION, "etcdserver: permission is not granted to the role"),
+    Reason.NO_ROOT_USER: (Code.FAILED_PRECONDITION, "etcdserver: root user does not exist"),
+    Reason.NO_ROOT_ROLE: (Code.FAILED_PRECONDITION, "etcdserver: root user does not have root role"),
+    Reason.INVALID_CHANGE: (Code.INVALID_ARGUMENT, "etcdserver: invalid auth management"),
+    Reason.WRONG_PASSWORD: (Code.INVALID_ARGUMENT, "etcdserver: authentication failed, invalid user ID or password"),
+    Reason.NOT_A_USER: (
+        Code.FAILED_PRECONDITION,
+        "oarlock: this name belongs to a token, which cannot have a password; delete the token, and add a user",
+    ),
+    Reason.LONG_NAME: (Code.INVALID_ARGUMENT, f"oarlock: a name can have at most {MAX_NAME_BYTES} bytes"),
+    Reason.LONG_BOUND: (
+        Code.INVALID_ARGUMENT,
+        f"oarlock: the key and the range end of a permission can each have at most {MAX_BOUND_BYTES} bytes",
+    ),
+    Reason.TOO_MANY_USERS: (
+        Code.FAILED_PRECONDITION,
+        f"oarlock: the limit of {MAX_TOKENS} users and tokens has been reached; delete unused users",
+    ),
+    Reason.TOO_MANY_ROLES: (
+        Code.FAILED_PRECONDITION,
+        f"oarlock: the limit of {MAX_ROLES} roles has been reached; delete unused roles",
+    ),
+    Reason.TOO_MANY_GRANTS: (
+        Code.FAILED_PRECONDITION,
+        f"oarlock: a role or a user would have more than {MAX_GRANTS} permissions; grant fewer, larger ranges",
+    ),
+}
+
 _CODES: Final = {
     400: Code.INVALID_ARGUMENT,
     403: Code.UNAUTHENTICATED,  # A required client certificate is missing.
@@ -69,6 +109,10 @@ def to_status(error: Exception, *, writes: bool = False, took_effect: bool = Fal
     """Converts an exception to the status of a call, and logs the exception if it is unexpected."""
     if isinstance(error, RpcError):
         return error
+    if isinstance(error, UserError):
+        return own_error(*_USER_ERRORS[error.reason])
+    if isinstance(error, SetupNotAllowed):
+        return own_error(Code.PERMISSION_DENIED, f"oarlock: {error.message}")
     if isinstance(error, DeadlineExceeded):
         return etcd_error(Code.UNAVAILABLE, TIMED_OUT, "unknown" if writes or took_effect else "not_applied")
     if not isinstance(error, RequestError):

@@ -124,7 +124,7 @@ class LeaseService:
                 if not lease.more_keys:
                     break
                 await _keep_part(operation, parts[-1])
-                keys = self._leases.keys_after(lease.lease, keys[-1])
+                keys = self._leases.keys_after(rpc.context, lease.lease, keys[-1])
         return b"".join(parts)
 
     async def list_leases(self, rpc: Rpc, _: pb.LeaseLeasesRequest) -> Response:

@@ -8,7 +8,7 @@ from typing import Final, NoReturn
 from google.protobuf import message_factory
 from google.protobuf.descriptor import MethodDescriptor
 
-from oarlock.api.etcd.auth import AUTH_ALTERNATIVES, AuthService
+from oarlock.api.etcd.auth import AuthService
 from oarlock.api.etcd.cluster import ClusterService
 from oarlock.api.etcd.errors import own_error
 from oarlock.api.etcd.hashes import HashService
@@ -18,6 +18,7 @@ from oarlock.api.etcd.leases import LeaseService
 from oarlock.api.etcd.locks import LockService
 from oarlock.api.etcd.request import Procedure, Rpc
 from oarlock.api.etcd.snapshot import SnapshotService
+from oarlock.api.etcd.users import UserService
 from oarlock.api.etcd.watch_stream import WatchService
 from oarlock.api.http.limits import Limits
 from oarlock.api.rpc import Code
@@ -26,6 +27,7 @@ from oarlock.runtime.client_lifecycle import Kind
 from oarlock.service.consensus import Consensus
 from oarlock.service.first_revision import FirstRevision
 from oarlock.service.store import Store
+from oarlock.service.users import Users
 
 _ALTERNATIVES: Final = {
     "MemberAdd": "use `oarlock member add`",
@@ -37,7 +39,6 @@ _ALTERNATIVES: Final = {
     "RangeStream": "use Range",
     "Health.Watch": "use Check",
     "Health.List": "use Check",
-    **AUTH_ALTERNATIVES,
 }
 """What to do instead of each unsupported method."""
 
@@ -47,7 +48,9 @@ def all_procedures(
 ) -> list[Procedure]:
     """Returns one procedure for every method in the descriptors."""
     procedures = ClusterService(consensus, headers, limits, first_revision).procedures()
-    procedures += AuthService(consensus, headers).procedures()
+    users = Users(consensus)
+    procedures += AuthService(consensus, users, headers).procedures()
+    procedures += UserService(users, headers).procedures()
     if store is not None:
         procedures += KvService(store, headers).procedures()
         procedures += LeaseService(store, headers).procedures()

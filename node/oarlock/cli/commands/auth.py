@@ -10,6 +10,7 @@ import hashlib
 import json
 import re
 from typing import Annotated, Any
+from urllib.parse import quote
 
 import typer
 from pydantic import TypeAdapter, ValidationError
@@ -50,6 +51,14 @@ def checked_name(name: str) -> str:
     except ValidationError:
         rule = "use up to 128 letters, digits, '.', '_' and '-', starting with a letter or a digit"
         raise CommandError(f"{name!r} is not a valid token name: {rule}", USAGE) from None
+
+
+def _path_segment(name: str) -> str:
+    """Encodes the name of a token or a user. Raises CommandError if a proxy could turn it into a different path."""
+    if not name.strip(".") or "/" in name:
+        remedy = "if a user has this name, delete the user with `etcdctl user delete`"
+        raise CommandError(f"{name!r} is not a valid token name: {remedy}", USAGE)
+    return quote(argument_text(name, "NAME"), safe="")
 
 
 def new_token(name: str) -> tuple[str, str]:
@@ -251,12 +260,14 @@ def list_tokens(
     if output is Output.JSON:
         print_result(json_text(response.content))
         return
-    rows = [("NAME", "READ", "WRITE", "LOCK", "CALL", "ADMIN", "EXPIRES")]
+    rows = [("NAME", "READ", "WRITE", "LOCK", "CALL", "ADMIN", "EXPIRES", "ROLES")]
     for info in TokensResponse.model_validate_json(response.content).tokens:
         read, write, lock, call = map(words, (info.read, info.write, info.lock, info.call))
-        name = f"{info.name} (certificate)" if not info.sha256 else info.name  # Older members omit `certificate`.
-        rows.append((name, read, write, lock, call, "yes" if info.admin else "", info.expires_at or "never"))
-    print_result(table(rows))
+        kind = " (user)" if info.user else "" if info.sha256 else " (certificate)"  # Older members omit `certificate`.
+        admin, expires = "yes" if info.admin else "", info.expires_at or "never"
+        rows.append((words([info.name]) + kind, read, write, lock, call, admin, expires, words(info.roles)))
+    has_roles = any(row[-1] for row in rows[1:])
+    print_result(table(row if has_roles else row[:-1] for row in rows))
 
 
 @token.command("revoke", cls=OutputCommand)
@@ -272,7 +283,7 @@ def revoke(
 
       oarlock token revoke web
     """
-    path = f"/v1/tokens/{checked_name(name)}"
+    path = f"/v1/tokens/{_path_segment(name)}"
     response = connect(endpoint, client_token).write("DELETE", path)
     if response.status_code != 204:
         raise call_error(response, write=True)

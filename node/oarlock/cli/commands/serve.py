@@ -361,6 +361,15 @@ def serve(
         ),
     ] = None,
     tls_ops: Annotated[Mode, typer.Option(envvar="OARLOCK_TLS_OPS", help="TLS mode of the metrics port.")] = Mode.OFF,
+    allow_auth_setup: Annotated[
+        bool,
+        typer.Option(
+            "--allow-auth-setup",
+            envvar="OARLOCK_ALLOW_AUTH_SETUP",
+            help="As in etcd, let any client create users and enable authentication while it is disabled, and let"
+            " administrators disable it. Until authentication is enabled, any client can make itself an administrator.",
+        ),
+    ] = SETTINGS.allow_auth_setup,
     etcd_metrics: Annotated[
         bool,
         typer.Option(
@@ -458,6 +467,7 @@ def serve(
             query_timeout_seconds=query_timeout,
             keep_revisions=parse_keep_revisions(keep_revisions),
             watch_progress_seconds=watch_progress_ms / 1000,
+            allow_auth_setup=allow_auth_setup,
             etcd_metrics=etcd_metrics,
             hold_cluster_version=hold_cluster_version,
             hold_class_version=hold_class_version,
